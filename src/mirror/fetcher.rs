@@ -11,6 +11,7 @@ use super::directory::Trouble;
 use super::progress::Sighting;
 use super::runner::Runner;
 use super::source::explain;
+use super::tombstones::TombstoneRetentions;
 use crate::base::compact::SortCompact;
 use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
@@ -123,6 +124,7 @@ struct Fetcher<'a> {
     assignment: Arc<Vec<Assigned>>,
     partitions: BTreeMap<PartitionKey, Copying>,
     appending: Option<(Vec<PartitionKey>, flume::Receiver<Outcomes<Offset>>)>,
+    retentions: TombstoneRetentions,
     round: u64,
     /// Bytes and offsets of this round.
     copied: (u64, u64),
@@ -135,6 +137,7 @@ pub(super) fn run(runner: &Runner, address: &str) {
         assignment: Arc::default(),
         partitions: BTreeMap::new(),
         appending: None,
+        retentions: TombstoneRetentions::default(),
         round: 0,
         copied: (0, 0),
     };
@@ -210,6 +213,7 @@ impl Fetcher<'_> {
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
         let cursors = self.partitions.values_mut().flat_map(|it| &mut it.cursor);
         cursors.for_each(Cursor::interrupt);
+        self.retentions = TombstoneRetentions::default();
         Ok(client)
     }
 
@@ -220,6 +224,7 @@ impl Fetcher<'_> {
         if let Some(allowed_at) = allowed_at.filter(|at| *at > started) {
             return Ok((allowed_at - started).min(RETRY_TIME));
         }
+        self.retentions.refresh(client, &self.assignment)?;
         self.open_cursors(started);
         let mut due: Vec<_> = (self.partitions.values())
             .filter_map(|it| Some((it, it.cursor.as_ref().filter(|_| it.retry_at <= started)?)))
@@ -367,8 +372,9 @@ impl Fetcher<'_> {
             high_watermark: Offset(fetched.high_watermark),
             batches: fetched.batches,
         };
-        let (rules, former_offset) = (&partition.assigned.rules, cursor.fetch_offset());
-        let append = match cursor.handle_read(read, rules, TimestampMs::now()) {
+        let rules = self.retentions.rules_of(&partition.assigned);
+        let former_offset = cursor.fetch_offset();
+        let append = match cursor.handle_read(read, &rules, TimestampMs::now()) {
             Ok(append) => append,
             Err(Refusal::Stop(stop)) => {
                 partition.stop(stop);

@@ -7,7 +7,7 @@
 //! | worker | [`runner`] | Assigns the mirror partitions that the node leads to fetchers; reports stops and seals |
 //! | directory | [`directory`] | Finds their leaders at the source |
 //! | ends | [`ends`] | Reads where they end at the source, for their [`progress`] |
-//! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks, and hands the batches to the shards |
+//! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
 //! | sync, at work on one node | [`sync`] | Follows [`topics`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
 //!
 //! [`requests`] serves the [`api`] of the commands and the console, with [`report`], [`status`] and [`verify`].
@@ -32,6 +32,7 @@ mod security;
 mod source;
 mod status;
 mod sync;
+mod tombstones;
 mod topics;
 mod verify;
 

@@ -21,7 +21,7 @@ use crate::config::TopicDefaults;
 use crate::config::table::{Support, topic_setting};
 use crate::protocol::pattern::{Pattern, Subject};
 
-const TOPICS_PER_REQUEST: usize = 500;
+pub(super) const TOPICS_PER_REQUEST: usize = 500;
 /// Kafka's own, beside those that it marks as internal.
 const INTERNAL_TOPICS: [&str; 5] = [
     "__cluster_metadata",

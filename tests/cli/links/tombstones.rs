@@ -31,9 +31,19 @@ fn compact_second_record(source: &Broker, mut timestamp_ms: i64) {
 
 #[test]
 fn a_timestamp_in_the_future_hides_no_missed_tombstone() {
+    miss_a_tombstone(500);
+}
+
+#[test]
+fn a_retention_that_is_lowered_during_an_outage_hides_no_missed_tombstone() {
+    miss_a_tombstone(86_400_000);
+}
+
+fn miss_a_tombstone(first_retention_ms: i64) {
     let ahead_ms = batch::now_ms() + 600_000;
-    let mut pair = compacted(500, ahead_ms);
+    let mut pair = compacted(first_retention_ms, ahead_ms);
     pair.target.kill();
+    output(&pair.source, "topic alter c -c delete.retention.ms=500");
     write(
         &pair.source,
         "c",

@@ -1,0 +1,78 @@
+//! How long the source keeps tombstones. After an outage, a fetcher may be at work before the mirrors' settings have
+//! followed the source's, so it reads them itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::fetcher::Assigned;
+use super::topics::TOPICS_PER_REQUEST;
+use crate::client::configs::DescribedConfig;
+use crate::client::{Client, ClientError};
+use crate::partition::mirror::MirrorRules;
+
+/// Of one connection, by topic.
+#[derive(Default)]
+pub(super) struct TombstoneRetentions(BTreeMap<Arc<str>, Retention>);
+
+/// `None` if the topic is not compacted.
+struct Retention {
+    /// When the source's was read.
+    mirror_ms: Option<i64>,
+    /// Also `None` if the source does not tell.
+    source_ms: Option<i64>,
+}
+
+impl TombstoneRetentions {
+    /// Reads those that are unknown, or whose mirror has another one by now.
+    pub fn refresh(
+        &mut self,
+        client: &mut Client,
+        assignment: &[Assigned],
+    ) -> Result<(), ClientError> {
+        let mut names = BTreeSet::new();
+        for assigned in assignment {
+            let mirror_ms = assigned.rules.tombstone_retention_ms;
+            if self
+                .0
+                .get(&assigned.topic)
+                .is_none_or(|it| it.mirror_ms != mirror_ms)
+            {
+                let unread = Retention {
+                    mirror_ms,
+                    source_ms: None,
+                };
+                self.0.insert(Arc::clone(&assigned.topic), unread);
+                names.insert(&*assigned.topic);
+            }
+        }
+        for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
+            for (topic, configs) in client.describe_topics_configs(names)? {
+                if let Some(retention) = self.0.get_mut(topic.as_str()) {
+                    retention.source_ms = retention_ms(&configs.unwrap_or_default());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// With the shorter of both sides' retentions.
+    pub fn rules_of(&self, assigned: &Assigned) -> MirrorRules {
+        let ours = assigned.rules.tombstone_retention_ms;
+        let theirs = self.0.get(&assigned.topic).and_then(|it| it.source_ms);
+        MirrorRules {
+            tombstone_retention_ms: ours.into_iter().chain(theirs).min(),
+            ..assigned.rules
+        }
+    }
+}
+
+fn retention_ms(configs: &[DescribedConfig]) -> Option<i64> {
+    let value = |name: &str| {
+        configs
+            .iter()
+            .find(|it| it.name == name)
+            .and_then(|it| it.value.as_deref())
+    };
+    value("cleanup.policy").filter(|it| it.contains("compact"))?;
+    value("delete.retention.ms")?.parse().ok()
+}
