@@ -27,6 +27,10 @@ SOURCE_SETTINGS = {
     "broker.session.timeout.ms": 4000,
     "broker.heartbeat.interval.ms": 500,
 }
+OPEN_AUTHORIZER: dict[str, object] = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+}
 
 
 class Source(ApacheKafka):
@@ -240,7 +244,6 @@ def copy_and_promote(move: Move, protocols: list[str]) -> None:
         check(*offsets, "the committed offsets")
         rest = move.consume(target, protocol, len(places) - len(first))
         assert sorted(first + rest) == places, f"the group `{protocol}` reads each record once"
-    # Both clusters count producer ids from 0.
     for topic in ["codecs", "paid", "trimmed"] * 3:
         before = size(move.read(target, topic))
         move.produce(target, topic, 100)
@@ -312,6 +315,39 @@ def secured_failover(move: Move, home: Path) -> None:
     for log in Path(target.home).glob("*log"):
         assert SECRET not in log.read_text(), f"a secret is in {log}"
     print("  over SASL_SSL, with ACLs and quotas; the failover aborts what was open")
+
+
+def fence_and_quota(move: Move) -> None:
+    source, target = move.source, move.target
+
+    def add_acl(permission: str, operation: str) -> None:
+        words = ["--add", f"--{permission}-principal", "User:*", "--operation", operation]
+        at = ["--bootstrap-server", source.bootstrap]
+        move.kafka.tool("org.apache.kafka.tools.AclCommand", *at, *words, "--topic", "fenced")
+
+    def is_fenced() -> bool:
+        answer = move.program.ask("produce", at=source.bootstrap, topic="fenced", count=1)
+        return "TopicAuthorization" in answer.get("error", "")
+
+    for topic in ["fenced", "stalled"]:
+        move.create(topic, 1)
+        move.produce(source, topic, 100)
+    move.link("create", "--source", source.bootstrap)
+    add_acl("allow", "All")
+    add_acl("deny", "Write")
+    wait_for(is_fenced, "the fence", 30)
+    move.link("promote", "--yes", "--topic", "fenced")
+    move.wait_until_same("fenced", "stalled")
+    print("  the fence stops producers, and not the link")
+
+    move.ringmain(source, "quota", "set", "--client-id", "ringmain-link", "--consumer-byte-rate", 100)
+    move.wait_for_status(lambda it: "quota" in json.dumps(it), "the quota")
+    move.produce(source, "stalled", 2000)
+    move.wait_for_status(lambda it: it["problems"] and it["lag"], "the stall")
+    report = move.link("failover", "--yes")
+    lost = size(move.read(source, "stalled")) - size(move.read(target, "stalled"))
+    assert lost > 0 and f"lost: {lost:,} records" in report, report
+    print("  the failover of a stalled link reports its loss")
 
 
 def streams(move: Move, home: Path) -> None:
