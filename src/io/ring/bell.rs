@@ -18,6 +18,8 @@ use std::thread::{self, ThreadId};
 
 use rustix::event::EventfdFlags;
 
+use crate::base::sync::lock;
+
 /// An executor's.
 #[derive(Debug)]
 pub struct Bell {
@@ -125,7 +127,7 @@ impl Bell {
 
 /// Wakes a task from any thread.
 struct Caller {
-    task: Waker,
+    task: Mutex<Waker>,
     bell: Arc<Bell>,
 }
 
@@ -135,29 +137,44 @@ impl Wake for Caller {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
+        let task = lock(&self.task);
         if thread::current().id() == self.bell.owner {
-            self.task.wake_by_ref();
+            task.wake_by_ref();
         } else {
-            self.bell.ring(&self.task);
+            self.bell.ring(&task);
         }
     }
 }
 
 /// The same future, which other threads wake. Without this they are noticed a little later, after
 /// [`WAIT_MAX`](super::WAIT_MAX) at most.
+///
+/// The future gets the same waker in every poll. A flume receiver that was woken for a message which another receiver
+/// took wakes each new waker at once, so its task would spin until the next message.
 pub async fn across_threads<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
+    let mut cached: Option<(Arc<Caller>, Waker)> = None;
     poll_fn(|context| {
         let ring = super::CURRENT.with_borrow(Clone::clone);
         let Some(ring) = ring else {
             return future.as_mut().poll(context);
         };
-        let caller = Caller {
-            task: context.waker().clone(),
-            bell: Arc::clone(&ring.bell),
+        let waker = match &cached {
+            Some((caller, waker)) if Arc::ptr_eq(&caller.bell, &ring.bell) => {
+                lock(&caller.task).clone_from(context.waker());
+                waker
+            }
+            _ => {
+                let caller = Arc::new(Caller {
+                    task: Mutex::new(context.waker().clone()),
+                    bell: Arc::clone(&ring.bell),
+                });
+                // `will_wake` compares vtable addresses, and only clones are certain to share theirs.
+                let original = Waker::from(Arc::clone(&caller));
+                &cached.insert((caller, original.clone())).1
+            }
         };
-        let waker = Waker::from(Arc::new(caller));
-        future.as_mut().poll(&mut Context::from_waker(&waker))
+        future.as_mut().poll(&mut Context::from_waker(waker))
     })
     .await
 }
@@ -245,11 +262,32 @@ mod tests {
         let bell = Arc::new(Bell::new().unwrap());
         let (task, wakes) = counted();
         let caller = Caller {
-            task,
+            task: Mutex::new(task),
             bell: Arc::clone(&bell),
         };
         Waker::from(Arc::new(caller)).wake();
         assert_eq!((wakes(), take(&bell)), (1, 0));
+    }
+
+    #[test]
+    fn a_receiver_whose_message_another_one_took_sleeps_until_the_next() {
+        run(|| async {
+            current().unwrap();
+            let (sender, receiver) = flume::unbounded();
+            let mut next = pin!(across_threads(receiver.recv_async()));
+            let mut poll = |waker: &Waker| next.as_mut().poll(&mut Context::from_waker(waker));
+            let ((first, first_wakes), (second, second_wakes)) = (counted(), counted());
+            assert!(poll(&first).is_pending());
+            sender.send(1).unwrap();
+            assert_eq!(receiver.drain().count(), 1);
+            assert!(poll(&first).is_pending());
+            assert!(poll(&second).is_pending());
+            assert_eq!((first_wakes(), second_wakes()), (1, 0));
+
+            sender.send(2).unwrap();
+            assert_eq!((first_wakes(), second_wakes()), (1, 1));
+            assert_eq!(poll(&second), Poll::Ready(Ok(2)));
+        });
     }
 
     #[test]
