@@ -2,11 +2,16 @@
 
 use kafka_protocol::messages::FindCoordinatorRequest;
 
+use crate::harness::network::Network;
+use crate::harness::node::CONTROLLER_PORT;
 use crate::harness::{Cluster, wait_equal, wait_for};
 use crate::support::batch::Batch;
 use crate::support::calls::{describe_topic, text};
 use crate::support::groups::{alter_configs_request, own_configs};
-use crate::support::share::{ACCEPT, Member, REJECT, reset_request, start_offset};
+use crate::support::share::{
+    ACCEPT, Member, REJECT, heartbeat_request, reset_request, start_offset,
+};
+use crate::support::skip;
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "jobs";
@@ -151,4 +156,41 @@ fn dead_letters_reach_another_node_and_a_topic_that_is_created_for_them() {
         values.dedup();
         assert_eq!(values, ["b"], "{letters}");
     }
+}
+
+#[test]
+fn a_leader_with_older_metadata_starts_where_the_confirmed_config_says() {
+    let network = match Network::enter(3) {
+        Ok(network) => network,
+        Err(reason) => return skip::unsupported(&skip::current_test(), &reason),
+    };
+    let mut cluster = Cluster::configure(3, Some(&network), LONG_LOCKS);
+    cluster.revive();
+    cluster.wait_healthy();
+    let (coordinator, controller) = (coordinator(&cluster, GROUP), cluster.controller());
+    let leader = (1..=3)
+        .find(|it| ![coordinator, controller].contains(it))
+        .unwrap();
+    let wire = &mut cluster[coordinator].wire();
+    wait_equal("a member", 0, || {
+        wire.call(1, &heartbeat_request(GROUP, "one", 0, TOPIC))
+            .error_code
+    });
+    cluster.create(TOPIC, &[leader], &[]);
+    cluster.append(TOPIC, &Batch::of(&["a", "b"]));
+    let mut one = member(&cluster, GROUP, "one", TOPIC);
+
+    for from in (1..=3).filter(|it| *it != leader) {
+        network.filter(from, leader, &format!("tcp dport {CONTROLLER_PORT} drop"));
+    }
+    let earliest = [("share.auto.offset.reset", Some("earliest"))];
+    wait_equal("the config", 0, || {
+        wire.call(1, &alter_configs_request(GROUP, &earliest))
+            .responses[0]
+            .error_code
+    });
+    assert_eq!(one.fetch().unwrap_or_default(), []);
+    assert_eq!(start_offset(wire, GROUP), None);
+    network.heal();
+    assert_eq!(one.take(2), [(0, 1), (1, 1)]);
 }

@@ -95,6 +95,17 @@ impl Queue {
             .error_code
     }
 
+    /// A `ringmain` command that must succeed; `line` is split at spaces.
+    fn run(&self, line: &str) -> String {
+        let output = Command::new(broker_binary())
+            .args(line.split(' '))
+            .env("RINGMAIN_BOOTSTRAP", self.broker.bootstrap())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     fn start_offset(&self) -> i64 {
         start_offset(&mut self.broker.wire(), GROUP).expect("a start offset")
     }
@@ -245,13 +256,22 @@ fn the_command_drains_a_topic_right_after_a_restart() {
     assert_eq!(member.acknowledge(&[(0, 0, ACCEPT)]), 0);
     queue.broker.kill_and_restart();
     find_coordinator(&mut queue.broker.wire(), GROUP);
-    let output = Command::new(broker_binary())
-        .args(["consume", TOPIC, "--share-group", GROUP])
-        .env("RINGMAIN_BOOTSTRAP", queue.broker.bootstrap())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "b\nc\nd\n");
+    let output = queue.run(&format!("consume {TOPIC} --share-group {GROUP}"));
+    assert_eq!(output, "b\nc\nd\n");
+}
+
+#[test]
+fn added_partitions_are_delivered_from_their_first_record() {
+    let queue = Queue::empty("", &[]);
+    queue.append(&Batch::of(&["before the group"]));
+    let consume = format!("consume {TOPIC} --share-group {GROUP}");
+    assert_eq!(queue.run(&consume), "");
+    for (added, options) in [(1, ""), (2, " --from -1")] {
+        queue.run(&format!("topic alter {TOPIC} --partitions {}", added + 1));
+        let batch = Batch::of(&["a", "b"]).build();
+        produce_ok(&mut queue.broker.wire(), TOPIC, added, batch);
+        assert_eq!(queue.run(&format!("{consume}{options}")), "a\nb\n");
+    }
 }
 
 /// No request tells a stored level from one that is only offered.

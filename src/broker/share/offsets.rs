@@ -45,13 +45,9 @@ pub(in crate::broker) async fn describe(
     may_use: impl Fn(&str) -> bool,
 ) -> Result<Vec<DescribedTopic>, Refusal> {
     let group = owned(&request.group_id);
-    let positions = broker.shard().inspect_share(&group, |machine, id| {
-        Ok(machine
-            .share_group(id)
-            .into_iter()
-            .flat_map(|it| it.positions())
-            .collect())
-    });
+    let positions = broker
+        .shard()
+        .inspect_share(&group, |machine, id| Ok(machine.share_positions(id)));
     let positions: BTreeMap<PartitionKey, Position> = positions.await.map_err(refusal)?;
     let image = broker.image();
     let mut by_leader: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();

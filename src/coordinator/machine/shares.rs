@@ -1,16 +1,17 @@
 //! The share groups among a partition's groups. [`super::Record`] and [`super::Request`] are closed, so their requests
 //! are methods, and their records are replayed at once and wait, encoded, in [`GroupCoordinator::take_encoded`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::{Group, GroupCoordinator};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::{Offset, PartitionKey, TimestampMs, TopicId};
+use crate::coordinator::consumer::Topic;
 use crate::coordinator::messages::{Decision, Request, Timer, TimerChange};
 use crate::coordinator::share::group::{ENTRY_BYTES, ShareGroup};
-use crate::coordinator::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome};
+use crate::coordinator::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome, Position};
 use crate::coordinator::share::records::{Encoded, ShareRecord};
 use crate::coordinator::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
 use crate::coordinator::{GroupError, Text};
@@ -130,18 +131,39 @@ impl GroupCoordinator {
         key: PartitionKey,
         request: StateRequest,
     ) -> StateResponse {
+        if request.write.is_none()
+            && let Ok(group) = self.share_group(id)
+            && !group.has_partition(key)
+        {
+            // The leader's metadata may be ahead of this node's.
+            let topic = self.share_topic(key.topic_id);
+            let topic = topic.filter(|it| key.partition < it.partition_count);
+            match topic.map(|it| group.track(&it)) {
+                Some(records) if self.budget.has_room((records.len() + 1) * ENTRY_BYTES) => {
+                    self.store_share(id, records)
+                }
+                _ => return StateResponse::Unavailable,
+            }
+        }
         let Ok(group) = self.share_group(id) else {
             return StateResponse::UnknownGroup;
         };
-        // The leader's metadata may be ahead of this node's.
-        let may_add =
-            || self.topics.name_of(key.topic_id).is_some() && self.budget.has_room(ENTRY_BYTES);
-        if request.write.is_none() && !group.has_partition(key) && !may_add() {
-            return StateResponse::Unavailable;
-        }
         let (response, record) = group.access(key, request);
         self.store_share(id, record);
         response
+    }
+
+    /// Includes partitions that were added while the group had no members. Empty for an unknown group.
+    pub(crate) fn share_positions(&self, id: &str) -> BTreeMap<PartitionKey, Position> {
+        let Ok(group) = self.share_group(id) else {
+            return BTreeMap::new();
+        };
+        let added = group.added_positions(|topic| self.share_topic(topic));
+        group.positions().chain(added).collect()
+    }
+
+    fn share_topic(&self, id: TopicId) -> Option<Topic> {
+        self.topics.find(&self.topics.name_of(id)?)
     }
 
     /// Creates the group if necessary. A negative offset leaves the start to `share.auto.offset.reset`.
@@ -155,7 +177,16 @@ impl GroupCoordinator {
         let new = starts
             .iter()
             .filter(|(key, _)| !group.is_some_and(|it| it.has_partition(*key)));
-        if !self.budget.has_room(new.count() * ENTRY_BYTES) {
+        let empty = ShareGroup::default();
+        let topics: BTreeSet<_> = starts.iter().map(|(key, _)| key.topic_id).collect();
+        let topics = topics.into_iter().filter_map(|it| self.share_topic(it));
+        let tracked: Vec<_> = topics
+            .flat_map(|it| group.unwrap_or(&empty).track(&it))
+            .collect();
+        if !self
+            .budget
+            .has_room((new.count() + tracked.len()) * ENTRY_BYTES)
+        {
             return Err(GroupError::NotAvailable);
         }
         let created = group.is_none().then_some(ShareRecord::Group(Some(0)));
@@ -169,7 +200,7 @@ impl GroupCoordinator {
                 }),
             )
         });
-        self.store_share(id, created.into_iter().chain(reset));
+        self.store_share(id, created.into_iter().chain(tracked).chain(reset));
         Ok(())
     }
 

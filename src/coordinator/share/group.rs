@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::assignor::{Assignment, assign};
 use super::messages::{Beat, Description, Heartbeat, JOINS, LEAVES, Outcome, Position};
 use super::records::{Member, ShareRecord};
-use super::state::{StateRequest, StateResponse, StoredPartition, StoredRun};
-use crate::base::{PartitionIndex, PartitionKey, TopicId};
+use super::state::{Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun};
+use crate::base::{Offset, PartitionIndex, PartitionKey, TopicId};
 use crate::coordinator::consumer::{Topic, Topics};
 use crate::coordinator::{GroupError, Text};
 
@@ -139,8 +139,50 @@ impl ShareGroup {
         })
     }
 
+    /// Of the partitions that were added to its topics, and that [`Self::track`] has not stored yet.
+    pub fn added_positions(
+        &self,
+        find: impl Fn(TopicId) -> Option<Topic>,
+    ) -> Vec<(PartitionKey, Position)> {
+        let ids: BTreeSet<TopicId> = self.partitions.keys().map(|it| it.topic_id).collect();
+        let mut added = Self::default();
+        for topic in ids.into_iter().filter_map(find) {
+            for record in self.track(&topic) {
+                added.replay(record);
+            }
+        }
+        added.positions().collect()
+    }
+
     pub fn has_partition(&self, key: PartitionKey) -> bool {
         self.partitions.contains_key(&key)
+    }
+
+    /// The records that make the group know all partitions of `topic`.
+    ///
+    /// The group knows a topic up to its highest partition with an entry. A new topic gets an empty entry for its last
+    /// partition, and `share.auto.offset.reset` applies. Partitions that are added later start at offset 0, as in Kafka,
+    /// since producers may find them before the members do.
+    pub fn track(&self, topic: &Topic) -> Vec<ShareRecord> {
+        let key = |partition| PartitionKey {
+            topic_id: topic.id,
+            partition,
+        };
+        let mut known = self.partitions.range(key(0)..=key(PartitionIndex::MAX));
+        let (first, snapshot) = match known.next_back() {
+            Some((last, _)) => (
+                last.partition.saturating_add(1),
+                Some(Snapshot::at(Offset::ZERO)),
+            ),
+            None => ((topic.partition_count - 1).max(0), None),
+        };
+        let stored = StoredPartition {
+            snapshot,
+            ..StoredPartition::default()
+        };
+        (first..topic.partition_count)
+            .map(|index| ShareRecord::Partition(key(index), Some(stored.clone())))
+            .collect()
     }
 
     /// Forgets the state of some partitions.
@@ -204,8 +246,14 @@ impl ShareGroup {
         }
         let has_new_topics = known.is_none_or(|it| it.topics != member.topics);
         let mut records = Vec::new();
-        if self.retarget(id, &member, has_new_topics, topics, has_room)? {
+        if self.retarget(id, &member, has_new_topics, topics, &has_room)? {
             records.push(ShareRecord::Group(Some(self.target.epoch)));
+            let subscribed = self.target.topics.values();
+            let tracked: Vec<_> = subscribed.flat_map(|it| self.track(it)).collect();
+            // Otherwise the partitions' loads do it, and wait for memory.
+            if has_room(tracked.len() * ENTRY_BYTES) {
+                records.extend(tracked);
+            }
         }
         if member.epoch != self.target.epoch {
             // The epoch that the member is known to have, however many responses get lost.

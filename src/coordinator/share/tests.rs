@@ -119,6 +119,35 @@ impl Fixture {
         self.machine.access_share_state(&self.group, KEY, request)
     }
 
+    /// The start offset that a leader loads; `None` leaves it to `share.auto.offset.reset`.
+    fn load(&mut self, partition: i32) -> Result<Option<i64>, StateResponse> {
+        let fence = Fence {
+            leader_epoch: LeaderEpoch(0),
+            broker_epoch: 0,
+            load: 0,
+        };
+        let (key, request) = (
+            PartitionKey { partition, ..KEY },
+            StateRequest { fence, write: None },
+        );
+        match self.machine.access_share_state(&self.group, key, request) {
+            StateResponse::Loaded(stored) => Ok(stored.snapshot.map(|it| it.start.0)),
+            other => Err(other),
+        }
+    }
+
+    fn reset(&mut self, partition: i32, start: i64) {
+        let starts = [(PartitionKey { partition, ..KEY }, Offset(start))];
+        self.machine
+            .reset_share_offsets(&self.group, &starts)
+            .unwrap();
+    }
+
+    fn visit(&mut self) {
+        self.told("a", 0);
+        self.told("a", -1);
+    }
+
     fn start(&self) -> Option<i64> {
         let mut positions = self.machine.share_group("g").unwrap().positions();
         positions.next().map(|(_, it)| it.start.0)
@@ -220,6 +249,56 @@ fn only_the_last_load_writes_until_a_reset() {
     );
     it.fail_over();
     assert_eq!((it.machine.group_count(), it.budget.used_bytes()), (0, 0));
+}
+
+#[test]
+fn only_partitions_that_are_added_to_a_known_topic_start_at_zero() {
+    type Step = fn(&mut Fixture);
+    let delete_offsets: Step = |it| {
+        let topics = [KEY.topic_id].into();
+        it.machine.delete_share_offsets(&it.group, &topics).unwrap();
+    };
+    // Before and after the topic grows from two partitions to four.
+    let rows: [(Step, Step, [Option<i64>; 4]); 5] = [
+        (
+            Fixture::visit,
+            Fixture::visit,
+            [None, None, Some(0), Some(0)],
+        ),
+        (Fixture::visit, |_| {}, [None, None, Some(0), Some(0)]),
+        (
+            |it| it.reset(0, 5),
+            |it| it.reset(3, 7),
+            [Some(5), None, Some(0), Some(7)],
+        ),
+        (Fixture::visit, delete_offsets, [None; 4]),
+        (|_| {}, Fixture::visit, [None; 4]),
+    ];
+    for (row, (before, after, starts)) in rows.into_iter().enumerate() {
+        for order in [[0, 1, 2, 3], [3, 2, 1, 0]] {
+            let mut it = Fixture::new();
+            before(&mut it);
+            it.fail_over();
+            it.machine.set_topics(Arc::new(OneTopic(4)));
+            after(&mut it);
+            assert_eq!(it.load(4), Err(StateResponse::Unavailable));
+            let described = it.machine.share_positions("g").into_values();
+            assert!(
+                described
+                    .map(|it| it.start.0)
+                    .eq(starts.into_iter().flatten()),
+                "row {row}"
+            );
+            for index in order {
+                assert_eq!(
+                    it.load(index),
+                    Ok(starts[index as usize]),
+                    "row {row}, partition {index}"
+                );
+            }
+            it.fail_over();
+        }
+    }
 }
 
 /// The target assignment is not stored, and only members are charged for it.

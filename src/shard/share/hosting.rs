@@ -75,9 +75,20 @@ pub(super) fn isolation(config: &ShareConfig) -> Isolation {
 }
 
 /// `None` while a new leader is not sure of its high watermark.
-fn known_end(replica: &Replica, config: &ShareConfig) -> Option<Offset> {
+fn known_end(replica: &Replica, isolation: Isolation) -> Option<Offset> {
     replica.confirmed_high_watermark()?;
-    Some(replica.visible_end(isolation(config)))
+    Some(replica.visible_end(isolation))
+}
+
+/// Resolves when the shard has all metadata changes that any node has confirmed. That needs the quorum.
+async fn await_current_image(shard: &Shard) {
+    if shard.partitions().config().cluster().is_clustered()
+        && let Some(control) = shard.shares().control.get()
+    {
+        while Box::pin(control.await_current_image()).await.is_err() {
+            executor::sleep(RETRY_PAUSE).await;
+        }
+    }
 }
 
 impl Hosted {
@@ -253,8 +264,10 @@ impl Hosted {
             load: shard.share_sessions().next_id(),
         };
         // Before the load, so that `latest` misses nothing that is produced meanwhile.
-        let config = shard.share_config(&self.group);
-        let latest = known_end(&self.replica(shard)?, &config);
+        let [stable_end, high_watermark] = {
+            let replica = self.replica(shard)?;
+            [Isolation::Committed, Isolation::HighWatermark].map(|it| known_end(&replica, it))
+        };
         let (fence, stored) = loop {
             let fence = next_fence();
             let request = StateRequest { fence, write: None };
@@ -269,6 +282,15 @@ impl Hosted {
                     executor::sleep(RETRY_PAUSE).await
                 }
             }
+        };
+        // The group's configs may have been set a moment ago on another node, and the start offset is final.
+        if stored.snapshot.is_none() || stored.fence.is_none() {
+            await_current_image(shard).await;
+        }
+        let config = shard.share_config(&self.group);
+        let latest = match config.reads_committed {
+            true => stable_end,
+            false => high_watermark,
         };
         let first_start = loop {
             let found = match &stored.snapshot {
@@ -301,7 +323,7 @@ impl Hosted {
         /// The first version of ListOffsets that waits for the object store.
         const VERSION: i16 = 10;
         let replica = self.replica(shard)?;
-        let known_end = known_end(&replica, config);
+        let known_end = known_end(&replica, isolation(config));
         let age_ms = match config.offset_reset {
             OffsetReset::Earliest => return Ok(Some(replica.earliest_offset())),
             OffsetReset::Latest => return Ok(latest.or(known_end)),
