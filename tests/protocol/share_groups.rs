@@ -21,7 +21,7 @@ use crate::support::groups::{
     alter_configs_request, commit, find_coordinator, group_id, join_request,
 };
 use crate::support::share::{
-    ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, acknowledge_request, fetch_request,
+    ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, acknowledge_request, acquired, fetch_request,
     heartbeat_request, reset_request, start_offset,
 };
 use crate::support::waiting::{wait_equal, wait_for, wait_until};
@@ -246,6 +246,51 @@ fn a_member_that_acknowledges_explicitly_reads_every_partition_even_if_it_is_slo
                 .ok_or(counts)
         });
     }
+}
+
+/// The member fails on every response with the poison record. Partition 4 gets a new record before each fetch.
+#[test]
+fn a_poison_record_is_archived_without_records_of_other_partitions() {
+    const POISON: (i32, i64) = (1, 1);
+    let queue = Queue::empty("", &[]);
+    let wire = &mut queue.broker.wire();
+    let topic = create_topic_with(wire, "wide", 5, &[]);
+    let mut unfinished = Vec::new();
+    for partition in 0..4 {
+        produce_ok(wire, "wide", partition, Batch::of(&["a"; 4]).build());
+        unfinished.extend((0..4).map(|offset| (partition, offset)));
+    }
+    let reset = wire.call(0, &reset_request(GROUP, "wide", &[0; 5]));
+    assert_eq!(reset.error_code, 0);
+    let mut epochs = 0..;
+    let mut session = || (GROUP, "one", epochs.next().unwrap());
+    wait_until("all records are finished", || {
+        produce_ok(wire, "wide", 4, Batch::of(&["new"]).build());
+        let mut request = fetch_request(session(), topic, 0);
+        let first = request.topics[0].partitions[0].clone();
+        let others = (1..5).map(|it| first.clone().with_partition_index(it));
+        request.topics[0].partitions.extend(others);
+        let (response, mut records) = (wire.call(1, &request), Vec::new());
+        for it in response.responses.iter().flat_map(|it| &it.partitions) {
+            let own = acquired(it).into_iter();
+            records.extend(own.map(|(offset, count)| ((it.partition_index, offset), count)));
+        }
+        let fails = records.iter().any(|it| it.0 == POISON);
+        for &((partition, offset), count) in &records {
+            assert!(count < 5 || records.len() == 1, "{records:?}");
+            let ranges = [(offset, offset, if fails { RELEASE } else { ACCEPT })];
+            let response = wire.call(
+                1,
+                &acknowledge_request(session(), topic, partition, &ranges),
+            );
+            assert_eq!(response.responses[0].partitions[0].error_code, 0);
+            if !fails || count == 5 {
+                unfinished.retain(|it| *it != (partition, offset));
+            }
+        }
+        unfinished.is_empty()
+    });
+    assert_eq!(queue.broker.metric("share_exhausted_records_total"), 1);
 }
 
 #[test]

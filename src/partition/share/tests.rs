@@ -64,6 +64,7 @@ fn demand(holder: u64, records_max: i64, is_exact: bool) -> Demand {
         holder: Holder(holder),
         records_max,
         is_exact,
+        has_records: false,
     }
 }
 
@@ -258,6 +259,48 @@ fn records_that_keep_failing_are_delivered_in_smaller_groups_and_at_last_alone()
     let expected = [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4)].into_iter();
     let expected = expected.chain(alone(0)).chain([(4, 7, 4)]).chain(alone(4));
     assert_eq!(deliveries, expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn records_that_keep_failing_do_not_join_a_response_that_has_others() {
+    let (config, log) = (ShareConfig::with(&[]), [span(0, 1, true)]);
+    let mut window = Window::load(&Snapshot::at(Offset::ZERO), Offset(1));
+    let alone = demand(0, 99, false);
+    let joining = Demand {
+        has_records: true,
+        ..alone
+    };
+    for count in 1..=5 {
+        let joined = fetch(&mut window.clone(), &log, joining, 0, &config);
+        assert_eq!(joined.is_empty(), count > 3, "{count}");
+        assert_eq!(fetch(&mut window, &log, alone, 0, &config), [(0, count)]);
+        window.release_all(Holder(0), &config);
+    }
+}
+
+#[test]
+fn the_last_delivery_is_alone_at_every_limit() {
+    for deliveries_max in 2..=10 {
+        let config = ShareConfig {
+            deliveries_max,
+            ..config(10)
+        };
+        let mut window = held_window(&config);
+        while window.release_all(Holder(0), &config) {
+            let got = fetch(
+                &mut window,
+                &[span(0, 10, true)],
+                demand(0, 99, false),
+                0,
+                &config,
+            );
+            assert!(
+                got.len() == 1 || got.iter().all(|it| it.1 < deliveries_max),
+                "{got:?}"
+            );
+        }
+        assert_eq!(window.start(), Offset(10));
+    }
 }
 
 #[test]

@@ -59,6 +59,18 @@ pub(crate) struct Demand {
     pub records_max: i64,
     /// Otherwise `records_max` and the window's limit are rounded up to the end of a batch.
     pub is_exact: bool,
+    /// The response has records already, so it takes no [suspects](is_suspect).
+    pub has_records: bool,
+}
+
+/// Whether a record has failed so often that it may be what crashes its consumers. Its next delivery shares a response
+/// only with records of its own partition that have failed as often.
+pub(crate) fn is_suspect(failed_deliveries: i16, config: &ShareConfig) -> bool {
+    failed_deliveries >= suspect_threshold(config)
+}
+
+fn suspect_threshold(config: &ShareConfig) -> i16 {
+    (config.deliveries_max - config.deliveries_max / 2).max(1)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -91,8 +103,7 @@ impl Run {
     /// How many of these records one delivery may have, once they have failed often. As in Kafka, it halves with each
     /// attempt and the last one is alone, so that a record that crashes its consumer is archived without its neighbours.
     fn redelivery_limit(&self, config: &ShareConfig) -> Option<i64> {
-        let threshold = (config.deliveries_max - config.deliveries_max / 2).max(2);
-        let halvings = u32::try_from(self.delivery_count - threshold).ok()? + 1;
+        let halvings = u32::try_from(self.delivery_count - suspect_threshold(config)).ok()? + 1;
         let size = self.first_delivery_size.checked_shr(halvings).unwrap_or(0);
         let is_last = self.delivery_count >= config.deliveries_max - 1;
         Some(if is_last { 1 } else { size.max(1).into() })
@@ -199,11 +210,11 @@ impl Window {
         available.map(|it| it.first).or(next)
     }
 
-    pub fn was_delivered(&self, offset: Offset) -> bool {
+    pub fn delivery_count(&self, offset: Offset) -> i16 {
         let run = self
             .runs
             .get(self.runs.partition_point(|it| it.end <= offset));
-        run.is_some_and(|it| it.delivery_count > 0)
+        run.map_or(0, |it| it.delivery_count)
     }
 
     /// Locks available records of `batches`, which a read at `from` has returned. Offsets that it skipped have no records.
@@ -237,6 +248,9 @@ impl Window {
             while let Some(&run) = self.runs.get(index).filter(|it| it.first < end) {
                 if run.state == State::Available && (left > 0 || !is_exact) {
                     let limit = run.redelivery_limit(config);
+                    if limit.is_some() && demand.has_records {
+                        break 'batches;
+                    }
                     let former_count = acquired.last().map(|it| it.delivery_count - 1);
                     if former_count.is_some_and(|it| it != run.delivery_count)
                         && (is_limited || limit.is_some())

@@ -167,6 +167,7 @@ impl Seen {
             is_deliverable: true,
         };
         let demand = Demand {
+            has_records: false,
             holder,
             records_max: 4,
             is_exact: true,

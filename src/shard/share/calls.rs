@@ -15,7 +15,7 @@ use crate::coordinator::Text;
 use crate::io::executor;
 use crate::partition::PartitionError;
 use crate::partition::share::sessions::SessionEnd;
-use crate::partition::share::window::{AcknowledgeError, Demand, Holder};
+use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspect};
 use crate::protocol::share::{Acknowledgement, AcquiredRange};
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
@@ -36,9 +36,8 @@ pub(crate) struct Acquire {
     pub demand: Demand,
     /// If set, nothing is locked: the call only finds out whether so many bytes are available.
     pub bytes_min: Option<usize>,
+    /// The response's first batch may exceed it.
     pub bytes_max: usize,
-    /// Whether the response has no batch yet: then one may exceed `bytes_max`.
-    pub is_first: bool,
     /// A partition keeps its turn, so the later ones are not asked.
     pub is_held_up: bool,
     /// Is woken when a partition that had nothing for it may have, until [`StopWaiting`].
@@ -64,6 +63,8 @@ pub(crate) struct Acquired {
     pub lease_wait: Duration,
     /// The watcher is registered.
     pub is_watched: bool,
+    /// Its next records are [suspects](is_suspect). Either they end the response, or they wait for one that is empty.
+    pub has_suspects: bool,
 }
 
 impl Acquired {
@@ -113,17 +114,20 @@ impl Acquire {
         self.demand.records_max <= 0
             || self.bytes_min == Some(0)
             || self.session_end.has_come()
-            || (self.bytes_max == 0 && !self.is_first)
+            || (self.bytes_max == 0 && self.demand.has_records)
     }
 
     pub fn deduct(&mut self, acquired: &Acquired) {
         self.demand.records_max -= acquired.count();
+        if acquired.has_suspects && !acquired.ranges.is_empty() {
+            self.demand.records_max = 0;
+        }
         self.bytes_max = self.bytes_max.saturating_sub(acquired.bytes());
         self.bytes_min = self
             .bytes_min
             .map(|it| it.saturating_sub(acquired.measured_bytes));
-        self.is_first &= acquired.records.is_empty();
-        self.is_held_up |= self.is_first && acquired.keeps_turn;
+        self.demand.has_records |= !acquired.records.is_empty();
+        self.is_held_up |= !self.demand.has_records && acquired.keeps_turn;
     }
 
     async fn acquire(
@@ -155,6 +159,10 @@ impl Acquire {
             return Ok(acquired);
         }
         outcome?;
+        // A watched partition counts as empty, and would lose its turn to be first in a response.
+        if acquired.has_suspects {
+            return Ok(acquired);
+        }
         match hosted.end.borrow().clone() {
             // It was reset, and the next call loads it again.
             Some(ShareError::Acknowledge(_)) => wake(shard.router(), self.watcher),
@@ -204,7 +212,7 @@ impl Acquire {
             let next = hosted.with(shard, |it| {
                 let next = it.window.next_offset(config);
                 let may_follow = |next: &Offset| {
-                    sent_end.is_none_or(|end| end <= *next && !it.window.was_delivered(*next))
+                    sent_end.is_none_or(|end| end <= *next && it.window.delivery_count(*next) == 0)
                 };
                 let next = next.filter(may_follow);
                 it.is_current(self.session_grown_at, self.asked_at)
@@ -219,6 +227,14 @@ impl Acquire {
             };
             hosted.reads.advance(from, config);
             if from >= replica.visible_end(isolation(config)) {
+                return Ok(());
+            }
+            let starts_with_suspect = || {
+                let count = hosted.with(shard, |it| it.window.delivery_count(from));
+                count.is_some_and(|it| is_suspect(it, config))
+            };
+            if demand.has_records && starts_with_suspect() {
+                acquired.has_suspects = true;
                 return Ok(());
             }
             if let Some(enough) = self.bytes_min {
@@ -243,7 +259,7 @@ impl Acquire {
             let wanted = Wanted {
                 records: demand.records_max.min(config.locks_max) as usize,
                 bytes_max: self.bytes_max.saturating_sub(acquired.bytes()),
-                at_least_one: self.is_first && acquired.records.is_empty(),
+                at_least_one: !demand.has_records,
             };
             // Reads are boxed, so that an idle member's call is small.
             let found = match Box::pin(hosted.find_batches(shard, from, wanted, config)).await {
@@ -279,6 +295,8 @@ impl Acquire {
             sent_end = spans.last().map(|it| it.offsets.end);
             acquired.records.extend(found.batches.select(&ranges));
             acquired.ranges.extend(ranges);
+            acquired.has_suspects = is_suspect(last.delivery_count - 1, config);
+            demand.has_records = true;
             demand.records_max = self.demand.records_max - acquired.count();
             // The window may have limited a redelivery on purpose.
             if demand.records_max <= 0
