@@ -112,6 +112,11 @@ struct OwnCounts {
     lag_max: BTreeMap<NodeId, u64>,
 }
 
+/// Why a partition has no leader although the broker of its sole replica runs.
+pub(crate) fn why_sole_replica_is_offline(broker: i32) -> String {
+    format!("its only replica is damaged or on a failed disk; see the log of broker {broker}")
+}
+
 /// Why a partition has no leader, and which brokers to start. `down` are its replicas that are not available.
 pub(crate) fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String {
     let list = |brokers: &[i32]| {
@@ -229,7 +234,9 @@ impl ClusterStatus {
                     self.own_replicas_out_of_sync.push(name());
                 }
                 let own = usize::from(partition.leader == node);
-                if partition.leader == NO_LEADER {
+                if partition.leader == NO_LEADER
+                    || image.has_offline_leader(topic.key(index), partition)
+                {
                     self.leaderless_partitions.push(name());
                 } else if partition.isr.len() < replicas.len() {
                     self.under_replicated_partitions.push(name());

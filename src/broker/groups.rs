@@ -89,8 +89,9 @@ async fn coordinator_of(broker: &Broker, key_type: i8, key: &str) -> Found {
     let index = partition_of_group(key, topic.partitions.len());
     // An error would only make the client ask this node again.
     let successor = broker.successor(topic.key(index), monotonic_now());
-    let leader = successor.or_else(|| Some(topic.partition(index)?.leader));
-    let leader = leader.and_then(|node| broker.view().live_broker(node));
+    let view = broker.view();
+    let leader = successor.or_else(|| view.leader(topic.key(index), topic.partition(index)?).ok());
+    let leader = leader.and_then(|node| view.live_broker(node));
     leader.ok_or(unavailable)
 }
 

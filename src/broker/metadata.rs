@@ -206,7 +206,8 @@ fn known_topic(view: &ClusterView, version: i16, topic: &Arc<TopicImage>) -> Met
             .collect()
     };
     let partitions = topic.partitions.iter().zip(0..).map(|(partition, index)| {
-        let leader = view.leader(partition);
+        let key = topic.key(index);
+        let leader = view.leader(key, partition);
         let error = match leader {
             Err(_) if version < 6 => Some(ResponseError::LeaderNotAvailable),
             Ok(_) if !partition.replicas.iter().all(is_listed) => {
@@ -214,17 +215,13 @@ fn known_topic(view: &ClusterView, version: i16, topic: &Arc<TopicImage>) -> Met
             }
             _ => leader.err(),
         };
-        let key = PartitionKey {
-            topic_id: topic.id,
-            partition: index,
-        };
         MetadataResponsePartition::default()
             .with_error_code(error.map_or(0, |error| error.code()))
             .with_partition_index(index)
             .with_leader_id(BrokerId(leader.unwrap_or(NO_LEADER).0))
             .with_leader_epoch(partition.leader_epoch.0)
             .with_replica_nodes(listed(&partition.replicas))
-            .with_isr_nodes(listed(&partition.isr))
+            .with_isr_nodes(listed(view.isr(key, partition)))
             .with_offline_replicas(broker_ids(&view.offline_replicas(key, partition)))
     });
     MetadataResponseTopic::default()
@@ -401,12 +398,12 @@ fn described_partitions(
         };
         DescribeTopicPartitionsResponsePartition::default()
             .with_partition_index(index)
-            .with_leader_id(BrokerId(view.leader(partition).unwrap_or(NO_LEADER).0))
+            .with_leader_id(BrokerId(view.leader(key, partition).unwrap_or(NO_LEADER).0))
             .with_leader_epoch(partition.leader_epoch.0)
             .with_replica_nodes(broker_ids(&partition.replicas))
-            .with_isr_nodes(broker_ids(&partition.isr))
+            .with_isr_nodes(broker_ids(view.isr(key, partition)))
             .with_offline_replicas(broker_ids(&view.offline_replicas(key, partition)))
-            .with_eligible_leader_replicas(Some(broker_ids(&view.image.eligible_leaders(key))))
+            .with_eligible_leader_replicas(Some(broker_ids(&view.eligible_leaders(key, partition))))
             .with_last_known_elr(Some(Vec::new()))
     };
     topic

@@ -138,6 +138,7 @@ impl Broker {
         ClusterView {
             image: self.image(),
             listener: self.listener.as_deref(),
+            shard: Some(&self.shard),
         }
     }
 

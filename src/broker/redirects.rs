@@ -50,6 +50,7 @@ impl Redirects {
         let view = std::cell::LazyCell::new(|| ClusterView {
             image: Arc::new(replicas.image()),
             listener: self.listener.as_deref(),
+            shard: Some(&self.shard),
         });
         let mut hints = LeaderHints::default();
         for (place, (topic, index, code)) in partitions.enumerate() {
@@ -57,7 +58,8 @@ impl Redirects {
                 && let Some(topic) = find_topic(&view.image, topic)
                 && let Some(partition) = topic.partition(index)
                 && !self.shard.is_cut_off(topic.key(index))
-                && let Some(leader) = view.live_broker(partition.leader)
+                && let Ok(leader) = view.leader(topic.key(index), partition)
+                && let Some(leader) = view.live_broker(leader)
             {
                 hints
                     .leaders

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use super::errors::ResponseError;
 use crate::base::NodeId;
 use crate::cluster::{BrokerImage, MetadataImage, PartitionImage};
+use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
 
 pub(super) struct ClusterView<'a> {
     pub image: Arc<MetadataImage>,
     /// `None` stands for each node's first client listener.
     pub listener: Option<&'a str>,
+    /// Knows this node's failed disks. On a node that runs alone, the image never has them.
+    pub shard: Option<&'a Shard>,
 }
 
 impl ClusterView<'_> {
@@ -38,23 +41,58 @@ impl ClusterView<'_> {
             .unwrap_or(NodeId(-1))
     }
 
-    pub fn leader(&self, partition: &PartitionImage) -> Result<NodeId, ResponseError> {
+    pub fn leader(
+        &self,
+        key: PartitionKey,
+        partition: &PartitionImage,
+    ) -> Result<NodeId, ResponseError> {
         let leader = self
             .image
             .broker(partition.leader)
-            .filter(|node| !node.fenced);
+            .filter(|node| !node.fenced && !self.has_offline_leader(key, partition));
         let leader = leader.ok_or(ResponseError::LeaderNotAvailable)?;
         self.address(leader)
             .map(|_| leader.id)
             .ok_or(ResponseError::ListenerNotFound)
     }
 
+    pub fn isr<'p>(&self, key: PartitionKey, partition: &'p PartitionImage) -> &'p [NodeId] {
+        match self.has_offline_leader(key, partition) {
+            true => &[],
+            false => &partition.isr,
+        }
+    }
+
+    pub fn eligible_leaders(&self, key: PartitionKey, partition: &PartitionImage) -> Vec<NodeId> {
+        match self.has_offline_leader(key, partition) {
+            true => vec![partition.leader],
+            false => self.image.eligible_leaders(key),
+        }
+    }
+
     pub fn offline_replicas(&self, key: PartitionKey, partition: &PartitionImage) -> Vec<NodeId> {
+        if self.has_offline_leader(key, partition) {
+            return vec![partition.leader];
+        }
         let offline = self.image.offline_replicas(key);
         let replicas = partition.replicas.iter().copied();
         replicas
             .filter(|id| offline.contains(id) || !self.is_live(*id))
             .collect()
+    }
+
+    /// Whether the partition's sole replica is offline. That is shown like the failure of any last in-sync replica.
+    fn has_offline_leader(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
+        let is_on_failed_disk = |shard: &Shard| {
+            let dirs = shard.partitions().log_dirs();
+            dirs.has_failures()
+                && partition.leader == shard.partitions().config().node_id
+                && (shard.router().routes().dir_of(key))
+                    .is_some_and(|dir| dirs.get(dir).failure().is_some())
+        };
+        partition.replicas.len() == 1
+            && (self.image.has_offline_leader(key, partition)
+                || self.shard.is_some_and(is_on_failed_disk))
     }
 
     fn broker(&self, id: NodeId) -> Option<BrokerImage> {
@@ -126,6 +164,7 @@ mod tests {
         let view = ClusterView {
             image: Arc::new(image),
             listener: Some("A"),
+            shard: None,
         };
         assert_eq!(
             view.brokers()
@@ -135,15 +174,15 @@ mod tests {
         );
         assert_eq!(view.live_broker(NodeId(1)), None);
         assert_eq!(view.admin_broker(NodeId(1)), NodeId(3));
-        let leader = |node| view.leader(&PartitionImage::new(vec![NodeId(node)]));
-        assert_eq!(leader(-1), Err(ResponseError::LeaderNotAvailable));
-        assert_eq!(leader(1), Err(ResponseError::LeaderNotAvailable));
-        assert_eq!(leader(2), Err(ResponseError::ListenerNotFound));
-        assert_eq!(leader(3), Ok(NodeId(3)));
         let key = PartitionKey {
             topic_id: TopicId::ZERO,
             partition: 0,
         };
+        let leader = |node| view.leader(key, &PartitionImage::new(vec![NodeId(node)]));
+        assert_eq!(leader(-1), Err(ResponseError::LeaderNotAvailable));
+        assert_eq!(leader(1), Err(ResponseError::LeaderNotAvailable));
+        assert_eq!(leader(2), Err(ResponseError::ListenerNotFound));
+        assert_eq!(leader(3), Ok(NodeId(3)));
         let partition = PartitionImage::new([1, 2, 3].map(NodeId).into());
         assert_eq!(view.offline_replicas(key, &partition), [1, 2].map(NodeId));
     }

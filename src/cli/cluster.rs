@@ -10,7 +10,7 @@ use super::Failure;
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable, tell};
 use super::reassign::report::running_text;
-use crate::admin::cluster::{BrokerRow, why_leaderless};
+use crate::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
 use crate::admin::disk_problems::DiskProblem;
 use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
@@ -236,10 +236,12 @@ fn report(
     let mut offline: BTreeMap<String, String> = partitions()
         .filter(|(_, partition)| partition.leader.is_none())
         .map(|(topic, partition)| {
-            (
-                format!("{topic}-{}", partition.index),
-                why_leaderless(&partition.replicas, &partition.in_sync, &partition.offline),
-            )
+            let runs = |id| info.brokers.iter().any(|it| it.id == id);
+            let reason = match partition.replicas[..] {
+                [id] if partition.offline == [id] && runs(id) => why_sole_replica_is_offline(id),
+                _ => why_leaderless(&partition.replicas, &partition.in_sync, &partition.offline),
+            };
+            (format!("{topic}-{}", partition.index), reason)
         })
         .collect_compact();
     offline.extend(told.into_iter().map(|it| (it.partition, it.reason)));
@@ -273,7 +275,7 @@ fn report(
     let has_trouble = !offline.is_empty() || !under_replicated.is_empty();
     Report {
         cluster_id: info.cluster_id.clone(),
-        // A damaged partition has a leader all the same.
+        // On a node that runs alone, a damaged partition has a leader all the same.
         is_healthy: (has_trouble || node.is_some()).then_some(!has_trouble),
         controller: info.controller,
         brokers: brokers.collect(),

@@ -109,7 +109,8 @@ enum End {
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let format = line_format(&args)?;
     let mut cluster = args.connect.connect()?;
-    let topic = cluster.led_topic(&args.topic, None)?;
+    let wanted = args.partition.as_ref().map(std::slice::from_ref);
+    let topic = cluster.led_topic(&args.topic, wanted)?;
     let options = ProducerOptions {
         acks: args.acks,
         compression: args.compression.compression(),

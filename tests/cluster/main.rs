@@ -43,6 +43,7 @@ mod scaling;
 mod security;
 mod share_groups;
 mod silent_sockets;
+mod sole_replicas;
 mod startup;
 mod tiering;
 mod versions;

@@ -87,6 +87,9 @@ impl Failover<'_> {
             draft.begin_rebuilds(&former, |node| has_intact_leader && self.has_reported(node));
             draft.hold_out_of_isr(|node| self.is_unwritable(key, node));
             draft.finish_reassignment(|node| self.is_intact(key, node));
+            if let Some(node) = self.offline_sole_replica(key, &draft.partition) {
+                draft.replica_states.offline = vec![node];
+            }
             if draft.partition != *partition || draft.replica_states != former {
                 drafts.insert(key, draft);
             }
@@ -102,6 +105,25 @@ impl Failover<'_> {
                 .iter()
                 .all(|node| self.stays_in_sync(*node, partition) && !self.is_full(key, *node))
             && self.offline(key, partition).is_empty()
+            && self.offline_sole_replica(key, partition).is_none()
+    }
+
+    /// It is listed as offline only so that clients are told. It stays the leader, and needs no election to serve again.
+    /// A registration's report does not count, because a node that runs alone sends no later one.
+    fn offline_sole_replica(
+        &self,
+        key: PartitionKey,
+        partition: &PartitionImage,
+    ) -> Option<NodeId> {
+        let node = partition.leader;
+        if partition.replicas != [node] || self.restarts.contains_key(&node) {
+            return None;
+        }
+        let is_offline = match self.sessions.get(&node).and_then(Session::offline) {
+            Some(reported) => reported.contains(&key),
+            None => self.image.has_offline_leader(key, partition),
+        };
+        is_offline.then_some(node)
     }
 
     /// Whether the replica's disk takes no records at present.

@@ -259,6 +259,12 @@ impl MetadataImage {
             .unwrap_or_default()
     }
 
+    /// Only a sole replica stays the leader while it is offline. To clients and operators, the partition has no leader.
+    pub(crate) fn has_offline_leader(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
+        self.replica_states(key)
+            .is_some_and(|it| it.offline.contains(&partition.leader))
+    }
+
     /// The replicas on fenced brokers, and those that could not be opened.
     pub(crate) fn offline_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
         let reported = self.replica_states(key).map_or(&[][..], |it| &it.offline);

@@ -3,7 +3,9 @@
 use serde::Serialize;
 
 use super::overview::Reports;
-use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, why_leaderless};
+use crate::admin::cluster::{
+    BrokerState, BrokerStatus, ClusterStatus, why_leaderless, why_sole_replica_is_offline,
+};
 use crate::admin::disk_problems::{DiskProblem, DiskState};
 use crate::admin::stats::query::{GrowingLag, NodeOverview};
 use crate::admin::stats::shell_word;
@@ -389,7 +391,11 @@ impl Finder<'_> {
 
 fn leaderless_reason(image: &MetadataImage, cluster: &ClusterStatus, name: &str) -> Option<String> {
     let (topic, index) = name.rsplit_once('-')?;
-    let partition = image.topic(topic)?.partition(index.parse().ok()?)?;
+    let (topic, index) = (image.topic(topic)?, index.parse().ok()?);
+    let partition = topic.partition(index)?;
+    if image.has_offline_leader(topic.key(index), partition) {
+        return Some(why_sole_replica_is_offline(partition.leader.0));
+    }
     let replicas: Vec<i32> = partition.replicas.iter().map(|it| it.0).collect();
     let in_sync: Vec<i32> = partition.isr.iter().map(|it| it.0).collect();
     let fenced = cluster.brokers_in(BrokerState::Fenced).map(|it| it.id);

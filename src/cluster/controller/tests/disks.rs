@@ -74,6 +74,25 @@ fn the_last_copy_on_a_failed_disk_stays_eligible_until_it_is_reported_lost() {
 }
 
 #[test]
+fn a_sole_replica_is_listed_while_it_is_offline_and_never_rebuilt() {
+    let mut cluster = Cluster::new(&[1]);
+    let epoch = cluster.partition().leader_epoch;
+    let is_listed = |it: &Cluster| it.image.has_offline_leader(KEY, &it.partition());
+    cluster.report(1, |it| it.offline.push(KEY));
+    assert!(is_listed(&cluster));
+    cluster.report(1, |it| it.lost.push(KEY));
+    cluster.controller = new_controller();
+    for node in [2, 3, 1] {
+        cluster.heartbeat(node, |_| {});
+        assert!(is_listed(&cluster) && !cluster.awaits_rebuild(1), "{node}");
+    }
+    cluster.report(1, |it| *it = ReplicaReport::default());
+    assert_eq!(cluster.image.replica_states(KEY), None);
+    cluster.expect(1, &[1], &[]);
+    assert_eq!(cluster.partition().leader_epoch, epoch);
+}
+
+#[test]
 fn a_report_of_an_earlier_release_has_no_unwritable_replicas() {
     let report = ReplicaReport {
         offline: vec![KEY],
