@@ -33,8 +33,9 @@ fn runs_get_a_page_and_compare_with_each_other_and_with_a_released_version() {
     let (broker, temp) = (Broker::start(), temp_dir());
     let (at, dir) = (broker.bootstrap(), temp.path());
     for (file, size) in [("a.json", "100"), ("b.json", "200")] {
+        // The rate makes the run last several of the kernel's clock ticks.
         let line = format!(
-            "produce --records 50 --batch-bytes 1 --record-size {size} --json --report DIR/run.html"
+            "produce --records 50 --rate 500 --batch-bytes 1 --record-size {size} --json --report DIR/run.html"
         );
         let runs = [(); 2].map(|()| bench(&at, dir, &line).ok().stdout);
         fs::write(dir.join(file), runs.concat()).unwrap();
@@ -48,6 +49,7 @@ fn runs_get_a_page_and_compare_with_each_other_and_with_a_released_version() {
     ] {
         assert!(page.contains(part), "{part}");
     }
+    assert!(!page.contains("Not measured"));
 
     let compared = bench("", dir, "compare DIR/a.json DIR/b.json --json")
         .ok()

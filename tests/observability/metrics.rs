@@ -170,14 +170,12 @@ fn traffic_is_counted_once_and_survives_a_migration() {
     assert_eq!(stages, [produces, produces, produces, None]);
     assert!(scrape.stage_count("Fetch", "handle") >= Some(3.0));
     assert!(scrape.get(r#"memory_bytes{class="tail_cache"}"#) >= Some(stored));
-    assert!(
-        scrape
-            .starting("log_flush_seconds_total")
-            .iter()
-            .sum::<f64>()
-            > 0.0
-    );
-    assert!(scrape.get("disk_free_bytes") > Some(0.0));
+    wait_until("samples of the flushes and the disk", || {
+        let scrape = Scrape::of(&http);
+        let flushes = scrape.starting("log_flush_seconds_total");
+        flushes.iter().sum::<f64>() > 0.0 && scrape.get("disk_free_bytes") > Some(0.0)
+    });
+    let scrape = Scrape::of(&http);
     assert!(scrape.get("disk_free_bytes") < scrape.get("disk_size_bytes"));
 
     let mut records = 100.0;

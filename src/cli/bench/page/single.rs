@@ -167,6 +167,11 @@ fn long_write(report: &Report) -> Html {
 fn cores(report: &Report) -> Html {
     let usage = report.json().get("usage");
     let shares = usage.and_then(|it| it["resources"]["core_busy_shares"].as_object());
+    if shares.is_some_and(|it| it.is_empty()) {
+        return html!(
+            "<p class='muted'>Not measured: the kernel counts CPU time in ticks of 10 ms. Run for longer.</p>"
+        );
+    }
     let core = |(core, share): (&String, &Value)| Some((core.parse().ok()?, share.as_f64()?));
     let mut cores: Vec<(usize, f64)> = shares.into_iter().flatten().filter_map(core).collect();
     cores.sort_compact_by_key(|it| it.0);
@@ -194,4 +199,20 @@ pub fn load_by_core(cores: &[(usize, f64)]) -> Html {
     };
     let columns: Vec<_> = cores.iter().map(column).collect();
     chart::columns(("Core", "Busy (%)"), 100.0, &[], &columns)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_run_within_one_clock_tick_says_why_it_has_no_load_by_core() {
+        for (shares, expected) in [(json!({}), "Not measured"), (json!({"3": 0.5}), "Core 3")] {
+            let mut report = Report::new("produce", String::new());
+            report.set("usage", json!({"resources": {"core_busy_shares": shares}}));
+            assert!(cores(&report).to_string().contains(expected), "{expected}");
+        }
+    }
 }
