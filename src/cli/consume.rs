@@ -52,7 +52,8 @@ unless --from or its share.auto.offset.reset says otherwise. Without --follow, t
 all records of its partitions are finished, or none has come for five seconds.
 
 In JSON, data that is not valid UTF-8 is printed as {\"base64\":\"...\"}. `ringmain produce --json`
-accepts the same format.")]
+accepts the same format. For such a copy, give --read-committed: aborted records would otherwise
+become committed ones.")]
 pub struct ConsumeArgs {
     /// Topics to read, separated by spaces or commas
     #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
@@ -124,7 +125,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let names = distinct(&args.topics);
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
     let topics = led_topics(&mut cluster, &names, wanted)?;
-    let mut printing = Printing::new(&names, &args.format(), args.count)?;
+    let mut printing = Printing::new(&names, &args.format(), args.count, args.read_committed)?;
     if let Some(group) = &args.group {
         return read_in_group(&args, group, &mut cluster, &names, &mut printing);
     }

@@ -40,8 +40,8 @@ Examples:
   ringmain produce orders < lines.txt
   echo 'user-7:paid' | ringmain produce orders --key-separator :
   echo '{\"key\":\"user-7\",\"value\":null}' | ringmain produce users --format json
-  ringmain consume orders --json | ringmain produce copy --json
-  ringmain consume orders --json | ringmain produce wider --json --repartition
+  ringmain consume orders --read-committed --json | ringmain produce copy --json
+  ringmain consume orders --read-committed --json | ringmain produce wider --json --repartition
 
 Lines end with LF, CRLF or CR. A byte order mark is removed, and UTF-16 that has one is converted
 to UTF-8. Use --raw for binary data.

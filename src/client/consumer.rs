@@ -93,6 +93,10 @@ impl FetchedBatch {
         })
     }
 
+    pub(crate) fn is_transactional(&self) -> bool {
+        self.contents.header.attributes.is_transactional()
+    }
+
     /// The offset behind the batch, or the end of the stretch if that is before.
     pub fn next_offset(&self) -> i64 {
         let next = self.contents.header.next_offset().0;

@@ -1,9 +1,10 @@
-//! `consume` with several topics.
+//! `consume` with several topics, and as the source of a copy.
 
 use crate::runner::run;
-use crate::support::calls::create_topic;
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, produce_ok, produce_request};
 use crate::support::groups::committed;
-use crate::support::{Broker, Settings, foreign_bootstrap, unique_topic};
+use crate::support::{Broker, Settings, foreign_bootstrap, transactions, unique_topic, wait_until};
 
 #[test]
 fn several_topics_are_read_alone_and_in_a_group() {
@@ -53,4 +54,45 @@ fn several_topics_are_read_alone_and_in_a_group() {
         assert_eq!((ended.code, ended.text()), (Some(1), ""), "{words:?}");
         assert!(ended.stderr.contains(&reason), "{}", ended.stderr);
     }
+}
+
+#[test]
+fn a_copy_leaves_out_aborted_records_or_warns() {
+    const TRANSACTIONAL: i16 = 1 << 4;
+    let broker = Broker::start();
+    let (at, wire) = (broker.bootstrap(), &mut broker.wire());
+    let [source, copy, id] = ["source", "copy", "writer"].map(unique_topic);
+    create_topic(wire, &source, 1);
+    create_topic(wire, &copy, 1);
+    transactions::find_coordinator(wire, &id);
+    let session = transactions::producer(wire, &id);
+    assert_eq!(transactions::add(wire, &id, session, &source, &[0]), 0);
+    for sequence in [0, 1] {
+        let mut batch = Batch::of(&["aborted"]).producer(session.0, session.1, sequence);
+        batch.attributes |= TRANSACTIONAL;
+        let request = produce_request(&source, 0, -1, batch.build())
+            .with_transactional_id(Some(transactions::transactional_id(&id)));
+        wire.call(9, &request);
+    }
+    assert_eq!(
+        transactions::end(wire, 3, &id, session, false).error_code,
+        0
+    );
+    produce_ok(wire, &source, 0, Batch::of(&["kept"]).build());
+
+    let all = run(&at, &["consume", &source, "--json"], b"");
+    assert_eq!((all.code, all.text().lines().count()), (Some(0), 3));
+    assert_eq!(all.stderr.matches("--read-committed").count(), 1);
+
+    let committed = || {
+        run(
+            &at,
+            &["consume", &source, "--read-committed", "--json"],
+            b"",
+        )
+        .ok()
+    };
+    wait_until("the abort", || committed().text().contains("kept"));
+    run(&at, &["produce", &copy, "--json"], &committed().stdout).ok();
+    assert_eq!(run(&at, &["consume", &copy], b"").ok().text(), "kept\n");
 }

@@ -21,11 +21,16 @@ use crate::protocol::contents::{BatchContents, ContentsError};
 /// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 
+const UNCOMMITTED_WARNING: &str = "these records may include aborted or open transactions, which a copy would store as \
+    committed; add --read-committed to leave them out";
+
 pub struct Printing {
     /// One for each topic, in the order in which the consumer has them.
     printers: Vec<Printer>,
     output: Output,
     is_terminal: bool,
+    /// Whether the next transactional batch gets [`UNCOMMITTED_WARNING`].
+    warns_of_transactions: bool,
     /// How many more are wanted.
     left: u64,
     pub printed: u64,
@@ -44,6 +49,7 @@ impl Printing {
         topics: &[&str],
         format: &RecordFormat,
         count: Option<u64>,
+        reads_committed: bool,
     ) -> Result<Self, Failure> {
         let signal = Arc::new(AtomicI32::new(0));
         let may_die = Arc::new(AtomicBool::new(false));
@@ -60,6 +66,9 @@ impl Printing {
                 .collect(),
             output: Output::new(),
             is_terminal,
+            warns_of_transactions: !reads_committed
+                && !is_terminal
+                && *format == RecordFormat::Json,
             left: count.unwrap_or(u64::MAX),
             printed: 0,
             positions: BTreeMap::new(),
@@ -180,6 +189,9 @@ impl Printing {
     }
 
     fn print_batch(&mut self, topic_index: usize, batch: &FetchedBatch) -> Result<(), Failure> {
+        if batch.is_transactional() && std::mem::take(&mut self.warns_of_transactions) {
+            self.bar.suspend(|| tell(UNCOMMITTED_WARNING));
+        }
         let printer = &self.printers[topic_index];
         for record in batch.records() {
             let record = record.map_err(|error| {

@@ -33,7 +33,8 @@ use crate::storage::names::{FileKind, parse_file_name};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Also reads Apache Kafka's files. An active segment may end in preallocated space. Records
-that are in the backlog of the segment's data directory are read from there.
+that are in the backlog of the segment's data directory are read from there. Records of aborted
+transactions are printed too, so the last example would store them as committed.
 
 Examples:
   ringmain log dump orders-0/00000000000000000000.log
