@@ -155,7 +155,9 @@ groups:
           summary: "A partition on {{ $labels.instance }} has uploaded nothing for {{ $value | humanizeDuration }}"
           description: "Its disk fills meanwhile. `ringmain tier status` and the node's log name the cause."
       - alert: RingmainObjectStoreErrors
-        expr: sum by (job, instance) (rate(ringmain_tier_request_errors_total[2m])) > 0
+        expr: >-
+          sum by (job, instance) (rate(ringmain_tier_request_errors_total[2m])) > 0
+          or max by (job, instance) (max_over_time(ringmain_tier_failing[2m])) > 0
         for: 5m
         labels:
           severity: warning
@@ -163,7 +165,8 @@ groups:
           summary: "Requests of {{ $labels.instance }} to the object store keep failing"
           description: "The node's log names the cause. `ringmain tier verify` finds missing and damaged objects."
       - alert: RingmainLinkHalted
-        expr: sum by (job, link) (ringmain_link_stopped_partitions + ringmain_link_problems) > 0
+        # A link that the source throttles copies a little now and then, which must not restart the wait.
+        expr: sum by (job, link) (ringmain_link_stopped_partitions + max_over_time(ringmain_link_problems[2m])) > 0
         for: 5m
         labels:
           severity: warning

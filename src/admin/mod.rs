@@ -21,6 +21,7 @@ mod guard;
 mod listener;
 pub(crate) mod login;
 pub(crate) mod placement;
+pub(crate) mod remote_problems;
 mod server;
 mod state;
 pub(crate) mod stats;

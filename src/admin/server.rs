@@ -20,6 +20,7 @@ use super::disks::{self, DiskStatus};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
 use super::placement::{self, PoolStatus};
+use super::remote_problems::RemoteProblem;
 use super::state::AdminState;
 use super::status::Status;
 use crate::observability::registry;
@@ -153,6 +154,7 @@ struct StatusBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     brokers: Option<Vec<BrokerRow>>,
     disk_problems: Vec<DiskProblem>,
+    remote_problems: Vec<RemoteProblem>,
     disks: Vec<DiskStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterStatus>,
@@ -179,6 +181,7 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
         placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
         node: Status::of(&state),
         disk_problems: DiskProblem::all(&state),
+        remote_problems: RemoteProblem::all(&state),
         disks: disks::list(&state),
         cluster: state.cluster(),
         stop_checks,

@@ -12,6 +12,7 @@ use super::output::{Column, Listing, counted, print_json, print_lines, printable
 use super::reassign::report::running_text;
 use crate::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
 use crate::admin::disk_problems::DiskProblem;
+use crate::admin::remote_problems::RemoteProblem;
 use crate::base::compact::CollectCompact;
 use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
@@ -32,6 +33,7 @@ mod placement;
 mod reassignments;
 mod recover;
 mod relaxed_flush;
+mod remote;
 mod replication;
 mod scaling;
 mod voters;
@@ -119,13 +121,15 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 #[derive(Debug, Default, Serialize)]
 struct Report {
     cluster_id: Option<String>,
-    /// Every partition is served and has all its replicas. None where only the admin HTTP would tell.
+    /// Every partition is served and has all its replicas, and no disk, cluster link or object store has a problem.
+    /// None where only the admin HTTP would tell.
     is_healthy: Option<bool>,
     controller: Option<i32>,
     brokers: Vec<BrokerRow>,
     topic_count: usize,
     partition_count: usize,
     disk_problems: Vec<DiskProblem>,
+    remote_problems: Vec<RemoteProblem>,
     relaxed_flush: RelaxedFlush,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
@@ -159,7 +163,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     // The rest of the report matters most when this fails.
     let running = cluster.home().reassignments().ok();
     let home = cluster.home().address().to_owned();
-    let mut disk_problems = Vec::new();
+    let (mut disk_problems, mut remote_problems) = (Vec::new(), Vec::new());
     let found = locate(args.admin.as_deref(), &args.connect, &mut cluster)?;
     let mut nodes = None;
     let (node, offline, replication) = match found {
@@ -172,6 +176,15 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             let second = admin.status(args.connect.timeout)?;
             let offline = second.offline_partitions.clone();
             disk_problems.clone_from(&second.disk_problems);
+            let of_all_nodes = remote::of_all_nodes(&admin, args.connect.timeout);
+            if of_all_nodes.is_none() && info.brokers.len() > 1 {
+                tell(
+                    "links and the object store were checked on one node only, because its /v1/overview is unavailable; give --admin of each node",
+                );
+            }
+            remote_problems = of_all_nodes
+                .filter(|it| !it.is_empty())
+                .unwrap_or_else(|| second.remote_problems.clone());
             let node = Node::new(admin.address.clone(), &first, second);
             match before.map(|it| Ok::<_, String>((it?, admin.cores(None, args.connect.timeout)?)))
             {
@@ -201,9 +214,10 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         report.add_replication(replication);
     }
     disks::add_failed(&cluster, &info.brokers, &mut disk_problems);
-    if !disk_problems.is_empty() {
-        (report.is_healthy, report.disk_problems) = (Some(false), disk_problems);
+    if !disk_problems.is_empty() || !remote_problems.is_empty() {
+        report.is_healthy = Some(false);
     }
+    (report.disk_problems, report.remote_problems) = (disk_problems, remote_problems);
     report.print(args)
 }
 
@@ -286,6 +300,7 @@ fn report(
             .map(|(partition, reason)| Trouble { partition, reason })
             .collect(),
         disk_problems: Vec::new(),
+        remote_problems: Vec::new(),
         relaxed_flush: RelaxedFlush::default(),
         under_replicated_partitions: under_replicated,
         reassignments: None,
@@ -351,6 +366,7 @@ impl Report {
             text.push_str(&format!("\n\n{}", printable(&notice)));
         }
         text.push_str(&disks::text(&self.disk_problems));
+        text.push_str(&remote::text(&self.remote_problems));
         for (title, troubles) in [
             ("offline", &self.offline_partitions),
             ("not fully replicated", &self.under_replicated_partitions),
@@ -372,7 +388,7 @@ impl Report {
         }
         if self.node.is_none() && self.replication.is_some() {
             text.push_str(
-                "\n\nthis is the view of a dedicated controller; for cores, disks, lag and damaged partitions, give --admin of a broker",
+                "\n\nthis is the view of a dedicated controller; for cores, disks, links, the object store, lag and damaged partitions, give --admin of a broker",
             );
         } else if self.node.is_none() {
             text.push_str(

@@ -28,6 +28,7 @@ mod divergence;
 mod elections;
 mod faults;
 mod harness;
+mod health;
 mod links;
 mod lockouts;
 mod log_secrets;

@@ -128,6 +128,7 @@ async fn the_status_counts_topics_and_names_offline_partitions_that_exist() {
         ],
         "moves": [],
         "disk_problems": [],
+        "remote_problems": [],
         "disks": [],
     });
     assert_eq!(status, expected);

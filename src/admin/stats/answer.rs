@@ -9,6 +9,7 @@ use super::query::{
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
 use crate::admin::disk_problems::DiskProblem;
+use crate::admin::remote_problems::RemoteProblem;
 use crate::admin::{AdminState, Status, placement};
 use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
@@ -147,6 +148,7 @@ fn symptoms(
             .and_then(|it| it.settings.value(flush::BROKER_KEY)?.as_integer())
             .is_some_and(|it| it > 1),
         disk_problems: DiskProblem::all(state),
+        remote_problems: RemoteProblem::all(state),
         saturated_cores: cores()
             .filter(|(shard, _)| samples.is_saturated(*shard))
             .map(|(_, it)| it.core)

@@ -6,6 +6,7 @@ use super::limits::{Limit, Limits};
 use crate::admin::MovedPartition;
 use crate::admin::disk_problems::DiskProblem;
 use crate::admin::placement::{PoolStatus, TopicOnCore};
+use crate::admin::remote_problems::RemoteProblem;
 use crate::cluster::pools::warnings::Warning;
 use crate::config::per_core::EffectiveSetting;
 use crate::net::console_link::User;
@@ -108,6 +109,7 @@ pub(crate) struct Symptoms {
     /// Whether topics acknowledge before fsync by default.
     pub is_flush_relaxed: bool,
     pub disk_problems: Vec<DiskProblem>,
+    pub remote_problems: Vec<RemoteProblem>,
     pub saturated_cores: Vec<usize>,
     /// The cores that stalled in the last two minutes, each with its last stall.
     pub stalled_cores: Vec<(usize, String)>,

@@ -9,6 +9,7 @@ use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::{BrokerRow, ClusterStatus};
 use crate::admin::disk_problems::DiskProblem;
 use crate::admin::placement::{PoolStatus, TopicOnCore, pool_of};
+use crate::admin::remote_problems::RemoteProblem;
 use crate::admin::stats::query::CoreStats;
 use crate::base::TimestampMs;
 use crate::cli::output::{Column, Listing, grouped, printable};
@@ -103,6 +104,8 @@ pub struct AdminStatus {
     pub stop_checks: Vec<StopCheck>,
     #[serde(default)]
     pub disk_problems: Vec<DiskProblem>,
+    #[serde(default)]
+    pub remote_problems: Vec<RemoteProblem>,
     moves: Vec<MovedPartition>,
     #[serde(default)]
     pools: Vec<PoolStatus>,

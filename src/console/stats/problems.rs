@@ -88,6 +88,7 @@ pub(super) fn find(
         if let Ok(report) = report {
             finder.node_id = Some(*id);
             finder.check_storage(*id, report);
+            finder.check_remote(report);
             finder.check_service(*id, report);
             growing.extend(&report.symptoms.growing_lag);
         }
@@ -312,6 +313,15 @@ impl Finder<'_> {
             let severity = if percent == 0 { Critical } else { Warning };
             let summary = format!("The disk of node {id} has less than {} % free", percent + 1);
             self.add(severity, "disk_nearly_full", summary, action);
+        }
+    }
+
+    fn check_remote(&mut self, report: &NodeOverview) {
+        for problem in &report.symptoms.remote_problems {
+            let (kind, summary) = (problem.kind, short(&problem.summary));
+            if !self.found.iter().any(|it| it.summary == summary) {
+                self.add(Warning, kind.name(), summary, kind.action().to_owned());
+            }
         }
     }
 

@@ -27,6 +27,12 @@ impl Collector for Tier {
             "Requests to the object store that failed, or found an object missing or damaged",
             Operation::ALL.map(|it| ([("operation", it.name())], tier.failures(it))),
         )?;
+        gauge(
+            encoder,
+            "tier_failing",
+            "1 while requests to the object store fail, or the node refuses to use it",
+            u64::from(tier.failure().is_some()),
+        )?;
         let directions = ["upload", "download"].map(|it| [("direction", it)]);
         counters(
             encoder,

@@ -137,3 +137,39 @@ tests:
             exp_annotations:
               summary: A partition on a has uploaded nothing for 16m 0s
               description: Its disk fills meanwhile. `ringmain tier status` and the node's log name the cause.
+
+  - name: an object store whose requests take minutes to fail alerts
+    interval: 1m
+    input_series:
+      - series: ringmain_tier_failing{job="ringmain", instance="a"}
+        values: 1 1 0 1 1 0 1 1 0 1 1
+      - series: ringmain_tier_failing{job="ringmain", instance="b"}
+        values: 0 0 0 0 0 1 1 0 0 0 0
+    alert_rule_test:
+      - alertname: RingmainObjectStoreErrors
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, instance: a }
+            exp_annotations:
+              summary: Requests of a to the object store keep failing
+              description: The node's log names the cause. `ringmain tier verify` finds missing and damaged objects.
+
+  - name: a link that stalls again and again alerts, and a restart of its source does not
+    interval: 1m
+    input_series:
+      - series: ringmain_link_problems{job="ringmain", instance="a", link="throttled"}
+        values: 1 1 0 1 1 0 1 1 0 1 1
+      - series: ringmain_link_stopped_partitions{job="ringmain", instance="a", link="throttled"}
+        values: 0+0x10
+      - series: ringmain_link_problems{job="ringmain", instance="a", link="restarted"}
+        values: 0 0 0 0 0 1 1 0 0 0 0
+      - series: ringmain_link_stopped_partitions{job="ringmain", instance="a", link="restarted"}
+        values: 0+0x10
+    alert_rule_test:
+      - alertname: RingmainLinkHalted
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, link: throttled }
+            exp_annotations:
+              summary: Link throttled of ringmain does not copy everything
+              description: "`ringmain link status` has the cause."
