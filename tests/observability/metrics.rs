@@ -373,12 +373,14 @@ fn what_exceeds_the_bounds_is_summed_and_counted() {
     );
     // Topic c and the two partitions of the offsets topic.
     wait_value(&http, r#"metrics_omitted{kind="partitions"}"#, 3.0);
+    wait_equal("the end offsets", vec![3.0, 3.0], || {
+        Scrape::of(&http).starting("partition_end_offset")
+    });
+    wait_value(&http, "group_lag_omitted_records", 4.0);
     let scrape = Scrape::of(&http);
     assert_eq!(scrape.get(r#"metrics_omitted{kind="topics"}"#), Some(2.0));
     assert_eq!(scrape.starting("topic_received_records_total"), [6.0, 3.0]);
-    assert_eq!(scrape.starting("partition_end_offset"), [3.0, 3.0]);
     assert_eq!(scrape.starting("group_lag_records"), [2.0]);
-    assert_eq!(scrape.get("group_lag_omitted_records"), Some(4.0));
 }
 
 #[test]
@@ -400,6 +402,12 @@ fn only_the_coordinator_reports_lag_wherever_the_leaders_are() {
         wait_equal("the lag of one group", vec![7.0, 15.0], || lag(node));
     }
 
+    // Traffic is published once a second, independently of the lag.
+    wait_value(
+        &nodes[0],
+        r#"topic_received_records_total{topic="safe"}"#,
+        10.0,
+    );
     let size = Scrape::of(&nodes[0])
         .get(r#"topic_received_bytes_total{topic="safe"}"#)
         .unwrap();

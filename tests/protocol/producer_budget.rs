@@ -100,5 +100,7 @@ fn a_full_budget_evicts_idle_producers() {
     eventually("there is room", PATIENCE, || {
         produce(&mut wire, TOPIC, 0, batch(200, 0)).error_code == 0
     });
-    assert!(broker.metric("producers_evicted_total") > 0);
+    eventually("the metric", PATIENCE, || {
+        broker.metric("producers_evicted_total") > 0
+    });
 }
