@@ -124,7 +124,15 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let names = distinct(&args.topics);
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
-    let topics = led_topics(&mut cluster, &names, wanted)?;
+    // A member of a share group works on the partitions that have a leader.
+    let wanted: Option<&[i32]> = match args.share_group {
+        Some(_) => Some(&[]),
+        None => wanted,
+    };
+    let topics = led_topics(&mut cluster, &names, wanted).map_err(|error| match error {
+        ClientError::NoLeader { .. } => unreadable_partition(&args, &error),
+        _ => Failure::from(error),
+    })?;
     let mut printing = Printing::new(&names, &args.format(), args.count, args.read_committed)?;
     if let Some(group) = &args.group {
         return read_in_group(&args, group, &mut cluster, &names, &mut printing);
@@ -161,6 +169,16 @@ fn led_topics(
         .collect()
 }
 
+fn unreadable_partition(args: &ConsumeArgs, error: &dyn std::fmt::Display) -> Failure {
+    let instead = match args.group {
+        Some(_) => " instead of --group",
+        None => "",
+    };
+    Failure::run(format!(
+        "{error}; to read the others, name them with --partition{instead}"
+    ))
+}
+
 /// `from` is the start where it says nothing.
 fn stretches_of(
     args: &ConsumeArgs,
@@ -170,15 +188,7 @@ fn stretches_of(
     partitions: &[i32],
 ) -> Result<Vec<Stretch>, Failure> {
     let found = ranges(cluster, topic, partitions, args.read_committed)?;
-    let ranges = all_of(found).map_err(|error| {
-        let instead = match args.group {
-            Some(_) => " instead of --group",
-            None => "",
-        };
-        Failure::run(format!(
-            "{error}; to read the others, name them with --partition{instead}"
-        ))
-    })?;
+    let ranges = all_of(found).map_err(|error| unreadable_partition(args, &error))?;
     let mut at = |when| offsets_at(cluster, topic, &ranges, when);
     let from = at(from.unwrap_or(When::Start))?;
     let until = at(args.until.unwrap_or(When::End))?;
