@@ -27,6 +27,7 @@ use std::time::{Duration, SystemTime};
 
 use rustix::io::Errno;
 
+use super::error::errno_of;
 use super::real_disk::FreeSpaceThread;
 pub(super) use queue::{Kind, Ticket, blocking, submit};
 
@@ -149,18 +150,10 @@ fn no_response(time: Duration) -> String {
 
 /// Whether the device or its file system is at fault, and not a file, a permission or a lack of space.
 pub(crate) fn is_device_error(error: &io::Error) -> bool {
-    // An error with a path added keeps only its text.
-    let text = error.to_string();
-    [
-        Errno::IO,
-        Errno::ROFS,
-        Errno::NODEV,
-        Errno::NXIO,
-        Errno::UCLEAN,
-        Errno::NOTCONN,
-    ]
-    .iter()
-    .any(|errno| text.ends_with(&errno.to_string()))
+    matches!(
+        errno_of(error),
+        Some(Errno::IO | Errno::ROFS | Errno::NODEV | Errno::NXIO | Errno::UCLEAN | Errno::NOTCONN)
+    )
 }
 
 /// An open file, and the device that it is on.

@@ -7,6 +7,7 @@ pub mod blocks;
 pub(crate) mod cgroup;
 pub(crate) mod device;
 pub mod disk;
+pub(crate) mod error;
 pub mod executor;
 pub(crate) mod link;
 pub mod local;

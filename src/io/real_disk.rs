@@ -15,6 +15,7 @@ use rustix::fs::OFlags;
 
 use super::device::{self, Descriptor, Device, Kind, Ticket};
 use super::disk::{Disk, OpenMode, Space, is_gone, list_plain_files};
+use super::error::with_path;
 use super::workers::{self, Lane};
 use super::{executor, ring};
 use crate::base::TimestampMs;
@@ -85,10 +86,6 @@ impl RealDisk {
         let descriptor = device::submit(self.device(), kind, open).await?;
         Ok(Descriptor::new(descriptor, self.device.clone()))
     }
-}
-
-fn with_path(path: &Path, error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 impl Disk for RealDisk {

@@ -33,6 +33,7 @@ use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::per_core::CoreConfig;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::io::disk::{Disk, Space};
+use crate::io::error::with_path;
 use crate::io::executor;
 use crate::io::local::Notify;
 use crate::observability::traffic::CoreTraffic;
@@ -410,12 +411,7 @@ impl Partitions {
     {
         let results = self.for_each_store(|_, store, _| {
             let (path, work) = (store.path.clone(), work(store));
-            async move {
-                let named = |error: io::Error| {
-                    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-                };
-                work.await.map_err(named)
-            }
+            async move { work.await.map_err(|error| with_path(&path, error)) }
         });
         results.await.into_iter().collect()
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use rustix::io::Errno;
 
 use crate::base::Offset;
+use crate::io::error::errno_of;
 
 /// A log could not be opened: its partition is offline until a person acted.
 #[derive(Debug, thiserror::Error)]
@@ -80,11 +81,10 @@ pub enum ReadError {
 
 /// Whether a read failed because of the medium or the file system, and not for lack of a resource or a permission.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
-    // An error with a path added keeps only its text, and these have no `ErrorKind`.
-    let text = error.to_string();
-    [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA]
-        .iter()
-        .any(|errno| text.ends_with(&errno.to_string()))
+    matches!(
+        errno_of(error),
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN | Errno::NODATA)
+    )
 }
 
 pub(crate) fn is_full(error: &io::Error) -> bool {
@@ -92,4 +92,34 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::io::device::is_device_error;
+    use crate::io::error::with_path;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("{0}; check the disk")]
+    struct WithAdvice(#[source] io::Error);
+
+    #[test]
+    fn a_fault_of_the_disk_is_known_by_its_errno_and_not_by_its_text() {
+        let named = |errno: Errno| with_path(Path::new("/data"), errno.into());
+        for (error, expected) in [
+            (io::Error::from(Errno::IO), true),
+            (named(Errno::IO), true),
+            (io::Error::other(named(Errno::UCLEAN)), true),
+            (io::Error::other(WithAdvice(named(Errno::IO))), true),
+            (named(Errno::MFILE), false),
+            (io::Error::other(format!("no folder {}", Errno::IO)), false),
+        ] {
+            assert_eq!(is_unreadable(&error), expected, "{error}");
+            assert_eq!(is_device_error(&error), expected, "{error}");
+        }
+        assert!(is_full(&named(Errno::NOSPC)));
+    }
 }
