@@ -21,6 +21,7 @@
 //!   until the next startup.
 //! - No log opens with a hole that no span fills ([`missing`]), and no run is released for being [`unclaimed`].
 
+mod expired;
 mod files;
 pub(crate) mod missing;
 mod reading;
@@ -38,7 +39,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::base::TimestampMs;
+use crate::base::compact::SortCompact;
 use crate::storage::inventory::{InventoryEntry, RequiredFile};
+use expired::PartlyExpired;
 pub(crate) use files::CoreBacklog;
 use missing::Mismatches;
 use table::Table;
@@ -113,6 +116,7 @@ pub struct BacklogFile {
     is_pinned: AtomicBool,
     /// Set before the inventory gets it.
     entry: OnceLock<InventoryEntry>,
+    expired_bytes: AtomicU64,
     table: Mutex<Table>,
 }
 
@@ -126,6 +130,7 @@ impl BacklogFile {
             has_expired_runs: AtomicBool::new(false),
             is_pinned: AtomicBool::new(false),
             entry: OnceLock::new(),
+            expired_bytes: AtomicU64::new(0),
             table: Mutex::new(table),
         })
     }
@@ -216,6 +221,8 @@ struct State {
     unused: Vec<Arc<BacklogFile>>,
     /// Files with expired runs, and since when.
     expiring: VecDeque<(Arc<BacklogFile>, Option<TimestampMs>)>,
+    /// In those files, as of the last tick.
+    expired_bytes: u64,
 }
 
 impl Backlog {
@@ -253,7 +260,10 @@ impl Backlog {
     fn begin_file(&self, setup: &BacklogSetup) -> Option<Arc<BacklogFile>> {
         let mut state = self.state();
         let bytes = state.bytes.saturating_add(setup.file_bytes);
-        if bytes > setup.bytes_max || self.spans.load(Ordering::Relaxed) >= SPANS_MAX {
+        if bytes > setup.bytes_max
+            || self.spans.load(Ordering::Relaxed) >= SPANS_MAX
+            || expired::stops_new_files(state.expired_bytes, state.bytes, setup.file_bytes)
+        {
             return None;
         }
         state.last_number = state.last_number.checked_add(1)?;
@@ -278,7 +288,10 @@ impl Backlog {
     }
 
     pub fn release(&self, spans: impl IntoIterator<Item = Span>, why: Release) {
-        for Span { file, .. } in spans {
+        for Span { file, start, end } in spans {
+            if why != Release::WrittenBack {
+                (file.expired_bytes).fetch_add((end - start).into(), Ordering::Relaxed);
+            }
             self.spans.fetch_sub(1, Ordering::Relaxed);
             self.note_unneeded(&file, why);
             self.remove_user(&file);
@@ -327,9 +340,10 @@ impl Backlog {
         self.due_through.load(Ordering::Relaxed)
     }
 
-    /// Makes the files due that have held expired runs for too long.
+    /// Makes the files due that have held expired runs for too long, or hold too many.
     fn tick(&self, now: TimestampMs, expired_ms_max: i64) {
-        let expiring = &mut self.state().expiring;
+        let state = &mut *self.state();
+        let expiring = &mut state.expiring;
         for (_, since) in expiring.iter_mut().rev().take_while(|it| it.1.is_none()) {
             *since = Some(now);
         }
@@ -340,6 +354,20 @@ impl Backlog {
                 self.due_through.fetch_max(file.number, Ordering::Relaxed);
             }
             expiring.pop_front();
+        }
+        expiring.retain(|(file, _)| file.users.load(Ordering::Relaxed) > 0);
+        let files = expiring.iter_mut().filter_map(|(file, since)| {
+            (since.as_mut()?.clamp_and_age_ms(now) >= expired::GRACE_MS).then(|| PartlyExpired {
+                number: file.number,
+                size_bytes: file.size_bytes.load(Ordering::Relaxed),
+                expired_bytes: file.expired_bytes.load(Ordering::Relaxed),
+            })
+        });
+        let mut files: Vec<_> = files.collect();
+        files.sort_compact_by_key(|file| file.number);
+        state.expired_bytes = files.iter().map(|file| file.expired_bytes).sum();
+        if let Some(number) = expired::due_through(&files, state.bytes) {
+            self.due_through.fetch_max(number, Ordering::Relaxed);
         }
     }
 }

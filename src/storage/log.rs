@@ -40,6 +40,7 @@ mod lifecycle;
 mod member;
 mod moving;
 mod offsets;
+mod preallocation;
 mod reader;
 mod recovery;
 mod replication;
@@ -514,6 +515,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     unflushed_since: Option<TimestampMs>,
     /// A flush is due whatever the rule where less than this is flushed.
     flush_wanted: Offset,
+    /// See [`Log::limit_preallocation`].
+    is_trim_wanted: bool,
     /// Offsets of the snapshot files, ascending.
     snapshots: Vec<Offset>,
     /// What [`Log::checkpoint`] last returned.
@@ -578,6 +581,7 @@ impl<S: DerivedState> OpenedLog<S> {
             background_tasks: 0,
             records_since_flush: 0,
             flush_wanted: Offset::ZERO,
+            is_trim_wanted: false,
             drains: false,
             snapshots: flushed.snapshots,
             last_checkpoint: flushed.last_checkpoint,

@@ -209,6 +209,11 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             return;
         }
         self.storage.tick(now);
+        if let Some(bytes_max) = self.storage.preallocation_limit() {
+            for (_, owner) in self.online() {
+                owner.log().limit_preallocation(bytes_max);
+            }
+        }
         self.tick_backlog(now);
         self.tick_awaited();
         if let Some(commit_log) = self.storage.commit_log() {

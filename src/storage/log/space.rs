@@ -6,12 +6,12 @@
 //!            [======= as usual ======][= old segments go ===][= appends wait ===]
 //! ```
 //! What is in the commit log must find room in the segments, and checkpoints and deletions must go on,
-//! when the device is full.
+//! when the device is full. So preallocation takes only from the *spare* space, which is that beyond two reserves.
 
 use std::cell::Cell;
 use std::path::Path;
 
-use super::CoreStorage;
+use super::{BLOCK, CoreStorage, LogConfig};
 use crate::io::disk::Disk;
 use crate::storage::error::LogError;
 
@@ -21,6 +21,12 @@ pub const RESERVE_PART: u64 = 8;
 /// Old segments are removed without delay where less than so many reserves are free.
 const HASTE_RESERVES: u64 = 2;
 
+/// The preallocations that a core has in flight take at most one part in so many of the spare space.
+const PREALLOCATED_PART: u64 = 64;
+
+/// A file keeps unused space up to one part in so many of the spare space.
+const KEPT_PART: u64 = PREALLOCATED_PART / 2;
+
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     /// Appends stop where less than this is free on the device; 0 is no limit.
@@ -28,12 +34,37 @@ pub(super) struct Reserve {
     is_used: Cell<bool>,
     is_half_used: Cell<bool>,
     is_near: Cell<bool>,
+    /// Further cores that write to the device.
+    other_cores: Cell<u16>,
+    /// As of the last look. `None` is no limit, here and below.
+    spare_bytes: Cell<Option<u64>>,
+    /// Appends also stop where the core has more than this yet to write.
+    unwritten_bytes_max: Cell<Option<u64>>,
+    claimed_bytes: Cell<u64>,
+}
+
+/// Spare space for a preallocation in flight, which the file system still counts as free.
+pub(super) struct Claim<'a> {
+    pub bytes: u64,
+    reserve: &'a Reserve,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.reserve.claimed_bytes.update(|all| all - self.bytes);
+    }
 }
 
 impl<D: Disk> CoreStorage<D> {
     /// Keeps so much of the device free of appends, in bytes, or an eighth of it where that is less.
     pub fn set_reserve(&self, bytes: u64) {
         self.reserve.bytes.set(bytes);
+    }
+
+    /// The same for a device that so many cores write to.
+    pub(crate) fn share_reserve(&self, bytes: u64, cores: u16) {
+        self.set_reserve(bytes);
+        self.reserve.other_cores.set(cores.saturating_sub(1));
     }
 
     /// Looks how much is free, less `wanted_bytes` that the caller is about to take. True where
@@ -46,7 +77,18 @@ impl<D: Disk> CoreStorage<D> {
         let is_used = left_bytes < reserve_bytes;
         let is_half_used = free_bytes < reserve_bytes / 2;
         self.reserve.is_half_used.set(is_half_used);
-        let is_near = left_bytes < reserve_bytes.saturating_mul(HASTE_RESERVES);
+        let spare_bytes = left_bytes.checked_sub(reserve_bytes.saturating_mul(HASTE_RESERVES));
+        let is_near = spare_bytes.is_none();
+        let spare_bytes = spare_bytes.unwrap_or(0);
+        self.reserve.spare_bytes.set(Some(spare_bytes));
+        // One core may have all the load. Only the last space is divided, so that all together leave half of the reserve.
+        let last_bytes = (free_bytes - spare_bytes).saturating_sub(reserve_bytes / 2);
+        let own_bytes = last_bytes / (u64::from(self.reserve.other_cores.get()) + 1);
+        // Batches that the commit log has may stay unwritten until further appends come. The reserve is for them.
+        let logged_bytes = self.commit_log().map_or(0, |it| it.used_bytes());
+        let resting_bytes = logged_bytes.min(self.unwritten_bytes() as u64);
+        let bytes_max = (spare_bytes + own_bytes).saturating_add(resting_bytes);
+        self.reserve.unwritten_bytes_max.set(Some(bytes_max));
         if !self.reserve.is_near.replace(is_near) && is_near {
             tracing::warn!(
                 free_bytes,
@@ -66,6 +108,22 @@ impl<D: Disk> CoreStorage<D> {
             }
         }
         is_used
+    }
+
+    /// As many whole blocks of `wanted_bytes` as the last look allows.
+    pub(super) fn claim_preallocation(&self, wanted_bytes: u64) -> Claim<'_> {
+        let reserve = &self.reserve;
+        let allowed_bytes = reserve.spare_bytes.get().unwrap_or(u64::MAX) / PREALLOCATED_PART;
+        let bytes = wanted_bytes.min(allowed_bytes.saturating_sub(reserve.claimed_bytes.get()));
+        let bytes = bytes - bytes % BLOCK;
+        reserve.claimed_bytes.update(|all| all + bytes);
+        Claim { bytes, reserve }
+    }
+
+    /// How many unused bytes a file may keep. `None` while there is room for the largest preallocation.
+    pub(crate) fn preallocation_limit(&self) -> Option<u64> {
+        let bytes = self.reserve.spare_bytes.get()? / KEPT_PART;
+        (bytes < LogConfig::default().preallocate_bytes_max).then_some(bytes)
     }
 
     /// Whether what is not needed should go now rather than later, by the last look.
@@ -119,7 +177,10 @@ impl<D: Disk> CoreStorage<D> {
 
     /// Whether appends are refused at present, because the device is stalled or full, or the commit log is full.
     pub fn refuses_appends(&self) -> bool {
-        self.is_stalled() || self.is_full()
+        let unwritten_bytes_max = self.reserve.unwritten_bytes_max.get();
+        self.is_stalled()
+            || self.is_full()
+            || unwritten_bytes_max.is_some_and(|max| self.unwritten_bytes() as u64 > max)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -110,6 +110,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     true => Some(self.core.staging.acquire(1).await),
                     false => None,
                 };
+                self.trim_if_wanted().await?;
                 self.skip_deferred(&mut self.state.borrow_mut());
                 if let Some([segment, next]) = self.segment_to_finish() {
                     self.finish_segment(&segment, &next).await?;
@@ -345,7 +346,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// The segment's file, made where it is missing. The new entry is durable, and so is the
     /// snapshot that belongs to it, before anything is written.
-    async fn open_for_writing(
+    pub(super) async fn open_for_writing(
         &self,
         segment: &Rc<Segment<D::File>>,
     ) -> io::Result<Rc<OpenFile<D::File>>> {
@@ -389,46 +390,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         match segment {
             Some(segment) => self.open_for_writing(&segment).await,
             None => Err(io::ErrorKind::NotFound.into()),
-        }
-    }
-
-    /// Extends the file ahead of the writes, so that few of them change its size.
-    async fn preallocate(
-        &self,
-        segment: &Segment<D::File>,
-        file: &D::File,
-        end: u64,
-    ) -> io::Result<()> {
-        let allocated_bytes = segment.allocated_bytes.get();
-        // A log that is closing would only give the space back, and holes for runs are to take none.
-        if end <= allocated_bytes || self.state.borrow().drains || segment.backlog.has_marker() {
-            return Ok(());
-        }
-        let wanted = {
-            let config = &self.state.borrow().config;
-            let step = end.clamp(
-                config.preallocate_bytes_min,
-                config
-                    .preallocate_bytes_max
-                    .max(config.preallocate_bytes_min),
-            );
-            let limit = config.segment_bytes.next_multiple_of(BLOCK);
-            (end + step).next_multiple_of(BLOCK).min(limit).max(end)
-        };
-        // Near the end of the device, only what this write needs.
-        let is_short = self
-            .core
-            .check_space(&self.dir, wanted - allocated_bytes)
-            .await;
-        let wanted = if is_short { end } else { wanted };
-        match file.preallocate(wanted).await {
-            Ok(()) => {
-                segment.allocated_bytes.set(wanted);
-                Ok(())
-            }
-            // The write itself may still find room; a file system without the call has it do so.
-            Err(error) if is_full(&error) || error.kind() == io::ErrorKind::Unsupported => Ok(()),
-            Err(error) => Err(error),
         }
     }
 

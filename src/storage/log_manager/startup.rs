@@ -213,7 +213,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         storage.backlog.start(setup.backlog, setup.reserve_bytes);
         commit_log.use_backlog(Rc::clone(&storage.backlog));
         storage.set_commit_log(Rc::clone(&commit_log));
-        storage.set_reserve(setup.reserve_bytes);
+        storage.share_reserve(setup.reserve_bytes, setup.shard_count);
         storage.check_space(&setup.data_dir, 0).await;
         // All at once, so that they share a few flushes.
         let online = self.online().into_iter();

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the disk has time, or is short of space | all |
 //! | less than half of the reserve is free | only the node's oldest |
-//! | otherwise | those up to the last one with records of a deleted partition, or with records that expired some time ago |
+//! | otherwise | those up to the last one with records of a deleted partition, or with expired records that are old or many |
 
 use std::cell::Cell;
 use std::io;

@@ -6,7 +6,7 @@ use super::node::{BACKLOG_FILE_BYTES, Held, Node, batch_of};
 use super::*;
 use crate::io::sim_disk::SimDisk;
 use crate::io::sim_executor::SimExecutor;
-use crate::storage::backlog::BacklogUsage;
+use crate::storage::backlog::{BacklogSetup, BacklogUsage};
 
 const BACKLOG: &str = "/data/backlog";
 
@@ -290,6 +290,27 @@ fn retention_frees_files_without_write_back_and_a_neighbour_pins_them_only_for_a
             node.partitions[1].check().await.unwrap();
         });
     }
+}
+
+#[test]
+fn a_backlog_of_which_much_has_expired_is_freed_under_load_without_the_timeout() {
+    let disk = SimDisk::new(1);
+    live(&disk, 3, async |node| {
+        let setup = BacklogSetup {
+            expired_ms_max: i64::MAX,
+            ..BacklogSetup::SIMULATED
+        };
+        node.storage(0).backlog.start(setup, 0);
+        load(node, 300).await;
+        let before = usage(node).bytes;
+        expire_all(node, &node.partitions[0]).await;
+        expire_all(node, &node.partitions[1]).await;
+        pass_seconds(node, 6).await;
+        let after = usage(node).bytes;
+        // Much of these small files is padding, so the last ones are within the tolerated part.
+        assert!(after < before / 2, "{after} of {before} bytes");
+        node.partitions[2].check().await.unwrap();
+    });
 }
 
 #[test]
