@@ -189,13 +189,15 @@ fn lock_directory(directory: &Path) -> Result<File, DataDirectoryError> {
             });
         }
     }
-    lock.set_len(0)
-        .and_then(|()| writeln!(lock, "{}", std::process::id()))
-        .map_err(|error| DataDirectoryError::NotWritable {
+    // Overwritten in place, so that it keeps its block. On a full disk the lock holds without the number.
+    let holder = format!("{}\n", std::process::id());
+    match (lock.write_all(holder.as_bytes())).and_then(|()| lock.set_len(holder.len() as u64)) {
+        Err(error) if !super::store::is_disk_full(&error) => Err(DataDirectoryError::NotWritable {
             path: directory.to_owned(),
             error,
-        })?;
-    Ok(lock)
+        }),
+        _ => Ok(lock),
+    }
 }
 
 #[derive(Serialize, Deserialize)]

@@ -271,6 +271,11 @@ impl BrokerConfig {
         Duration::from_millis(self.unsigned("ringmain.log.dir.io.timeout.ms"))
     }
 
+    /// A timeout that the operator has set holds for a frozen file system too.
+    pub(crate) fn waits_for_frozen_dirs(&self) -> bool {
+        !self.settings.is_explicit("ringmain.log.dir.io.timeout.ms")
+    }
+
     pub(crate) fn log_dir_failure_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("log.dir.failure.timeout.ms"))
     }

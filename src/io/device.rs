@@ -6,11 +6,13 @@
 //!      +------------------------------------ a write fails --------------------------------------+
 //! ```
 //! A failure lasts for the life of the process: operations in flight return an error, and no other reaches the kernel.
-//! A stall only ends the reads for responses; the layers above refuse new work meanwhile.
+//! A stall only ends the reads for responses; the layers above refuse new work meanwhile. The timeout may stand still
+//! during a [`freeze`].
 //!
 //! Devices share nothing that a hung operation could hold. Each has its own threads, and on each executor its own
 //! [`queue`]. A node with one disk has no `Device`.
 
+mod freeze;
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -18,7 +20,7 @@ mod tests;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, OnceLock};
@@ -29,6 +31,7 @@ use rustix::io::Errno;
 
 use super::error::errno_of;
 use super::real_disk::FreeSpaceThread;
+use freeze::FreezeProbe;
 pub(super) use queue::{Kind, Ticket, blocking, submit};
 
 /// Shared and virtual disks pause for a second or two now and then.
@@ -43,6 +46,10 @@ pub(crate) struct Device {
     progress: AtomicU64,
     /// The device is stalled while `progress` has this value.
     stalled_at: AtomicU64,
+    /// The same pair without reads, which a frozen file system still serves.
+    write_progress: AtomicU64,
+    writes_stalled_at: AtomicU64,
+    freeze_probe: Option<Arc<FreezeProbe>>,
     closer: OnceLock<Option<Sender<OwnedFd>>>,
     pub(super) free_space: FreeSpaceThread,
 }
@@ -50,11 +57,19 @@ pub(crate) struct Device {
 impl Device {
     /// It fails when an operation takes longer than `timeout`.
     pub fn new(timeout: Duration) -> Arc<Self> {
+        Self::with_freeze_probe(timeout, None)
+    }
+
+    /// The same, but not while it is stalled and `probe_file` can still be read from the disk.
+    pub fn with_freeze_probe(timeout: Duration, probe_file: Option<PathBuf>) -> Arc<Self> {
         Arc::new(Self {
             timeout,
             failure: OnceLock::new(),
             progress: AtomicU64::new(0),
             stalled_at: AtomicU64::new(u64::MAX),
+            write_progress: AtomicU64::new(0),
+            writes_stalled_at: AtomicU64::new(u64::MAX),
+            freeze_probe: probe_file.map(FreezeProbe::new),
             closer: OnceLock::new(),
             free_space: FreeSpaceThread::new(),
         })
@@ -69,9 +84,14 @@ impl Device {
         self.failure.get().map(String::as_str)
     }
 
-    /// Whether operations are in flight and none has completed for [`Self::stall_time`].
+    /// Whether operations are in flight and none has completed for [`Self::stall_time`], or a change is and no write has
+    /// for twice as long.
     pub fn is_stalled(&self) -> bool {
-        self.stalled_at.load(Relaxed) == self.progress.load(Relaxed)
+        self.stalled_at.load(Relaxed) == self.progress.load(Relaxed) || self.are_writes_stalled()
+    }
+
+    fn are_writes_stalled(&self) -> bool {
+        self.writes_stalled_at.load(Relaxed) == self.write_progress.load(Relaxed)
     }
 
     pub fn stall_time(&self) -> Duration {

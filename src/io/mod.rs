@@ -2,6 +2,7 @@
 //!
 //! Nothing above this module names glommio.
 
+pub(crate) mod ballast;
 pub mod bench_disk;
 pub mod blocks;
 pub(crate) mod cgroup;

@@ -65,6 +65,14 @@ impl RealDisk {
         self.device.as_ref()
     }
 
+    /// Runs blocking work that may change files on this disk.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.blocking(Kind::Change, work).await
+    }
+
     async fn blocking<T: Send + 'static>(
         &self,
         kind: Kind,

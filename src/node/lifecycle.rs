@@ -39,7 +39,6 @@ use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
-use crate::storage::error::is_full;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -249,6 +248,7 @@ impl Lifecycle {
             );
         }
         tokio::spawn(bridge.clone().forget_earlier_deletions());
+        tokio::spawn(bridge.clone().retry_placement());
         tokio::spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
         tokio::spawn(report_cordons(
             Arc::clone(log_dirs),
@@ -419,7 +419,7 @@ impl Bridge {
 
     /// No folder may be made before the map durably says where it is.
     async fn place_new_replicas(&self, former: &Arc<MetadataImage>, image: &Arc<MetadataImage>) {
-        while self.log_dirs.has_map() {
+        if self.log_dirs.has_map() {
             let (dirs, config) = (Arc::clone(&self.log_dirs), Arc::clone(&self.config));
             let (former, image) = (Arc::clone(former), Arc::clone(image));
             let placed = spawn_blocking(move || {
@@ -427,18 +427,26 @@ impl Bridge {
                 dirs.place_new(&former, &image, in_force.as_ref().unwrap_or(&config))
             });
             let placed = placed.await;
-            match placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
-                Ok(()) => return,
-                Err(error) if is_full(&error) => {
-                    warn!(%error, "cannot write metadata/replica-dirs, so changes of the metadata wait; free some space");
-                    sleep(Duration::from_secs(1)).await;
+            if let Err(error) = placed.unwrap_or_else(|error| Err(io::Error::other(error))) {
+                let message = format!(
+                    "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
+                );
+                logging::exit(1, &message);
+            }
+        }
+    }
+
+    /// Has the shards open the replicas for which the map had no space, once it has.
+    async fn retry_placement(self) {
+        while self.log_dirs.has_map() {
+            sleep(Duration::from_secs(1)).await;
+            let _publishing = self.publishing.lock().await;
+            if self.log_dirs.has_unplaced() {
+                let image = self.state.image();
+                self.place_new_replicas(&image, &image).await;
+                if !self.log_dirs.has_unplaced() {
+                    self.shards.publish(image).await;
                 }
-                Err(error) => logging::exit(
-                    1,
-                    &format!(
-                        "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
-                    ),
-                ),
             }
         }
     }

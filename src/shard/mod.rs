@@ -17,6 +17,7 @@
 
 mod appends;
 pub(crate) mod calls;
+mod catching_up;
 pub(crate) mod commits;
 pub mod compaction;
 mod compat;

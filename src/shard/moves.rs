@@ -82,7 +82,13 @@ impl Shard {
         }
         let from = self.router().routes().home_of(key);
         let expect = |done| Request::Expect { from, done };
-        if self.ask(&[to], expect).await == 0 {
+        // Images wait for the move, and must not wait for a stalled disk.
+        if partitions
+            .unless_stalled(key, self.ask(&[to], expect))
+            .await
+            .unwrap_or(0)
+            == 0
+        {
             return Err("the other core cannot write its checkpoint".to_owned());
         }
         let kept = executor::timeout(MAINTENANCE_PATIENCE, partition.keep_segments()).await;

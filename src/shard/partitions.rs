@@ -6,15 +6,17 @@ mod high_watermarks;
 mod metrics;
 mod moving;
 mod offsets_file;
+mod postponed;
 mod producers;
 mod repair;
 mod roles;
 mod settings;
+mod space;
 mod store;
 mod tiered;
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,7 +34,7 @@ use crate::cluster::reports::Incarnation;
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::per_core::CoreConfig;
 use crate::config::{BrokerConfig, TopicConfig};
-use crate::io::disk::{Disk, Space};
+use crate::io::disk::{Disk, Space, local_task};
 use crate::io::error::with_path;
 use crate::io::executor;
 use crate::io::local::Notify;
@@ -73,6 +75,8 @@ struct Inner {
     failed: RefCell<FailedReplicas>,
     /// [`LogDirs::rebuild_count`] as of the last image.
     rebuild_count: Cell<u64>,
+    /// The next image does what was [`postponed`].
+    is_catching_up: Cell<bool>,
     /// In force by the newest image. This core's own copy, so that requests share no reference count with other cores.
     config: RefCell<Arc<BrokerConfig>>,
     /// The image whose topics the slots follow.
@@ -137,6 +141,7 @@ impl Partitions {
             store_setup: OnceCell::new(),
             failed: RefCell::default(),
             rebuild_count: Cell::new(0),
+            is_catching_up: Cell::new(false),
             core_config: Cell::new(core_config),
             commit_log_bytes: config.commit_log_bytes as usize,
             config: RefCell::new(Arc::new(BrokerConfig::clone(&config))),
@@ -234,7 +239,8 @@ impl Partitions {
         self.drop_deleted(&former, image).await;
         let unassigned = self.unassigned_since(&former, image);
         let has_new_settings = self.follow_settings(image);
-        if has_new_settings || has_rebuilds || self.own_id() != former_id {
+        let is_catching_up = self.0.is_catching_up.take();
+        if has_new_settings || has_rebuilds || is_catching_up || self.own_id() != former_id {
             // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
         }
@@ -311,8 +317,12 @@ impl Partitions {
             let own: Vec<_> = own.collect();
             let mut found = found.get_mut(index).map(std::mem::take).unwrap_or_default();
             async move {
-                if !store.has_failed() {
-                    this.open_in(&store, own, &mut found).await;
+                if own.is_empty() || store.has_failed() {
+                    return found;
+                }
+                match store.has_started() && this.0.dirs.has_map() {
+                    true => this.open_unless_stalled(&store, own).await,
+                    false => this.open_in(&store, own, &mut found).await,
                 }
                 found
             }
@@ -324,11 +334,42 @@ impl Partitions {
             .for_each(|(it, rest)| *it = rest);
     }
 
+    async fn open_unless_stalled(&self, store: &Rc<Store>, missing: Vec<Missing>) {
+        let wanted: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
+        let mut keys = wanted.clone();
+        let (this, own) = (self.clone(), Rc::clone(store));
+        let opening = local_task(async move {
+            this.open_in(&own, missing, &mut Found::default()).await;
+            // During a stall, later images may have taken some away.
+            keys.retain(|key| !this.exists(*key) || this.is_assigned_elsewhere(*key));
+            if let Some(dropping) = this.drop_from(&own, &keys) {
+                dropping.await;
+            }
+        });
+        match store.is_ready() {
+            true => store.change_folders(opening).await,
+            false => store.postponed.is_behind.set(true),
+        }
+        if store.postponed.is_behind.get() {
+            store.postponed.unopened.borrow_mut().extend(wanted);
+        }
+    }
+
     async fn open_in(&self, store: &Rc<Store>, missing: Vec<Missing>, found: &mut Found) {
+        let is_unknown = |key: &PartitionKey| {
+            let id = (key.topic_id, key.partition);
+            !found.checkpoints.partitions.contains_key(&id)
+                && !found.logged.partitions.contains_key(&id)
+        };
+        let keys = missing.iter().map(|(key, ..)| *key);
+        let unknown: HashSet<_> = keys.filter(is_unknown).collect();
+        let cores = self.0.dirs.get(store.dir).shard_count();
+        let has_room = store.has_room_for_replicas(unknown.len(), cores).await;
         let logs = missing.into_iter().map(|(key, topic, config)| {
             let (this, store) = (self.clone(), Rc::clone(store));
             let folder = format!("{}-{}", topic.name, key.partition);
             let name = folder.clone();
+            let lacks_room = !has_room && unknown.contains(&key);
             let open = async move |checkpoint, logged| {
                 let mut setup = PartitionSetup {
                     checkpoint,
@@ -336,11 +377,31 @@ impl Partitions {
                     ..this.setup(&store, key, &topic, config, 0)
                 };
                 let opened = async {
+                    let is_absent = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+                    if lacks_room
+                        && store
+                            .disk()
+                            .list_dir(&setup.dir)
+                            .await
+                            .is_err_and(is_absent)
+                    {
+                        store.postponed.uncreated.borrow_mut().insert(key);
+                        return Err(
+                            "its disk is full; it is created when there is space".to_owned()
+                        );
+                    }
                     setup.identity = store.logs.prepare_assigned(key, &setup.dir).await?;
                     this.open(&store, key, setup).await
                 };
+                let opened = opened.await;
+                // The space may have gone since the check.
+                if opened.is_err()
+                    && store.has_started()
+                    && store.storage.check_space(&store.path, 0).await
+                {
+                    store.postponed.uncreated.borrow_mut().insert(key);
+                }
                 opened
-                    .await
                     .inspect(|partition| this.producers_recovered(&store, partition))
                     .map(Rc::new)
                     .inspect_err(|reason| this.0.metrics.partition_offline(&name, reason))
@@ -436,9 +497,12 @@ impl Partitions {
     /// The device failed or is full.
     pub async fn start_commit_log(&self) -> io::Result<()> {
         self.check_producer_budget(TimestampMs::now());
-        self.try_each_store(
-            |store| async move { store.or_fail(store.logs.start_commit_log().await) },
-        )
+        self.try_each_store(|store| async move {
+            store.or_fail(store.logs.start_commit_log().await)?;
+            store.report_need();
+            store.adjust_ballast().await;
+            Ok(())
+        })
         .await?;
         self.give_up_failed_stores();
         self.find_failed_replicas();

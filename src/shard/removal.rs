@@ -165,10 +165,14 @@ impl Store {
     /// [`Partitions::give_up_segments`] for those that are here.
     async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let (mut is_any_here, mut starts) = (false, Vec::new());
+        let mut stuck_bytes = None;
         for key in keys {
             if let Some(Slot::Online(partition)) = self.logs.get(*key) {
                 is_any_here = true;
                 if partition.has_old_segments() {
+                    if partition.log().is_out_of_space() {
+                        *stuck_bytes.get_or_insert(0) += partition.log().pending_bytes() as u64;
+                    }
                     starts.push((
                         *key,
                         partition.log_start(),
@@ -177,8 +181,11 @@ impl Store {
                 }
             }
         }
+        if let Some(bytes) = stuck_bytes {
+            self.make_room_for_pending(bytes).await?;
+        }
         if is_any_here {
-            self.logs.write_checkpoint().await?;
+            self.using_ballast(|| self.logs.write_checkpoint()).await?;
         }
         for (key, below, delay_ms) in starts {
             self.doomed.add(Remains::Segments { key, below }, delay_ms);

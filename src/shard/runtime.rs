@@ -10,6 +10,7 @@ use futures_lite::future::or;
 use tracing::{info, warn};
 
 use super::calls::Job;
+use super::catching_up::run_catch_up;
 use super::compaction::{DiskShare, keep_compact};
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::coordinators::publish_lag;
@@ -521,12 +522,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     let shard = Rc::clone(&self.shard);
                     let turn = self.image_turn.acquire(1);
                     executor::spawn_local(async move {
-                        let opening = async {
-                            let turn = turn.await;
-                            shard.open_partitions(&image).await;
-                            turn
-                        };
-                        let _turn = shard.partitions().failing_stalled_disks(opening).await;
+                        let _turn = turn.await;
+                        shard.open_partitions(&image).await;
                         drop(opened);
                         let _ =
                             executor::timeout(OTHERS_PATIENCE, across_threads(others.recv_async()))
@@ -667,6 +664,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         }
         let upkeep = partitions.clone().keep_up(Arc::clone(&self.config));
         self.background.push(executor::spawn_local(upkeep));
+        let catch_up = run_catch_up(Rc::clone(&self.shard), self.image_turn.clone());
+        self.background.push(executor::spawn_local(catch_up));
         let snapshots = publish_snapshots(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(snapshots));
         let lag = publish_lag(Rc::clone(&self.shard));
@@ -714,7 +713,12 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 executor::sleep(RETRY_PAUSE).await;
             }
         };
-        let _turn = or(self.image_turn.acquire(1), retries).await;
+        let settled = async {
+            let turn = self.image_turn.acquire(1).await;
+            partitions.finish_late_changes().await;
+            turn
+        };
+        let _turn = or(settled, retries).await;
         let closed = partitions.close_all().await;
         if let Err(error) = &closed {
             warn!(%error, "cannot write the last checkpoint; the next start will scan more");

@@ -336,6 +336,12 @@ impl Backlog {
         in_use.find(|number| !state.unclaimed.pinned.contains_key(number))
     }
 
+    /// Whether write-back would free more space than it takes.
+    pub fn has_deleted_records(&self) -> bool {
+        let oldest = self.oldest_in_use();
+        oldest.is_some_and(|it| it <= self.due_through()) || self.state().expired_bytes > 0
+    }
+
     pub fn due_through(&self) -> u64 {
         self.due_through.load(Ordering::Relaxed)
     }

@@ -11,6 +11,9 @@ use std::path::Path;
 use super::KEPT_ENTRIES;
 use crate::base::ShardId;
 
+/// The [ballast](crate::io::ballast) file, in the folder of the first core.
+pub(crate) const BALLAST: &str = "ballast";
+
 pub(crate) fn folder_name(shard: ShardId) -> String {
     match shard.0 {
         number @ ..100 => format!("core-{number:03}"),
@@ -59,7 +62,9 @@ impl Contents {
 }
 
 fn is_core_file(name: &str) -> bool {
-    name.starts_with("checkpoint") || (name.starts_with("commit-") && name.ends_with(".log"))
+    name == BALLAST
+        || name.starts_with("checkpoint")
+        || (name.starts_with("commit-") && name.ends_with(".log"))
 }
 
 /// Whether a folder that is named like a partition holds only a core's files. Blocks.

@@ -136,6 +136,11 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         online.collect()
     }
 
+    /// Of open and offline logs.
+    pub fn count(&self) -> usize {
+        self.slots.borrow().len()
+    }
+
     pub fn offline(&self) -> Vec<PartitionKey> {
         self.slots
             .borrow()

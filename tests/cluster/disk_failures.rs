@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use kafka_protocol::ResponseError::KafkaStorageError;
+use kafka_protocol::messages::CreateTopicsRequest;
 use rdkafka::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
@@ -191,11 +192,12 @@ fn a_hung_disk_holds_up_neither_the_other_disk_of_its_core_nor_the_shutdown() {
     assert!(cluster[2].wait_for_working_disk());
     wait_out_of_sync(&cluster[2], &[]);
 
-    // The deletion waits for the disk, and the metadata for the deletion.
+    // The deletion waits for the disk, but the metadata does not wait for the deletion.
     cluster[2].second_disk().hang();
     calls::delete_topic(&mut cluster[1].wire(), &hung);
-    cluster[2].wait_for_disk("failed", true);
+    cluster[2].wait_for_disk("stalled", true);
     cluster.create("later", &[2], &[]);
+    assert!(!cluster[2].disk_is("failed"));
     writer.write();
     cluster[2].signal(libc::SIGTERM);
     cluster[2].wait_log(&["all shards have ended"]);
@@ -207,6 +209,78 @@ fn a_hung_disk_holds_up_neither_the_other_disk_of_its_core_nor_the_shutdown() {
     assert_eq!(cluster.read(&healthy), ["a"]);
     writer.assert_consumed(&cluster);
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+fn frozen_disks_resume_with_the_topics_that_came_and_went_meanwhile() {
+    if is_unavailable(&current_test(), true) {
+        return;
+    }
+    let mut cluster = Cluster::configure(3, None, &[]);
+    (1..=3).for_each(|node| cluster[node].add_second_disk(256 << 20));
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.run(&format!("topic create t -p {PARTITIONS}"));
+    cluster.run("topic create reused -p 4");
+    cluster.write("reused", "old");
+    let mut writer = Writer::new(&cluster);
+    let [_, single] = create_on_each_disk(&cluster, "single", &[1]);
+    let wire = &mut cluster[1].wire();
+    let request = |topic| calls::create_topics(topic, 12, &[]).with_timeout_ms(50_000);
+
+    let frozen = [1, 2, 3].map(|node| cluster[node].second_disk().freeze());
+    let mut creation = request("during");
+    creation.topics.extend(request("passing").topics);
+    let creating = wire.send(7, &creation);
+    assert_eq!(produce(&cluster[1], &single), KafkaStorageError.code());
+    let created = wire.receive::<CreateTopicsRequest>(7, creating);
+    assert!(created.topics.iter().all(|it| it.error_code == 0));
+    assert!(!cluster[1].disk_is("failed"));
+    calls::delete_topic(wire, "passing");
+    calls::delete_topic(wire, "reused");
+    (1..=3).for_each(|node| cluster[node].wait_for_disk("stalled", true));
+    // It lies on the disks that work, and is in service at once.
+    cluster.create("reused", &[1, 2, 3], &[]);
+    assert_eq!(cluster.write("reused", "new"), 0);
+    drop(frozen);
+
+    (1..=3).for_each(|node| assert!(cluster[node].wait_for_working_disk()));
+    cluster.wait_healthy();
+    for partition in 0..12 {
+        wait_equal("a leader that takes records", true, || {
+            cluster.up().any(|node| {
+                let batch = Batch::of(&["a"]).build();
+                calls::produce(&mut node.wire(), "during", partition, batch).error_code == 0
+            })
+        });
+    }
+    wait_equal("the folders of deleted topics", 0, || {
+        let entries = (cluster.up()).flat_map(|it| fs::read_dir(it.second_disk().path()).unwrap());
+        let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
+        let deleted = names.filter(|it| it.starts_with("passing-") || it.starts_with("reused-"));
+        deleted.filter(|it| !it.ends_with("-delete")).count()
+    });
+    writer.write();
+    writer.assert_consumed(&cluster);
+    assert_eq!(cluster.read("reused"), ["new"]);
+}
+
+#[test]
+fn other_nodes_lead_the_new_replicas_of_a_frozen_disk() {
+    let Some(cluster) = start(1, &[("replica.lag.time.max.ms", "600000")]) else {
+        return;
+    };
+    cluster.run("topic delete t --yes");
+    wait_equal("the replicas on the second disk", 0, || {
+        cluster[1].on_second_disk("t").len()
+    });
+    let frozen = cluster[1].second_disk().freeze();
+    cluster.run(&format!("topic create t -p {PARTITIONS}"));
+    let writer = Writer::new(&cluster);
+    drop(frozen);
+    assert!(cluster[1].wait_for_working_disk());
+    wait_out_of_sync(&cluster[1], &[]);
+    writer.assert_consumed(&cluster);
 }
 
 #[test]

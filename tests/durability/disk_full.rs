@@ -4,6 +4,8 @@
 //! Needs root and loop devices; elsewhere the tests say so and pass, unless
 //! `RINGMAIN_REQUIRE_POWER_CUT=1`.
 
+mod last_block;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -56,10 +58,7 @@ impl Full {
 
     fn start_on(kind: Kind, disk_bytes: u64, config: &str) -> Self {
         let home = temp_dir();
-        let image = home.path().join("image");
-        let file = File::create(&image).expect("the image");
-        file.set_len(disk_bytes).expect("its size");
-        let mounted = Mounted::new(&image, kind, false);
+        let mounted = mount(&home.path().join("image"), kind, disk_bytes);
         let settings = Settings::default()
             .config(config)
             .data_dir(&mounted.path().join("data"));
@@ -70,23 +69,37 @@ impl Full {
         }
     }
 
-    /// Takes the space that is left but for so many bytes.
     fn fill_up(&self, left_bytes: u64) -> PathBuf {
-        let path = self.mounted.path().join("ballast");
-        let file = File::create(&path).expect("the ballast");
-        let mut size_bytes = 0;
-        let mut step_bytes = 16 << 20;
-        while step_bytes >= 4096 {
-            let flags = rustix::fs::FallocateFlags::empty();
-            let fits = self.mounted.free_bytes() >= left_bytes + step_bytes;
-            if fits && rustix::fs::fallocate(&file, flags, size_bytes, step_bytes).is_ok() {
-                size_bytes += step_bytes;
-            } else {
-                step_bytes /= 2;
-            }
-        }
-        path
+        fill_up(&self.mounted, left_bytes)
     }
+}
+
+fn mount(image: &Path, kind: Kind, disk_bytes: u64) -> Mounted {
+    let file = File::create(image).expect("the image");
+    file.set_len(disk_bytes).expect("its size");
+    Mounted::new(image, kind, false)
+}
+
+/// Takes the space that is left but for so many bytes.
+fn fill_up(mounted: &Mounted, left_bytes: u64) -> PathBuf {
+    let path = mounted.path().join("ballast");
+    let file = File::options()
+        .append(true)
+        .create(true)
+        .open(&path)
+        .expect("the ballast");
+    let mut size_bytes = file.metadata().expect("its size").len();
+    let mut step_bytes = 16 << 20;
+    while step_bytes >= 4096 {
+        let flags = rustix::fs::FallocateFlags::empty();
+        let fits = mounted.free_bytes() >= left_bytes + step_bytes;
+        if fits && rustix::fs::fallocate(&file, flags, size_bytes, step_bytes).is_ok() {
+            size_bytes += step_bytes;
+        } else {
+            step_bytes /= 2;
+        }
+    }
+    path
 }
 
 /// A partition, and what was acknowledged of it: base offset to the number of the batch there.

@@ -126,7 +126,7 @@ impl LogDirs {
         assert!(former.successor.set(Box::new(new)).is_ok());
     }
 
-    /// Rises when the replicas of a forgotten directory have new ones, and are to be opened.
+    /// Rises when replicas that were unplaced or in a forgotten directory have got one, and are to be opened.
     pub fn rebuild_count(&self) -> u64 {
         self.rebuild_count.load(SeqCst)
     }

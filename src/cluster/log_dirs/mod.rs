@@ -18,12 +18,13 @@ pub(crate) mod survey;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::identity::IDENTITY_FILE_NAME;
 use super::placement::shard_of;
 use super::pools::CoreLayout;
 use super::store::RealFiles;
@@ -32,8 +33,12 @@ use crate::base::sync::lock;
 use crate::base::{NodeId, ShardId, TopicId};
 use crate::config::BrokerConfig;
 use crate::config::dir_moves::CordonedDirs;
+use crate::io::ballast::Ballast;
 use crate::io::device::Device;
 use crate::io::real_disk::RealDisk;
+use crate::storage::checkpoint::core_dir;
+use crate::storage::core_folders::BALLAST;
+use crate::storage::error::is_full;
 use crate::storage::log_manager::PartitionKey;
 use file::KnownDir;
 use moves::DirMoves;
@@ -63,6 +68,9 @@ pub(crate) struct LogDir {
     /// Ascending. Empty if it had failed before startup.
     pub shards: Vec<ShardId>,
     pub device: Arc<Device>,
+    pub ballast: Arc<Ballast>,
+    /// Changes of its folders that a stall has left to the background, on all cores.
+    pub late_changes: Arc<AtomicUsize>,
     is_lost: AtomicBool,
     is_forgotten: AtomicBool,
     /// What has replaced it, once it is forgotten.
@@ -73,6 +81,8 @@ pub(crate) struct LogDir {
 impl LogDir {
     pub fn new(id: String, path: PathBuf, has_metadata: bool, shards: Vec<ShardId>) -> Self {
         Self {
+            ballast: Arc::new(ballast_of(&path, shards.len())),
+            late_changes: Arc::default(),
             id,
             path,
             has_metadata,
@@ -85,9 +95,11 @@ impl LogDir {
         }
     }
 
-    /// It fails when an operation takes longer.
-    pub fn with_timeout(self, timeout: Duration) -> Self {
-        let device = Device::new(timeout);
+    /// It fails when an operation takes longer than the configuration allows.
+    pub fn with_timeout(self, config: &BrokerConfig) -> Self {
+        let probe_file =
+            (config.waits_for_frozen_dirs()).then(|| self.path.join(IDENTITY_FILE_NAME));
+        let device = Device::with_freeze_probe(config.log_dir_io_timeout(), probe_file);
         Self { device, ..self }
     }
 
@@ -134,6 +146,11 @@ impl LogDir {
     }
 }
 
+/// Of a data directory with so many cores.
+pub(crate) fn ballast_of(dir: &Path, cores: usize) -> Ballast {
+    Ballast::new(core_dir(dir, ShardId(0)).join(BALLAST), cores)
+}
+
 /// Without `.` components or a trailing slash. Symbolic links stay.
 pub(crate) fn absolute(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -150,6 +167,7 @@ pub(crate) struct LogDirs {
     replicas: Mutex<Arc<ReplicaDirs>>,
     updating: Mutex<()>,
     rebuild_count: AtomicU64,
+    has_unplaced: AtomicBool,
     pub moves: DirMoves,
 }
 
@@ -163,6 +181,7 @@ impl LogDirs {
             replicas: Mutex::default(),
             updating: Mutex::default(),
             rebuild_count: AtomicU64::new(0),
+            has_unplaced: AtomicBool::new(false),
             moves: DirMoves::default(),
         }
     }
@@ -180,6 +199,7 @@ impl LogDirs {
             replicas: Mutex::new(Arc::new(replicas)),
             updating: Mutex::default(),
             rebuild_count: AtomicU64::new(0),
+            has_unplaced: AtomicBool::new(false),
             moves: DirMoves::default(),
         }
     }
@@ -250,9 +270,39 @@ impl LogDirs {
     /// Gives a directory to each replica that `image` adds to the node. Must precede the shards' seeing it. `config` is
     /// the one in force. Blocks.
     ///
+    /// Without space for the map, those replicas stay [unplaced](Self::has_unplaced) and no shard opens them. The image
+    /// must go on, or it would hold up the deletion that makes room.
+    ///
     /// # Errors
-    /// As [`Self::update`].
+    /// Any other of [`Self::update`].
     pub fn place_new(
+        self: &Arc<Self>,
+        former: &MetadataImage,
+        image: &MetadataImage,
+        config: &BrokerConfig,
+    ) -> io::Result<()> {
+        let (is_retry, empty) = (self.has_unplaced(), MetadataImage::empty(""));
+        match self.place_since(if is_retry { &empty } else { former }, image, config) {
+            Err(error) if is_full(&error) => {
+                if !self.has_unplaced.swap(true, SeqCst) {
+                    tracing::warn!(%error, "cannot write metadata/replica-dirs, so new replicas wait; free some space");
+                }
+            }
+            Ok(()) if is_retry => {
+                self.has_unplaced.store(false, SeqCst);
+                self.count_rebuild();
+            }
+            placed => placed?,
+        }
+        Ok(())
+    }
+
+    /// Whether [`Self::place_new`] is to be called again.
+    pub fn has_unplaced(&self) -> bool {
+        self.has_unplaced.load(SeqCst)
+    }
+
+    fn place_since(
         self: &Arc<Self>,
         former: &MetadataImage,
         image: &MetadataImage,

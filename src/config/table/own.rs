@@ -35,7 +35,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.links.enable", Boolean, "true", Any, Medium, ReadOnly, Effective,
       "Whether this node takes part in links. If false, it refuses `ringmain link create` and connects to no source."],
     ["ringmain.log.dir.io.timeout.ms", Int, "30000", AtLeast(1000), Low, ReadOnly, Effective,
-      "One of several data directories fails when an operation on it takes longer than this, in milliseconds."],
+      "One of several data directories fails when an operation on it takes longer than this, in milliseconds. Unless this is set, a frozen file system does not fail."],
     ["ringmain.log.dirs.cordoned", Boolean, "false", Any, Low, PerBroker, Effective,
       "Whether all working directories are in `cordoned.log.dirs`. The broker sets it, so that the \
        controller gives it no new replicas."],

@@ -56,7 +56,24 @@ struct Queue {
 #[derive(Clone, Copy)]
 struct Started {
     tick: u32,
+    kind: Kind,
     is_in_ring: bool,
+}
+
+/// For how long a counter has had its value.
+#[derive(Default)]
+struct Unchanged {
+    value: u64,
+    time: Duration,
+}
+
+impl Unchanged {
+    fn tick(&mut self, value: u64) {
+        self.time = match std::mem::replace(&mut self.value, value) == value {
+            true => self.time + TICK,
+            false => Duration::ZERO,
+        };
+    }
 }
 
 /// A thread for blocking calls, started on demand.
@@ -93,9 +110,12 @@ pub(in crate::io) async fn submit<T>(
         let submitted = async {
             let permit = queue.permits.acquire(1).await;
             device.check()?;
-            let output = operation(queue.ticket(permit, true)).await?;
+            let output = operation(queue.ticket(permit, kind, true)).await?;
             if matches!(kind, Kind::Read | Kind::Write) {
                 device.progress.fetch_add(1, Relaxed);
+            }
+            if kind == Kind::Write {
+                device.write_progress.fetch_add(1, Relaxed);
             }
             Ok(output)
         };
@@ -177,7 +197,7 @@ impl Queue {
         let helper = &self.helpers[usize::from(kind != Kind::Append)];
         let permit = helper.permit.acquire(1).await;
         self.device.check()?;
-        let ticket = self.ticket(permit, false);
+        let ticket = self.ticket(permit, kind, false);
         let Some(jobs) = helper.jobs.get_or_init(start_helper) else {
             executor::run_blocking(job).await;
             return Ok(());
@@ -198,9 +218,13 @@ impl Queue {
         is_done.await.map_err(io::Error::other)
     }
 
-    fn ticket(self: &Rc<Self>, permit: Permit, is_in_ring: bool) -> Ticket {
+    fn ticket(self: &Rc<Self>, permit: Permit, kind: Kind, is_in_ring: bool) -> Ticket {
         let tick = self.ticks.get();
-        let key = (self.in_flight.borrow_mut()).insert(Started { tick, is_in_ring });
+        let key = (self.in_flight.borrow_mut()).insert(Started {
+            tick,
+            kind,
+            is_in_ring,
+        });
         if !self.is_watched.replace(true) {
             executor::spawn_local(Rc::clone(self).watch()).detach();
         }
@@ -210,22 +234,29 @@ impl Queue {
     /// Runs while operations are in flight.
     async fn watch(self: Rc<Self>) {
         let device = &self.device;
-        let (mut progress, mut quiet) = (device.progress.load(Relaxed), Duration::ZERO);
+        let [mut progress, mut writes, mut probes]: [Unchanged; 3] = Default::default();
+        let probe = device.freeze_probe.as_ref();
         while !self.in_flight.borrow().is_empty() && device.failure().is_none() {
             executor::sleep(TICK).await;
             self.ticks.update(|ticks| ticks.wrapping_add(1));
-            let former = std::mem::replace(&mut progress, device.progress.load(Relaxed));
-            quiet = if former == progress {
-                quiet + TICK
-            } else {
-                Duration::ZERO
-            };
-            if self.oldest(|_| true) > device.timeout {
+            progress.tick(device.progress.load(Relaxed));
+            writes.tick(device.write_progress.load(Relaxed));
+            probes.tick(probe.map_or(0, |it| it.successes()));
+            if probes.time.min(self.oldest(|_| true)) > device.timeout {
                 device.fail(&no_response(device.timeout));
             }
-            // A helper thread may take seconds to remove a file from a disk that works.
-            if quiet.min(self.oldest(|it| it.is_in_ring)) > device.stall_time() {
-                device.stalled_at.store(progress, Relaxed);
+            if progress.time.min(self.oldest(|it| it.is_in_ring)) > device.stall_time() {
+                device.stalled_at.store(progress.value, Relaxed);
+            }
+            // Longer, because a helper thread may take seconds to remove a file from a disk that works.
+            let is_no_read = |it: &Started| !matches!(it.kind, Kind::Read | Kind::Reply);
+            if writes.time.min(self.oldest(is_no_read)) > 2 * device.stall_time() {
+                device.writes_stalled_at.store(writes.value, Relaxed);
+            }
+            if let Some(probe) =
+                probe.filter(|_| device.is_stalled() && !self.oldest(is_no_read).is_zero())
+            {
+                probe.start();
             }
             if device.is_stalled() {
                 self.troubled.notify_all();
@@ -269,8 +300,12 @@ impl Drop for Ticket {
         };
         let started = queue.in_flight.borrow_mut().remove(*key);
         // The end of whatever caused a stall ends it.
-        if started.is_in_ring && queue.age(&started) > queue.device.stall_time() {
-            queue.device.progress.fetch_add(1, Relaxed);
+        if queue.age(&started) > queue.device.stall_time() {
+            queue.device.write_progress.fetch_add(1, Relaxed);
+            queue
+                .device
+                .progress
+                .fetch_add(started.is_in_ring.into(), Relaxed);
         }
     }
 }

@@ -71,6 +71,28 @@ fn a_stall_ends_reads_for_responses_and_passes_with_its_cause() {
 }
 
 #[test]
+fn a_device_that_holds_changes_but_serves_reads_is_stalled_beyond_its_timeout() {
+    on_an_executor(|dir| async move {
+        std::fs::write(dir.join("probe"), "x").unwrap();
+        File::open(dir.join("probe")).unwrap().sync_all().unwrap();
+        let with_probe =
+            |name| Device::with_freeze_probe(Duration::from_secs(4), Some(dir.join(name)));
+        let (frozen, hung) = (with_probe("probe"), with_probe("unreadable"));
+        let (reader, writer) = rustix::pipe::pipe().unwrap();
+        let mut held = Box::pin(read(&frozen, Kind::Write, reader));
+        assert!(poll_once(&mut held).await.is_none());
+        sleep(Duration::from_millis(300)).await;
+        let (other, _writer) = rustix::pipe::pipe().unwrap();
+        assert!(read(&hung, Kind::Write, other).await.is_err());
+        assert!(frozen.is_stalled());
+
+        rustix::io::write(&writer, b"x").unwrap();
+        assert_eq!(held.await.unwrap(), 1);
+        assert!(!frozen.is_stalled());
+    });
+}
+
+#[test]
 fn only_a_change_that_the_device_refuses_fails_it() {
     run(|| async {
         for (kind, errno, fails) in [

@@ -203,7 +203,7 @@ impl Forgetter {
         }
         let id = TopicId::random().to_string();
         let dir = LogDir::new(id, former.path.clone(), false, shards);
-        Ok((dir.with_timeout(self.config.log_dir_io_timeout()), held))
+        Ok((dir.with_timeout(&self.config), held))
     }
 
     /// False if it has failed too.

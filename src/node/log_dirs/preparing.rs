@@ -17,14 +17,18 @@ use crate::cluster::identity::{
 };
 use crate::cluster::log_dirs::binding::bind;
 use crate::cluster::log_dirs::survey::{Content, Role};
-use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, file};
+use crate::cluster::log_dirs::{
+    DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, ballast_of, file,
+};
 use crate::cluster::store::RealFiles;
 use crate::config::{BrokerConfig, format_cores};
+use crate::io::device::within;
 use crate::io::disk::Space;
 use crate::io::topology::Topology;
 use crate::shard::broker_config;
 use crate::shard::sweep::{mark_dropped, replica_folders, stray_name, sweep_data_dir};
 use crate::storage::checkpoint::core_dir;
+use crate::storage::error::is_full;
 use crate::storage::log_manager::PartitionKey;
 
 /// What a node knows when it has joined its cluster.
@@ -43,6 +47,7 @@ impl HeldDirs {
     /// One line that says what to do.
     pub(in crate::node) fn prepare(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let node = joined.identity.node_id;
+        self.release_ballast();
         let dirs = match self.listed.as_slice() {
             [only] if only.content == Content::Metadata => self.prepare_single(joined)?,
             _ => self.prepare_several(joined)?,
@@ -62,13 +67,31 @@ impl HeldDirs {
         Ok(dirs)
     }
 
+    /// An error is left to the first write that needs the disk.
+    fn release_ballast(&self) {
+        for listed in self.listed.iter().filter(|it| !it.has_failed()) {
+            let ballast = ballast_of(&listed.path, 0);
+            if let Ok(Ok(true)) = within(self.io_timeout, move || ballast.release_for_startup()) {
+                warn!(dir = %listed.path.display(),
+                    "the disk is full, so the startup uses the space of its ballast file; delete topics or other files");
+            }
+        }
+    }
+
+    /// Whether the stored map names exactly the listed directories.
+    fn are_all_known(&self) -> bool {
+        let stored = self.stored.as_ref();
+        stored.is_some_and(|it| it.directories.len() == self.listed.len())
+            && self.listed.iter().all(|it| it.role != Role::New)
+    }
+
     /// A node that is back to one directory needs no map, and releases that know none can open it again.
     fn prepare_single(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let (path, identity) = (&self.metadata_dir, &joined.identity);
         if self.stored.is_some() {
             // The last move off the other directories may be committed, and its folder not renamed yet.
             let dir = [LogDir::new(String::new(), path.clone(), true, Vec::new())];
-            let dir = dir.map(|it| it.with_timeout(self.io_timeout));
+            let dir = dir.map(|it| it.with_timeout(joined.config));
             unfinished_moves::settle(&dir, &self.known_replicas(joined), joined.image);
             if let Some(reason) = dir[0].failure() {
                 return Err(cannot("use", path, io::Error::other(reason)));
@@ -98,7 +121,6 @@ impl HeldDirs {
             }
         }
         let map_path = file::path_in(&self.metadata_dir);
-        let save_map = || (dirs.update(|_| ())).map_err(|error| cannot("write", &map_path, error));
         let raise = |path: &Path, directory_id: &str| {
             let identity = Identity {
                 directory_id: directory_id.to_owned(),
@@ -114,7 +136,11 @@ impl HeldDirs {
                 raise(&dir.path, &dir.id)?;
             }
         }
-        save_map()?;
+        match dirs.update(|_| ()) {
+            // The next startup would derive the same map from the stored one.
+            Err(error) if is_full(&error) && self.are_all_known() => {}
+            saved => saved.map_err(|error| cannot("write", &map_path, error))?,
+        }
         if self.stored.is_none() {
             raise(&self.metadata_dir, &identity.directory_id)?;
         }
@@ -166,7 +192,7 @@ impl HeldDirs {
                 return dir;
             }
             let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
-            let dir = dir.with_timeout(self.io_timeout);
+            let dir = dir.with_timeout(joined.config);
             dir.set_space(
                 attempt(&dir, |path| Ok(Space::of(path).ok()))
                     .flatten()

@@ -206,7 +206,7 @@ impl Job<'_> {
                     partition.log().abandon().await;
                     source.logs.keep_as_stray(partition.log().dir()).await?;
                 } else {
-                    let folder = partition.log().retire().await?;
+                    let folder = source.using_ballast(|| partition.log().retire()).await?;
                     (source.doomed).add_folder(folder, partition.file_delete_delay_ms());
                 }
                 paths.unmark_source(source.disk()).await

@@ -8,9 +8,9 @@ use super::{Partitions, Store};
 use crate::base::TopicId;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::cluster::MetadataImage;
-use crate::io::disk::Disk;
+use crate::io::disk::{Disk, LocalTask, local_task};
 use crate::io::executor;
-use crate::io::local::Semaphore;
+use crate::io::local::{Semaphore, join_all};
 use crate::partition::Partition;
 use crate::shard::messages::{PartitionKey, ShardDisk};
 use crate::shard::sweep::stray_name;
@@ -51,30 +51,45 @@ impl Partitions {
             .is_assigned_elsewhere(key, self.config().node_id)
     }
 
-    /// Resolves when the folders' names are free; the files are removed in the background.
+    /// Resolves when the folders' names are free, except on a stalled disk; the files are removed in the background.
     pub(super) async fn drop_all(&self, keys: impl IntoIterator<Item = PartitionKey>) {
-        let permits = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
-        let mut tasks = Vec::new();
-        for key in keys {
-            for store in self.stores() {
-                let deletion = store.logs.forget_departed(key);
-                tasks.extend(deletion.map(executor::spawn_local));
+        let keys: Vec<_> = keys.into_iter().collect();
+        let changes = self
+            .stores()
+            .iter()
+            .filter_map(|store| Some(store.change_folders(self.drop_from(store, &keys)?)));
+        join_all(changes).await;
+    }
+
+    /// Takes out those that the store has, and returns what is left to do on its disk.
+    pub(super) fn drop_from(&self, store: &Rc<Store>, keys: &[PartitionKey]) -> Option<LocalTask> {
+        let (mut tasks, mut slots) = (Vec::new(), Vec::new());
+        for &key in keys {
+            tasks.extend(store.logs.forget_departed(key).map(executor::spawn_local));
+            if let Some(slot) = store.logs.remove(key) {
+                // Parked fetches learn that the partition is gone by reading it again.
+                self.wake_all(key);
+                slots.push((key, slot));
             }
-            let remove = |store: &Rc<Store>| Some((Rc::clone(store), store.logs.remove(key)?));
-            let Some((store, slot)) = self.stores().iter().find_map(remove) else {
-                continue; // another core's
-            };
-            // Parked fetches learn that the partition is gone by reading it again.
-            self.wake_all(key);
-            let (this, permit) = (self.clone(), permits.acquire(1).await);
-            tasks.push(executor::spawn_local(async move {
-                this.drop_slot(&store, key, slot).await;
-                drop(permit);
-            }));
         }
-        for task in tasks {
-            task.await;
+        if tasks.is_empty() && slots.is_empty() {
+            return None;
         }
+        let (this, store) = (self.clone(), Rc::clone(store));
+        Some(local_task(async move {
+            let permits = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
+            for (key, slot) in slots {
+                let permit = permits.acquire(1).await;
+                let (this, store) = (this.clone(), Rc::clone(&store));
+                tasks.push(executor::spawn_local(async move {
+                    this.drop_slot(&store, key, slot).await;
+                    drop(permit);
+                }));
+            }
+            for task in tasks {
+                task.await;
+            }
+        }))
     }
 
     pub(super) async fn drop_slot(
@@ -112,7 +127,7 @@ impl Partitions {
             return;
         }
         let renamed = async {
-            disk.rename(&dir, &aside).await?;
+            store.using_ballast(|| disk.rename(&dir, &aside)).await?;
             disk.sync_dir(data_dir).await
         };
         match renamed.await {
@@ -125,7 +140,7 @@ impl Partitions {
 
     /// Frees the partition's folder name, and has the files removed later.
     async fn retire(&self, store: &Store, partition: &Partition<ShardDisk>, key: PartitionKey) {
-        match partition.retire().await {
+        match store.using_ballast(|| partition.retire()).await {
             Ok(dir) => store
                 .doomed
                 .add_folder(dir, partition.file_delete_delay_ms()),

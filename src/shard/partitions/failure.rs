@@ -137,8 +137,7 @@ impl Partitions {
         or(stalled, async { Ok(work.await) }).await
     }
 
-    /// For work that all disks wait for, such as an image or the shutdown. A disk that stays stalled meanwhile fails
-    /// before its timeout.
+    /// For the shutdown. A disk that stays stalled meanwhile fails before its timeout.
     pub(in crate::shard) async fn failing_stalled_disks<T>(
         &self,
         work: impl Future<Output = T>,
@@ -154,7 +153,7 @@ impl Partitions {
                 executor::sleep(stall_time).await;
                 for (device, was_stalled) in devices.iter().zip(&mut was_stalled) {
                     if std::mem::replace(was_stalled, device.is_stalled()) && *was_stalled {
-                        device.fail("it did not respond, and the other disks had to wait for it");
+                        device.fail("it did not respond, and the shutdown had to wait for it");
                     }
                 }
             }

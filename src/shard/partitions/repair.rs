@@ -12,6 +12,7 @@ use crate::base::time::monotonic_now;
 use crate::cluster::log_dirs::LogDir;
 use crate::cluster::reports::ReplicaReport;
 use crate::config::TopicConfig;
+use crate::io::disk::local_task;
 use crate::io::executor;
 use crate::io::local::Semaphore;
 use crate::shard::messages::PartitionKey;
@@ -33,6 +34,7 @@ impl Partitions {
             .iter()
             .filter(|(_, (dir, _))| dirs.get(*dir).is_lost());
         report.lost.extend(lost.map(|(key, _)| *key));
+        report.unwritable.extend(self.unopened());
         let mut unrepaired = 0;
         for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
             let mut own = ReplicaReport::default();
@@ -92,11 +94,16 @@ impl Partitions {
     /// A few at a time, because elections wait meanwhile. False if none is due.
     async fn start_rebuilds(&self, store: &Rc<Store>, image_lock: &Semaphore) -> bool {
         let lock = Rc::new(image_lock.acquire(1).await);
+        if !store.is_ready() || store.postponed.is_behind.get() {
+            return false;
+        }
         let due = store.repairs.due(&self.image(), monotonic_now());
         for &key in due.iter().take(PARTITIONS_OPENED_AT_A_TIME) {
             let (this, store, lock) = (self.clone(), Rc::clone(store), lock.clone());
             executor::spawn_local(async move {
-                this.rebuild(&store, key).await;
+                let own = Rc::clone(&store);
+                let rebuild = local_task(async move { this.rebuild(&own, key).await });
+                store.change_folders(rebuild).await;
                 drop(lock);
             })
             .detach();

@@ -121,7 +121,7 @@ impl Partitions {
         let (config, image) = (self.config(), self.image());
         let (mut topic_id, mut tier) = (None, None);
         for key in keys {
-            let Ok(partition) = self.get(key) else {
+            let (Ok(partition), Some(store)) = (self.get(key), self.store_with(key)) else {
                 continue;
             };
             if topic_id.replace(key.topic_id) != Some(key.topic_id) {
@@ -132,10 +132,15 @@ impl Partitions {
             if partition.is_tiered() {
                 self.0.tiered.add(key);
             }
-            if partition
-                .follow_image(&image, config.node_id, incarnation, monotonic_now())
-                .await
-            {
+            // A truncation holds up a new leader epoch until its disk responds.
+            let following =
+                partition.follow_image(&image, config.node_id, incarnation, monotonic_now());
+            let has_changed = store.until_stalled(following).await;
+            store
+                .postponed
+                .is_behind
+                .update(|it| it || has_changed.is_none());
+            if has_changed == Some(true) {
                 // Parked consumers learn of the new leader by reading again.
                 self.wake_all(key);
             }

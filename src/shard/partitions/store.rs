@@ -1,21 +1,24 @@
 //! A store is one core's storage in one data directory: a commit log, a checkpoint, and the logs of its partitions. A
 //! shard has one store, or one for each of its disks if there are more disks than cores.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::warn;
 
 use super::offsets_file::OffsetsFile;
+use super::postponed::Postponed;
 use super::{OTHER_RESERVE_BYTES, Partitions};
 use crate::base::{ShardId, TimestampMs};
 use crate::cluster::identity::raise_format_for_backlog;
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDirs};
 use crate::cluster::placement;
 use crate::config::BrokerConfig;
+use crate::io::ballast::Ballast;
 use crate::io::device::is_device_error;
 use crate::io::disk::Disk;
 use crate::io::executor;
@@ -47,6 +50,11 @@ pub(in crate::shard) struct Store {
     pub(super) stalled: Gate,
     /// Opens when the shard has given up the store's partitions.
     pub(super) failed: Gate,
+    pub(super) postponed: Postponed,
+    /// Before it is limited to a part of the file system.
+    pub(super) reserve_bytes: u64,
+    pub(super) ballast: Arc<Ballast>,
+    pub(super) has_ballast_failed: Cell<bool>,
     pub(super) high_watermarks: OffsetsFile,
     pub(super) expired_producers: OffsetsFile,
     /// What that file had, until startup has opened the partitions.
@@ -98,6 +106,7 @@ impl Store {
             ),
             yield_point: || Box::pin(executor::yield_if_needed()),
         };
+        let reserve_bytes = setup.reserve_bytes;
         let logs = LogManager::new(Rc::clone(&storage), setup);
         Rc::new(Self {
             dir,
@@ -109,6 +118,10 @@ impl Store {
             doomed: Doomed::default(),
             stalled: Gate::closed(),
             failed: Gate::closed(),
+            postponed: Postponed::new(Arc::clone(&dirs.get(dir).late_changes)),
+            reserve_bytes,
+            ballast: Arc::clone(&dirs.get(dir).ballast),
+            has_ballast_failed: Cell::new(false),
             high_watermarks: OffsetsFile::new(HIGH_WATERMARKS),
             expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS),
             saved_expiry: RefCell::default(),
@@ -123,6 +136,10 @@ impl Store {
 
     pub fn disk(&self) -> &ShardDisk {
         &self.storage.disk
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.storage.commit_log().is_some()
     }
 
     /// One store of each directory does what is due once for it.
@@ -225,6 +242,10 @@ impl Partitions {
         loop {
             executor::sleep(Duration::from_millis(TICK_MS)).await;
             since_checkpoint_ms += TICK_MS;
+            store.report_need();
+            if store.is_first() {
+                store.adjust_ballast().await;
+            }
             store.storage.check_space(&store.path, 0).await;
             store.tick(TimestampMs::now());
             self.start_saving_producer_expiry(&store);

@@ -20,6 +20,7 @@ pub(super) struct Checkpoints {
     sequence: Cell<u64>,
     /// The startup shards of migrated partitions that the commit log may hold.
     guests_from: RefCell<BTreeSet<ShardId>>,
+    expecting: Semaphore,
     /// How many were begun, and which of them was the last to be saved.
     begun: Cell<u64>,
     saved: Cell<u64>,
@@ -33,6 +34,7 @@ impl Checkpoints {
             is_closed: Cell::new(false),
             sequence: Cell::new(0),
             guests_from: RefCell::default(),
+            expecting: Semaphore::new(1),
             begun: Cell::new(0),
             saved: Cell::new(0),
         }
@@ -83,6 +85,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// # Errors
     /// The checkpoint could not be written.
     pub async fn expect_guests(&self, from: ShardId) -> io::Result<()> {
+        // An earlier caller's checkpoint may not be durable yet.
+        let _turn = self.checkpoints.expecting.acquire(1).await;
         let guests_from = &self.checkpoints.guests_from;
         let is_new = guests_from.borrow_mut().insert(from);
         if !is_new || from == self.setup.shard {

@@ -10,7 +10,7 @@ use super::disk::fill;
 use super::node::{ADMIN_PORT, Node};
 use super::{Cluster, wait_equal, wait_until};
 use crate::power::device::{Device, Fault};
-use crate::power::filesystem::{Kind, Mounted};
+use crate::power::filesystem::{Frozen, Kind, Mounted};
 
 pub struct SecondDisk {
     /// What `log.dirs` has: a link to the mount point, or to an empty directory.
@@ -32,6 +32,10 @@ impl SecondDisk {
 
     pub fn hang(&self) {
         self.device.set_fault(Some(Fault::Hang));
+    }
+
+    pub fn freeze(&self) -> Frozen<'_> {
+        self.mounted.as_ref().expect("a mounted disk").freeze()
     }
 
     /// After errors, the file system also needs [`Self::remount`].

@@ -130,6 +130,13 @@ impl Mounted {
         std::fs::read_to_string(flag).is_ok_and(|flag| flag.trim() == "1")
     }
 
+    /// Holds all changes until the result is dropped.
+    #[allow(dead_code)] // not every test binary freezes
+    pub fn freeze(&self) -> Frozen<'_> {
+        run(Command::new("fsfreeze").arg("--freeze").arg(self.path())).unwrap();
+        Frozen(self)
+    }
+
     /// Bytes that are free.
     pub fn free_bytes(&self) -> u64 {
         let found = rustix::fs::statvfs(self.path()).expect("statvfs");
@@ -150,6 +157,19 @@ impl Drop for Mounted {
             thread::sleep(Duration::from_millis(50));
         }
         eprintln!("{} stays mounted", self.dir.path().display());
+    }
+}
+
+pub struct Frozen<'a>(&'a Mounted);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = run(Command::new("fsfreeze")
+            .arg("--unfreeze")
+            .arg(self.0.path()))
+        {
+            eprintln!("{error}");
+        }
     }
 }
 

@@ -1,0 +1,201 @@
+//! A preallocated file without contents. It holds the space that startup and deletions need, which another program
+//! could otherwise take.
+//!
+//! | part | is freed |
+//! |---|---|
+//! | working space | as far as less than that is free |
+//! | startup space | by a startup on a full disk, and in steps by a deletion that finds no space |
+//!
+//! The file grows back when there is space. Calls that return an I/O result block.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use rustix::fs::{FallocateFlags, fallocate};
+
+use super::disk::Space;
+use crate::base::sync::lock;
+
+/// The file's size is a multiple of this.
+pub(crate) const STEP_BYTES: u64 = 256 << 10;
+
+/// Each part has so much for small files, or one part in so many of the file system where that is less.
+const BASE_BYTES_MAX: u64 = 8 << 20;
+const BASE_PART: u64 = 64;
+
+/// What the cores need adds at most one part in so many of the file system to each.
+const NEED_PART: u64 = 8;
+
+/// What a core needs beyond the base.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Need {
+    pub startup_bytes: u64,
+    pub working_bytes: u64,
+}
+
+/// Shared by the cores of a data directory.
+#[derive(Debug)]
+pub(crate) struct Ballast {
+    path: PathBuf,
+    /// By core; `None` until it has started.
+    needs: Mutex<Vec<Option<Need>>>,
+    resizing: Mutex<()>,
+}
+
+impl Ballast {
+    pub fn new(path: PathBuf, cores: usize) -> Self {
+        Self {
+            path,
+            needs: Mutex::new(vec![None; cores]),
+            resizing: Mutex::default(),
+        }
+    }
+
+    pub fn set_need(&self, core: usize, need: Need) {
+        lock(&self.needs)[core] = Some(need);
+    }
+
+    /// Follows the free space and the needs. Does nothing while a core is still starting.
+    pub fn adjust(&self) -> io::Result<()> {
+        let need = lock(&self.needs)
+            .iter()
+            .try_fold(Need::default(), |all, own| {
+                own.map(|own| Need {
+                    startup_bytes: all.startup_bytes + own.startup_bytes,
+                    working_bytes: all.working_bytes + own.working_bytes,
+                })
+            });
+        let Some(need) = need else { return Ok(()) };
+        self.resize(|held_bytes, space| adjusted(held_bytes, space, need))
+            .map(drop)
+    }
+
+    /// For a deletion that has found no space. False if only the least that a startup needs is left.
+    pub fn release(&self, bytes: u64) -> io::Result<bool> {
+        self.resize(|held_bytes, space| {
+            let kept_bytes = held_bytes.min(base_bytes(space) / 2);
+            held_bytes.saturating_sub(bytes).max(kept_bytes)
+        })
+    }
+
+    /// Frees all of it, unless as much is free anyway. True if it did.
+    pub fn release_for_startup(&self) -> io::Result<bool> {
+        self.resize(|held_bytes, space| match space.free_bytes < held_bytes {
+            true => 0,
+            false => held_bytes,
+        })
+    }
+
+    /// True if the size has changed.
+    fn resize(&self, decide: impl FnOnce(u64, Space) -> u64) -> io::Result<bool> {
+        let _turn = lock(&self.resizing);
+        let held_bytes = match std::fs::metadata(&self.path) {
+            // A copy from a backup may be sparse.
+            Ok(found) => whole_steps(found.len().min(found.blocks() * 512)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            Err(error) => return Err(error),
+        };
+        let space = Space::of(self.path.parent().unwrap_or(Path::new(".")))?;
+        let size_bytes = whole_steps(decide(held_bytes, space));
+        if size_bytes == held_bytes {
+            return Ok(false);
+        }
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&self.path)?;
+        file.set_len(size_bytes.min(held_bytes))?;
+        if size_bytes < held_bytes {
+            // ext4 reuses freed blocks only after a commit of its journal.
+            file.sync_all()?;
+        } else if let Err(errno) = fallocate(
+            &file,
+            FallocateFlags::empty(),
+            held_bytes,
+            size_bytes - held_bytes,
+        ) {
+            // It may have got a part.
+            file.set_len(held_bytes)?;
+            return Err(errno.into());
+        }
+        Ok(true)
+    }
+}
+
+fn whole_steps(bytes: u64) -> u64 {
+    bytes - bytes % STEP_BYTES
+}
+
+fn base_bytes(space: Space) -> u64 {
+    (space.total_bytes / BASE_PART).clamp(2 * STEP_BYTES, BASE_BYTES_MAX)
+}
+
+/// The size that the file is to have.
+fn adjusted(held_bytes: u64, space: Space, need: Need) -> u64 {
+    let part = |bytes: u64| base_bytes(space) + bytes.min(space.total_bytes / NEED_PART);
+    let (startup_bytes, working_bytes) = (part(need.startup_bytes), part(need.working_bytes));
+    let mut whole_bytes = startup_bytes + working_bytes;
+    // The needs change with the load, and shrinking takes an fsync.
+    if held_bytes <= whole_bytes + (3 * whole_bytes).min(space.free_bytes / BASE_PART) {
+        whole_bytes = whole_bytes.max(held_bytes);
+    }
+    let beside_working_space = (held_bytes + space.free_bytes).saturating_sub(working_bytes);
+    // Growth leaves the last blocks to whoever is writing a small file.
+    let reachable_bytes = held_bytes + space.free_bytes.saturating_sub(STEP_BYTES);
+    beside_working_space.clamp(startup_bytes.min(reachable_bytes), whole_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_working_space_goes_first_and_the_startup_space_comes_back_first() {
+        let need = Need {
+            startup_bytes: 2 << 20,
+            working_bytes: 0,
+        };
+        // In MiB: held, free; held afterwards.
+        for (held, free, expected) in [
+            (0u64, 900u64, 18),
+            (18, 8, 18),
+            (18, 5, 15),
+            (18, 0, 10),
+            (10, 0, 10),
+            (4, 0, 4),
+            (0, 12, 10),
+            (10, 100, 18),
+            (30, 900, 30),
+            (60, 300, 18),
+        ] {
+            let space = Space {
+                total_bytes: 1 << 30,
+                free_bytes: free << 20,
+            };
+            assert_eq!(
+                adjusted(held << 20, space, need) >> 20,
+                expected,
+                "{held} {free}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_file_is_made_once_all_cores_have_started_and_deletions_leave_a_part() {
+        let dir = crate::io::test_dir();
+        let ballast = Ballast::new(dir.path().join("ballast"), 2);
+        for core in 0..2 {
+            assert!(!ballast.path.exists());
+            ballast.set_need(core, Need::default());
+            ballast.adjust().unwrap();
+        }
+        assert!(!ballast.release_for_startup().unwrap());
+        assert!(ballast.release(u64::MAX).unwrap());
+        assert!(!ballast.release(u64::MAX).unwrap());
+        assert!(ballast.path.metadata().unwrap().len() >= STEP_BYTES);
+    }
+}

@@ -1,0 +1,138 @@
+//! What a metadata image asks of a disk that is stalled or full. The image does not wait for it, since the other disks
+//! need their elections, and a full one its deletions. The shard applies its image again once the disk is ready.
+//!
+//! **Invariant:** no replica is opened in a directory while a core has a late change there, which may use the same folder.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use futures_lite::future::or;
+
+use super::{Partitions, Store};
+use crate::base::ShardId;
+use crate::io::executor::{self, Task};
+use crate::shard::messages::PartitionKey;
+use crate::storage::log_manager::Slot;
+
+/// Of one log store.
+pub(super) struct Postponed {
+    /// Replicas may be unopened, or lack their roles.
+    pub is_behind: Cell<bool>,
+    /// Replicas whose opening has had to wait. Some may be open or deleted by now.
+    pub unopened: RefCell<BTreeSet<PartitionKey>>,
+    /// New replicas that are offline for lack of space.
+    pub uncreated: RefCell<BTreeSet<PartitionKey>>,
+    /// Changes of folders that have outlasted their image.
+    late: RefCell<Vec<Task<()>>>,
+    /// How many of those run on all cores of the directory.
+    late_count: Arc<AtomicUsize>,
+}
+
+impl Postponed {
+    pub fn new(late_count: Arc<AtomicUsize>) -> Self {
+        Self {
+            is_behind: Cell::new(false),
+            unopened: RefCell::default(),
+            uncreated: RefCell::default(),
+            late: RefCell::default(),
+            late_count,
+        }
+    }
+}
+
+impl Store {
+    /// Whether replicas may be opened now.
+    pub(super) fn is_ready(&self) -> bool {
+        !self.stalled.is_open() && self.postponed.late_count.load(SeqCst) == 0
+    }
+
+    /// Drops `work` if it has to wait while the disk is stalled.
+    pub(super) async fn until_stalled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let stalled = async {
+            self.stalled.pass().await;
+            None
+        };
+        or(async { Some(work.await) }, stalled).await
+    }
+
+    /// Resolves when `change` has ended or the disk is stalled. It then goes on in the background.
+    pub(super) async fn change_folders(&self, change: impl Future<Output = ()> + 'static) {
+        let mut task = executor::spawn_local(change);
+        if self.until_stalled(&mut task).await.is_some() {
+            return;
+        }
+        let late_count = Arc::clone(&self.postponed.late_count);
+        late_count.fetch_add(1, SeqCst);
+        let late = executor::spawn_local(async move {
+            task.await;
+            late_count.fetch_sub(1, SeqCst);
+        });
+        self.postponed.late.borrow_mut().push(late);
+        self.postponed.is_behind.set(true);
+    }
+
+    async fn finish_late_changes(&self) {
+        for task in self.postponed.late.take() {
+            task.await;
+        }
+    }
+}
+
+impl Partitions {
+    /// The replicas that wait for a stalled disk or for a place in the map of directories. Other nodes are to lead them.
+    pub(super) fn unopened(&self) -> Vec<PartitionKey> {
+        let mut keys: Vec<PartitionKey> = Vec::new();
+        for store in self.stores().iter().filter(|it| !it.has_failed()) {
+            keys.extend(store.postponed.unopened.borrow().iter().copied());
+        }
+        if self.0.dirs.has_unplaced() && self.0.router.shard() == ShardId(0) {
+            let (image, homes) = (self.image(), self.0.dirs.homes());
+            let all = image.topics().flat_map(|topic| topic.keys());
+            keys.extend(all.filter(|key| homes.dir_of(*key).is_none()));
+        }
+        keys.retain(|key| {
+            self.exists(*key) && !self.is_assigned_elsewhere(*key) && self.slot(*key).is_none()
+        });
+        keys
+    }
+
+    /// Whether the image is to be applied again now, for this store's sake.
+    pub(in crate::shard) async fn can_catch_up(&self, store: &Store) -> bool {
+        let count = {
+            let mut uncreated = store.postponed.uncreated.borrow_mut();
+            uncreated.retain(|key| matches!(store.logs.get(*key), Some(Slot::Offline(_))));
+            uncreated.len()
+        };
+        let cores = self.0.dirs.get(store.dir).shard_count();
+        store.is_ready()
+            && (store.postponed.is_behind.get()
+                || (count > 0 && store.has_room_for_replicas(count, cores).await))
+    }
+
+    /// Has the next image look at all topics. The caller keeps other images out, and applies one at once.
+    pub(in crate::shard) async fn begin_catching_up(&self, store: &Rc<Store>) {
+        if !store.is_ready() {
+            return;
+        }
+        store.finish_late_changes().await;
+        store.postponed.is_behind.set(false);
+        store.postponed.unopened.borrow_mut().clear();
+        for key in store.postponed.uncreated.take() {
+            if let Some(Slot::Offline(offline)) = store.logs.get(key) {
+                store.logs.remove(key);
+                self.0.metrics.partition_not_offline(&offline.folder);
+            }
+        }
+        self.0.is_catching_up.set(true);
+    }
+
+    /// Due before the logs are closed.
+    pub(in crate::shard) async fn finish_late_changes(&self) {
+        for store in self.stores() {
+            store.finish_late_changes().await;
+        }
+    }
+}
