@@ -1,5 +1,7 @@
 //! What `ringmain tier` and the console ask of a node about tiered storage, and the JSON of it.
 
+mod origins;
+pub(crate) mod ownership;
 pub(crate) mod restore;
 
 use serde::{Deserialize, Serialize};
@@ -165,4 +167,16 @@ pub(crate) async fn verify(
 #[serde(deny_unknown_fields)]
 pub(crate) struct AdoptRequest {
     pub cluster_id: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ClaimRequest {}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Claimed {
+    /// The stopped processes whose heartbeats were deleted.
+    pub writers: usize,
+    /// Those with uploads that the metadata lacks, as `TOPIC-N`.
+    pub partitions: Vec<String>,
 }

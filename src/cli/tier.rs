@@ -11,9 +11,13 @@ use super::Failure;
 use super::cluster::admin_client::{AdminClient, locate};
 use super::cluster::find_admin;
 use super::options::ConnectArgs;
-use super::output::{Column, Listing, confirm, counted, print_json, print_lines, printable};
+use super::output::{
+    Column, Consent, Listing, confirm, counted, print_json, print_lines, printable,
+};
 use super::units::show_bytes;
-use crate::admin::tier::{AdoptRequest, PartitionStatus, TierStatus, Verified, VerifyRequest};
+use crate::admin::tier::{
+    AdoptRequest, ClaimRequest, Claimed, PartitionStatus, TierStatus, Verified, VerifyRequest,
+};
 use crate::client::Cluster;
 use crate::cluster::controller::validate_topic_name;
 
@@ -41,6 +45,7 @@ enum TierCommand {
     Verify(VerifyArgs),
     Restore(restore::RestoreArgs),
     Adopt(AdoptArgs),
+    Claim(ClaimArgs),
 }
 
 #[derive(Debug, Args)]
@@ -70,7 +75,7 @@ impl NodeArgs {
 
 /// Show the local and remote size and the upload lag of tiered partitions.
 ///
-/// The exit code is 1 while the node's requests to the object store fail.
+/// The exit code is 1 while the node's requests to the object store fail, or it has found another writer there.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -103,7 +108,8 @@ struct VerifyArgs {
 
 /// Let retention delete the objects that were restored from another cluster.
 ///
-/// That cluster must be gone for good, and no other cluster may have restored the same topics.
+/// That cluster must be gone for good, and no other cluster may have restored the same topics. It is refused
+/// while that cluster runs, and if it has uploaded records that the restored topics lack.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -119,12 +125,28 @@ struct AdoptArgs {
     node: NodeArgs,
 }
 
+/// Make this cluster the only writer of its objects again, after a backup or a copy of it has run.
+///
+/// What the other one has uploaded to this cluster's partitions is deleted. It is refused while that one runs.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain tier claim")]
+struct ClaimArgs {
+    /// Do not ask for confirmation; needed without a terminal
+    #[arg(long, short = 'y')]
+    yes: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
 pub fn run(args: TierArgs) -> Result<(), Failure> {
     match args.command {
         TierCommand::Status(args) => status(&args),
         TierCommand::Verify(args) => verify(&args),
         TierCommand::Restore(args) => restore::run(&args),
         TierCommand::Adopt(args) => adopt(&args),
+        TierCommand::Claim(args) => claim(&args),
     }
 }
 
@@ -308,4 +330,30 @@ fn adopt(args: &AdoptArgs) -> Result<(), Failure> {
         true => print_json(&adopted),
         false => print_lines(&format!("adopted the objects restored from cluster {id}")),
     }
+}
+
+fn claim(args: &ClaimArgs) -> Result<(), Failure> {
+    let admin = args.node.admin()?;
+    let question = || {
+        "What another copy of this cluster has uploaded to its partitions will be deleted. Is that copy gone for good?".to_owned()
+    };
+    confirm(
+        Consent::required_unless(args.yes),
+        question,
+        "nothing was changed",
+    )?;
+    let claimed: Claimed = admin
+        .post("/v1/tier/claim", &ClaimRequest {}, args.node.long_timeout())
+        .map_err(Failure::run)?;
+    if args.node.json {
+        return print_json(&claimed);
+    }
+    let mut text = "this cluster is the only writer of its objects".to_owned();
+    for name in &claimed.partitions {
+        text += &format!(
+            "\n{}: the uploads that the metadata lacks are given up",
+            printable(name)
+        );
+    }
+    print_lines(&text)
 }

@@ -39,6 +39,7 @@ use crate::observability::{ShardMetrics, logging};
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
+use crate::tier::writers::Writer;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -81,7 +82,7 @@ impl Lifecycle {
             never = self.listeners.refuse_clients() => match never {},
         };
         self.state.set_image(Arc::clone(&image));
-        tiering::prepare(self.state.bucket(), &image)?;
+        let heartbeats = tiering::prepare(self.state.bucket(), &self.config, &image)?;
         let data_dir = self.config.data_dir.clone();
         let joined = Joined {
             identity: Identity {
@@ -143,6 +144,14 @@ impl Lifecycle {
                 .await;
             let publishing = Arc::default();
             self.spawn_tasks(&shards, &log_dirs, &moving, &publishing, &mirrors);
+            if let Some((link, heartbeats)) = self.state.tier_link().zip(heartbeats) {
+                let own = Writer {
+                    node: self.config.node_id,
+                    directory_id: own_identity.directory_id.clone(),
+                    incarnation: self.incarnation.0,
+                };
+                tokio::spawn(tiering::keep_up(link, own, heartbeats, self.state.clone()));
+            }
             let forgetter = Forgetter {
                 dirs: Arc::clone(&log_dirs),
                 state: self.state.clone(),
@@ -263,9 +272,6 @@ impl Lifecycle {
             turn: Arc::clone(moving),
         };
         tokio::spawn(balancer.run());
-        if let Some(link) = self.state.tier_link() {
-            tokio::spawn(tiering::keep_up(link, self.state.clone()));
-        }
     }
 
     fn identity(

@@ -1,18 +1,21 @@
-//! The node's part of tiered storage: it opens the store and follows its rate limits. The active node with the lowest id
-//! also saves the catalog and deletes the objects of deleted topics. Two nodes doing that at once do no harm.
+//! The node's part of tiered storage: it opens the store, sends heartbeats and follows its rate limits. The active node with
+//! the lowest id also saves the catalog and deletes the objects of deleted topics. Two nodes doing that at once do no harm.
+
+mod heartbeats;
+mod writer_file;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::NodeError;
 use crate::admin::AdminState;
 use crate::base::{TimestampMs, TopicId};
 use crate::cluster::controller::tiers::TierRequest;
-use crate::cluster::image::tiers::{Purge, Tiers};
+use crate::cluster::image::tiers::Purge;
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::BrokerConfig;
 use crate::config::tier::{INTERNAL_TOPICS, URL, is_tiered};
@@ -21,7 +24,11 @@ use crate::security::image::SecurityChange;
 use crate::shard::tiering::TierLink;
 use crate::tier::bucket::Bucket;
 use crate::tier::catalog::{self, CATALOGS, Catalog, SavedTopic};
+use crate::tier::forks;
 use crate::tier::store::{Store, StoreError};
+use crate::tier::writers::{Access, Writer};
+use heartbeats::Heartbeats;
+use writer_file::WriterFile;
 
 const TICK: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -42,26 +49,45 @@ fn unusable(reason: String) -> NodeError {
     NodeError::Config(format!("the store of `{URL}` cannot be used: {reason}"))
 }
 
-/// Before the shards start.
-pub(super) fn prepare(bucket: Option<&Bucket>, image: &MetadataImage) -> Result<(), NodeError> {
-    let mut tiered = image.topics().filter(|it| is_tiered(&it.overrides));
-    let topics = image.tiers().topics.values();
-    let mut states = topics.flat_map(|it| it.partitions.values());
-    match (bucket, tiered.next()) {
-        // Once it has objects, a directory that is not there is an outage.
-        (Some(_), _) if states.any(|it| it.manifest.is_some()) => Ok(()),
-        (Some(bucket), _) => bucket.create().map_err(unusable),
-        (None, Some(topic)) => Err(NodeError::Config(format!(
+/// Before the shards start. `None` without tiered storage.
+pub(super) fn prepare(
+    bucket: Option<&Bucket>,
+    config: &BrokerConfig,
+    image: &MetadataImage,
+) -> Result<Option<Heartbeats>, NodeError> {
+    let tiered = image.topics().find(|it| is_tiered(&it.overrides));
+    let Some(bucket) = bucket else {
+        return tiered.map_or(Ok(None), |topic| Err(NodeError::Config(format!(
             "the topic `{}` is tiered, and this node has no object store; set `{URL}` as on the other nodes, \
              and do not set `remote.log.storage.system.enable` to false",
             topic.name
-        ))),
-        (None, None) => Ok(()),
+        ))));
+    };
+    let stored = WriterFile::load(&config.data_dir);
+    let url = bucket.url().trim_end_matches('/');
+    // A directory that the node or its cluster has had before is not mounted if it is not there.
+    let mut file = stored.unwrap_or_default();
+    if file.url != url {
+        file.url = url.to_owned();
+        file.may_be_unshared = tiered.is_none() && bucket.seems_new();
+        if file.may_be_unshared {
+            bucket.create().map_err(unusable)?;
+            info!(url, "created a new object store");
+        }
+        if let Err(error) = file.save(&config.data_dir) {
+            warn!(%error, "cannot write tier-writer in the data directory; check that disk");
+        }
     }
+    Ok(Some(Heartbeats::new(file, config, image)))
 }
 
 /// Runs until the task is dropped.
-pub(super) async fn keep_up(link: TierLink, state: AdminState) {
+pub(super) async fn keep_up(
+    link: TierLink,
+    own: Writer,
+    heartbeats: Heartbeats,
+    state: AdminState,
+) {
     let probe = async {
         // The store logs a failure, so wrong credentials show before the first upload.
         while link.bucket.list(CATALOGS.to_owned()).await.is_err() {
@@ -71,6 +97,7 @@ pub(super) async fn keep_up(link: TierLink, state: AdminState) {
     };
     tokio::join!(
         probe,
+        heartbeats.run(own, &link.bucket, &state),
         follow_rates(&link.bucket, &state),
         save_catalogs(&link.bucket, &state),
         purge(&link, &state)
@@ -92,10 +119,10 @@ async fn follow_rates(bucket: &Bucket, state: &AdminState) {
     }
 }
 
-async fn wait_until(state: &AdminState, holds: fn(&Tiers) -> bool) {
+async fn wait_until(state: &AdminState, holds: impl Fn(&MetadataImage) -> bool) {
     loop {
         let changed = state.changed();
-        if holds(state.image().tiers()) {
+        if holds(&state.image()) {
             return;
         }
         changed.await;
@@ -116,15 +143,23 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
     /// A write of the node that was in charge before may arrive for so long.
     const REPEAT_AFTER: Duration = Duration::from_secs(120);
     let (mut saved, mut repeat_at) = (None::<(Catalog, Arc<MetadataImage>)>, None);
+    let mut was_fork = false;
     loop {
         if saved.is_none() {
-            wait_until(state, |it| !it.topics.is_empty() || !it.purges.is_empty()).await;
+            wait_until(state, |it| {
+                !it.tiers().topics.is_empty() || !it.tiers().purges.is_empty()
+            })
+            .await;
         }
         sleep(TICK).await;
         let Some(image) = image_in_charge(state) else {
             saved = None;
             continue;
         };
+        let is_fork = bucket.guard().access() == Access::Add;
+        if std::mem::replace(&mut was_fork, is_fork) != is_fork {
+            saved = None;
+        }
         let must_repeat = repeat_at.is_some_and(|at| Instant::now() >= at);
         let valid = saved.as_ref().filter(|_| !must_repeat);
         if valid.is_some_and(|(_, former)| image.has_catalog_of(former)) {
@@ -135,19 +170,59 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
         };
         let current = catalog_of(&image, &config);
         if valid.is_none_or(|(catalog, _)| *catalog != current) {
-            let bytes = catalog::encode(&current, TimestampMs::now().0);
-            let key = catalog::catalog_key(image.cluster_id());
-            if bucket.put(key, bytes).await.is_err() {
-                sleep(RETRY_PAUSE).await;
-                continue;
+            match save_catalog(bucket, &image, &current, is_fork).await {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(_) => {
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
             }
         }
         repeat_at = match saved {
             None => Some(Instant::now() + REPEAT_AFTER),
-            Some(_) => repeat_at.filter(|_| !must_repeat),
+            // The store may lose it.
+            Some(_) if must_repeat => Some(Instant::now() + config.tier_tuning().sweep_interval),
+            Some(_) => repeat_at,
         };
         saved = Some((current, image));
     }
+}
+
+/// False if the node may not write it yet. Tiered topics that only one of the stored and the current catalog has stay
+/// in the store either way.
+async fn save_catalog(
+    bucket: &Bucket,
+    image: &MetadataImage,
+    current: &Catalog,
+    is_fork: bool,
+) -> Result<bool, StoreError> {
+    let (cluster_id, now_ms) = (&**image.cluster_id(), TimestampMs::now().0);
+    if !is_fork && !bucket.confirm(Access::Overwrite, cluster_id).await? {
+        return Ok(false);
+    }
+    let key = catalog::catalog_key(cluster_id);
+    if let Some(mut stored) = catalog::load_if_intact::<Catalog>(bucket, key.clone()).await? {
+        if stored == *current {
+            return Ok(true);
+        }
+        if is_fork {
+            forks::save(bucket, cluster_id, current.clone(), &stored.topics, now_ms).await?;
+            return Ok(true);
+        }
+        stored
+            .topics
+            .retain(|it| !image.tiers().purges.contains_key(&it.id));
+        let topics = forks::save(bucket, cluster_id, stored, &current.topics, now_ms).await?;
+        if topics > 0 {
+            warn!(
+                topics,
+                "the stored catalog has tiered topics that the metadata lacks; `ringmain tier restore` still finds them"
+            );
+        }
+    }
+    bucket.put(key, catalog::encode(current, now_ms)).await?;
+    Ok(true)
 }
 
 fn catalog_of(image: &MetadataImage, config: &BrokerConfig) -> Catalog {
@@ -199,11 +274,14 @@ async fn purge(link: &TierLink, state: &AdminState) {
     // When each was first emptied, and how often.
     let mut emptied = BTreeMap::<(TopicId, u32), (Instant, usize)>::new();
     loop {
-        wait_until(state, |it| !it.purges.is_empty()).await;
+        wait_until(state, |it| !it.tiers().purges.is_empty()).await;
         sleep(TICK).await;
         let Some(image) = image_in_charge(state) else {
             continue;
         };
+        if link.bucket.guard().access() < Access::Delete {
+            continue;
+        }
         let purges = &image.tiers().purges;
         emptied.retain(|(id, generation), _| {
             purges
@@ -217,7 +295,8 @@ async fn purge(link: &TierLink, state: &AdminState) {
             match passes.get(count) {
                 Some(after) if since.elapsed() < *after => {}
                 Some(_) => match empty(&link.bucket, purge, image.cluster_id()).await {
-                    Ok(()) => drop(emptied.insert((topic_id, generation), (since, count + 1))),
+                    Ok(false) => {}
+                    Ok(true) => drop(emptied.insert((topic_id, generation), (since, count + 1))),
                     Err(_) => sleep(RETRY_PAUSE).await,
                 },
                 None => {
@@ -234,7 +313,8 @@ async fn purge(link: &TierLink, state: &AdminState) {
     }
 }
 
-async fn empty(bucket: &Bucket, purge: &Purge, cluster_id: &str) -> Result<(), StoreError> {
+/// False if the node may not delete.
+async fn empty(bucket: &Bucket, purge: &Purge, cluster_id: &str) -> Result<bool, StoreError> {
     for prefix in purge.prefixes(cluster_id) {
         let mut keys = Vec::new();
         for listed in bucket.list(prefix).await? {
@@ -242,7 +322,10 @@ async fn empty(bucket: &Bucket, purge: &Purge, cluster_id: &str) -> Result<(), S
                 keys.push(listed.key);
             }
         }
+        if !keys.is_empty() && !bucket.confirm(Access::Delete, cluster_id).await? {
+            return Ok(false);
+        }
         bucket.delete(keys).await?;
     }
-    Ok(())
+    Ok(true)
 }

@@ -1,13 +1,17 @@
 //! A node's requests to its object store.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use crate::base::ids::PartitionKey;
 use crate::base::sync::lock;
 
 /// A failure that has not recurred for this long is no longer reported.
 const FAILURE_KEPT: Duration = Duration::from_secs(120);
+/// The same for blocked writes, which are retried within 30 s unless their partition has left the node.
+const BLOCKED_KEPT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
@@ -25,9 +29,17 @@ impl Operation {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Node,
+    Partition(PartitionKey),
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct TierMetrics {
     operations: [Counts; Operation::ALL.len()],
+    /// Why writes are held back although the store works, and when that was last found.
+    blocked: Mutex<BTreeMap<Scope, (Instant, String)>>,
     uploaded_bytes: AtomicU64,
     downloaded_bytes: AtomicU64,
 }
@@ -67,6 +79,23 @@ impl TierMetrics {
         });
     }
 
+    /// Stops reporting the operation's last failure, if it has this reason.
+    pub fn dismiss(&self, operation: Operation, reason: &str) {
+        lock(&self.operations[operation as usize].last_failure).take_if(|it| it.reason == reason);
+    }
+
+    /// To be repeated while the reason lasts. Each time counts as a failed write.
+    pub fn set_blocked(&self, scope: Scope, reason: Option<String>) {
+        let Some(reason) = reason else {
+            lock(&self.blocked).remove(&scope);
+            return;
+        };
+        self.operations[Operation::Put as usize]
+            .failures
+            .fetch_add(1, Relaxed);
+        lock(&self.blocked).insert(scope, (Instant::now(), reason));
+    }
+
     pub fn count_uploaded(&self, bytes: usize) {
         self.uploaded_bytes.fetch_add(bytes as u64, Relaxed);
     }
@@ -88,8 +117,13 @@ impl TierMetrics {
         [&self.uploaded_bytes, &self.downloaded_bytes].map(|it| it.load(Relaxed))
     }
 
-    /// The latest of the failures that last.
+    /// Why writes are blocked, or else the latest of the failures that last.
     pub fn failure(&self) -> Option<String> {
+        let mut blocked = lock(&self.blocked);
+        blocked.retain(|_, (at, _)| at.elapsed() < BLOCKED_KEPT);
+        if let Some((_, reason)) = blocked.values().next() {
+            return Some(reason.clone());
+        }
         let failures = self.operations.iter().filter_map(|counts| {
             let failure = lock(&counts.last_failure);
             let failure = failure

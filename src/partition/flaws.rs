@@ -28,7 +28,7 @@ pub(crate) enum Flaw {
     NoResetBelowDropped,
     /// A damaged replica reports progress although it is about to be emptied.
     ProgressBeforeRebuild,
-    /// A follower trusts that equal epochs and offsets mean equal records.
+    /// A replica trusts that equal epochs and offsets mean equal records.
     NoBatchComparison,
     /// A leader takes a follower's first message after a silence as proof that it still leads.
     OldPingsCount,

@@ -10,7 +10,8 @@
 //!
 //! - **Invariant:** a replica deletes local records only below the tier end of its image.
 //! - **Invariant:** the tier is contiguous, and holds only committed records of decided transactions.
-//! - **Invariant:** an object is deleted only if a committed manifest with a higher stamp does not list it.
+//! - **Invariant:** an object is deleted only if a committed manifest with a higher stamp does not list it, or, after
+//!   `tier claim`, one that was committed after the object was seen. Nothing is deleted while there is another writer.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -32,6 +33,8 @@ use crate::storage::log_manager::PartitionKey;
 use crate::tier::cache::{Cache, Host};
 use crate::tier::keys::{MANIFEST, Stamp};
 use crate::tier::manifest::Manifest;
+use crate::tier::store::StoreError;
+use crate::tier::writers::Access;
 
 /// Of one core.
 const UPLOADS_MAX: usize = 4;
@@ -47,6 +50,13 @@ pub(crate) trait TierHost: Host {
     async fn pause(&self);
     /// After `Ok`, the replicas have an image that shows whether it was accepted. After an error it may be at any time.
     async fn commit(&self, commit: TierCommit) -> Result<(), String>;
+    fn access(&self) -> Access;
+    /// Whether the node may add keys to a partition. If not, it may soon.
+    fn request_upload(&self) -> bool;
+    /// Whether keys that were listed before this call cannot be another writer's.
+    async fn may_delete(&self, cluster_id: &str) -> Result<bool, StoreError>;
+    /// Shows in the node's health why the partition's uploads have stopped, or that they have not.
+    fn set_blocked(&self, key: PartitionKey, reason: Option<String>);
     /// Has the replica follow the current image once more.
     async fn assign_role(&self, key: PartitionKey);
     fn log_expiry(&self, key: PartitionKey, expiry: &Expiry);

@@ -18,13 +18,15 @@ use crate::cluster::{ControlHandle, MetadataImage};
 use crate::config::tier::is_tiered;
 use crate::io::executor;
 use crate::io::local::{Notify, OneshotSender, oneshot};
+use crate::observability::tier::Scope;
 use crate::partition::replication::ReplicaId;
 use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
 use crate::storage::log::Expiry;
 use crate::tier::bucket::Bucket;
 use crate::tier::cache::Host;
-use crate::tier::catalog::{self, Progress, SavedOffsets};
-use crate::tier::store::Store;
+use crate::tier::catalog::{self, Progress, SavedOffsets, SavedTier};
+use crate::tier::store::{Store, StoreError};
+use crate::tier::writers::Access;
 
 const TICK: Duration = Duration::from_millis(100);
 const RANGE_BYTES: u64 = 4 << 20;
@@ -139,6 +141,24 @@ impl TierHost for ShardHost {
         committed.await.map_err(|_| "the broker is stopping")?
     }
 
+    fn access(&self) -> Access {
+        self.store().guard().access()
+    }
+
+    fn request_upload(&self) -> bool {
+        self.store().guard().request_upload()
+    }
+
+    async fn may_delete(&self, cluster_id: &str) -> Result<bool, StoreError> {
+        self.store().confirm(Access::Delete, cluster_id).await
+    }
+
+    fn set_blocked(&self, key: PartitionKey, reason: Option<String>) {
+        self.store()
+            .metrics()
+            .set_blocked(Scope::Partition(key), reason);
+    }
+
     async fn assign_role(&self, key: PartitionKey) {
         self.partitions.assign_roles([key]).await;
     }
@@ -182,15 +202,19 @@ async fn save_progress(shard: &Shard, host: &ShardHost) {
         if image.tiers().topics.is_empty() {
             continue;
         }
-        for (key, progress) in progress(shard, &image).await {
-            if saved.get(&key) != Some(&progress) {
-                let bytes = catalog::encode(&progress, TimestampMs::now().0);
-                // The store logs a failure. The others would fail too, and be out of date by then.
-                if host.store().put(key.clone(), bytes).await.is_err() {
-                    break;
-                }
-                saved.insert(key, progress);
+        let mut changed = progress(shard, &image).await;
+        changed.retain(|(key, progress)| saved.get(key) != Some(progress));
+        let may_overwrite = host.store().confirm(Access::Overwrite, image.cluster_id());
+        if changed.is_empty() || may_overwrite.await != Ok(true) {
+            continue;
+        }
+        for (key, progress) in changed {
+            let bytes = catalog::encode(&progress, TimestampMs::now().0);
+            // The store logs a failure. The others would fail too, and be out of date by then.
+            if host.store().put(key.clone(), bytes).await.is_err() {
+                break;
             }
+            saved.insert(key, progress);
         }
     }
 }
@@ -203,6 +227,14 @@ async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress
         if let Some(partition) = shard.partitions().get_tiered(key) {
             let known = (key.topic_id, key.partition, partition.high_watermark());
             ends.high_watermarks.push(known);
+            let tier = image.tier(key).filter(|it| it.has_records());
+            ends.tiers.extend(tier.map(|it| SavedTier {
+                topic_id: key.topic_id,
+                partition: key.partition,
+                generation: image.tier_place(key).generation,
+                start: it.start,
+                end: it.end.offset,
+            }));
         }
     }
     all.push((catalog::ends_key(cluster_id, node, shard.id()), ends));

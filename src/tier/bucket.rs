@@ -21,7 +21,8 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::directory;
-use super::store::{Listed, Store, StoreError};
+use super::store::{Listed, Store, StoreError, optional};
+use super::writers::{Access, WriteGuard};
 use crate::base::TimestampMs;
 use crate::base::sync::lock;
 use crate::base::time::monotonic_now;
@@ -45,6 +46,7 @@ struct Threads {
     runtime: Option<Runtime>,
     client: Arc<Client>,
     serial: AtomicU64,
+    guard: WriteGuard,
 }
 
 impl Drop for Threads {
@@ -119,10 +121,17 @@ impl Bucket {
             client: Arc::new(client),
             // Epochs can repeat after the metadata was restored from a backup.
             serial: AtomicU64::new(TimestampMs::now().0.unsigned_abs()),
+            guard: WriteGuard::default(),
         })))
     }
 
-    /// Creates a directory store that does not exist. Blocks.
+    /// Whether the store is a directory that is not there, and is not known to be unmounted. Blocks.
+    pub fn seems_new(&self) -> bool {
+        (self.0.client.root.as_ref())
+            .is_some_and(|root| directory::check(root).is_err() && !directory::awaits_mount(root))
+    }
+
+    /// Creates a directory store. Blocks.
     pub fn create(&self) -> Result<(), String> {
         match &self.0.client.root {
             Some(root) => directory::create(root)
@@ -137,6 +146,15 @@ impl Bucket {
 
     pub fn metrics(&self) -> &TierMetrics {
         &self.0.client.metrics
+    }
+
+    pub fn guard(&self) -> &WriteGuard {
+        &self.0.guard
+    }
+
+    /// See [`WriteGuard::confirm`].
+    pub async fn confirm(&self, needed: Access, cluster_id: &str) -> Result<bool, StoreError> {
+        self.guard().confirm(needed, self, cluster_id).await
     }
 
     /// Higher with each call.
@@ -195,15 +213,28 @@ impl Store for Bucket {
             if let Some(range) = &range {
                 client.fetch_rate.admit(range.end - range.start).await;
             }
-            let request = async {
-                let bytes = client.get(&key, range).await?;
-                client.metrics.count_downloaded(bytes.len());
-                let key = key.clone();
-                decode(bytes).map_err(|reason| StoreError::Damaged { key, reason })
-            };
+            let request = client.get_decoded(key, range, decode);
             client.run(Operation::Get, request).await
         };
         self.spawn(task).wait().await
+    }
+
+    /// A missing object does not count as a failure.
+    async fn get_optional<T: Send + 'static>(
+        &self,
+        key: String,
+        decode: impl FnOnce(Bytes) -> Result<T, String> + Send + 'static,
+    ) -> Result<Option<T>, StoreError> {
+        let client = self.client();
+        let task = async move {
+            let request = async { optional(client.get_decoded(key, None, decode).await) };
+            client.run(Operation::Get, request).await
+        };
+        self.spawn(task).wait().await
+    }
+
+    fn dismiss(&self, error: &StoreError) {
+        self.metrics().dismiss(Operation::Get, &error.to_string());
     }
 
     async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
@@ -280,6 +311,17 @@ impl Client {
 
     fn failure(&self, error: &object_store::Error) -> StoreError {
         unavailable(s3::explain(error, &self.config.location))
+    }
+
+    async fn get_decoded<T>(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        decode: impl FnOnce(Bytes) -> Result<T, String>,
+    ) -> Result<T, StoreError> {
+        let bytes = self.get(&key, range).await?;
+        self.metrics.count_downloaded(bytes.len());
+        decode(bytes).map_err(|reason| StoreError::Damaged { key, reason })
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {

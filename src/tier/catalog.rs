@@ -5,9 +5,11 @@
 //! catalogs/CLUSTER_ID/metadata         a Catalog, from one node
 //! catalogs/CLUSTER_ID/ends-NODE-SHARD  a Progress with the high watermarks of one core
 //! catalogs/CLUSTER_ID/offsets-N        a Progress with the groups of one partition of the offsets topic
+//! restores/CLUSTER_ID/ORIGIN_ID/NAME   the RestoredRanges of the topic NAME, which was restored from the topic ORIGIN_ID
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -60,7 +62,22 @@ pub(crate) struct Progress {
     pub high_watermarks: Vec<(TopicId, PartitionIndex, Offset)>,
     /// In tiered topics.
     pub offsets: Vec<SavedOffsets>,
+    /// Of those replicas' partitions that have remote records. By them a restore notices lost objects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tiers: Vec<SavedTier>,
 }
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SavedTier {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub generation: u32,
+    pub start: Offset,
+    pub end: Offset,
+}
+
+/// The offsets of each partition that a restore has accounted for: it has restored them, or knows that they had expired.
+pub(crate) type RestoredRanges = BTreeMap<PartitionIndex, Range<Offset>>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SavedOffsets {
@@ -81,6 +98,31 @@ pub(crate) fn offsets_key(cluster_id: &str, coordinator: PartitionIndex) -> Stri
     format!("{CATALOGS}/{cluster_id}/offsets-{coordinator}")
 }
 
+pub(crate) fn restored_key(cluster_id: &str, origin: TopicId, name: &str) -> String {
+    format!("{}/{name}", restored_prefix(cluster_id, origin))
+}
+
+fn restored_prefix(cluster_id: &str, origin: TopicId) -> String {
+    format!("restores/{cluster_id}/{origin}")
+}
+
+/// The furthest that the cluster has restored a partition of `origin`. `None` if no restore has saved that.
+pub(crate) async fn load_restored_end(
+    store: &impl Store,
+    cluster_id: &str,
+    origin: TopicId,
+    partition: PartitionIndex,
+) -> Result<Option<Offset>, StoreError> {
+    let mut end: Option<Offset> = None;
+    for listed in store.list(restored_prefix(cluster_id, origin)).await? {
+        if !listed.is_unfinished() {
+            let ranges: Option<RestoredRanges> = load_if_intact(store, listed.key).await?;
+            end = end.max(ranges.map(|it| it.get(&partition).map_or(Offset::ZERO, |it| it.end)));
+        }
+    }
+    Ok(end)
+}
+
 pub(crate) fn encode(contents: &impl Serialize, saved_at_ms: i64) -> Bytes {
     let saved = Saved {
         saved_at_ms,
@@ -90,15 +132,24 @@ pub(crate) fn encode(contents: &impl Serialize, saved_at_ms: i64) -> Bytes {
     frame(MAGIC, &json).into()
 }
 
-async fn load<T: DeserializeOwned + Send + 'static>(
+fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<Saved<T>, String> {
+    serde_json::from_slice(unframe(MAGIC, &bytes)?).map_err(|error| error.to_string())
+}
+
+pub(super) async fn load<T: DeserializeOwned + Send + 'static>(
     store: &impl Store,
     key: String,
 ) -> Result<Saved<T>, StoreError> {
-    let decode = |bytes: Bytes| {
-        let json = unframe(MAGIC, &bytes)?;
-        serde_json::from_slice(json).map_err(|error| error.to_string())
-    };
     store.get(key, None, decode).await
+}
+
+/// `None` if the object is missing or damaged.
+pub(crate) async fn load_if_intact<T: DeserializeOwned + Send + 'static>(
+    store: &impl Store,
+    key: String,
+) -> Result<Option<T>, StoreError> {
+    let found = store.get_optional(key, |bytes| Ok(decode::<T>(bytes).ok()));
+    Ok(found.await?.flatten().map(|it| it.contents))
 }
 
 /// The ids of the clusters that have a catalog.
@@ -123,6 +174,8 @@ pub(crate) async fn load_catalog(
 pub(crate) struct LastProgress {
     pub high_watermarks: BTreeMap<(TopicId, PartitionIndex), Offset>,
     pub offsets: Vec<SavedOffsets>,
+    /// By topic, partition and generation.
+    pub tiers: BTreeMap<(TopicId, PartitionIndex, u32), SavedTier>,
     /// The objects that were left out.
     pub problems: Vec<String>,
 }
@@ -133,8 +186,7 @@ pub(crate) async fn load_progress(
 ) -> Result<LastProgress, StoreError> {
     let mut last = LastProgress::default();
     for listed in store.list(format!("{CATALOGS}/{cluster_id}")).await? {
-        // A directory lists unfinished uploads too.
-        if listed.key == catalog_key(cluster_id) || listed.key.contains('#') {
+        if listed.key == catalog_key(cluster_id) || listed.is_unfinished() {
             continue;
         }
         let saved: Saved<Progress> = match load(store, listed.key).await {
@@ -149,6 +201,11 @@ pub(crate) async fn load_progress(
             let known = last.high_watermarks.entry((topic_id, partition));
             let known = known.or_default();
             *known = offset.max(*known);
+        }
+        for tier in saved.contents.tiers {
+            let key = (tier.topic_id, tier.partition, tier.generation);
+            let known = last.tiers.entry(key).or_insert(tier);
+            (known.start, known.end) = (known.start.max(tier.start), known.end.max(tier.end));
         }
         last.offsets.extend(saved.contents.offsets);
     }

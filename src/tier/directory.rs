@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::store::Listed;
 
@@ -10,27 +10,50 @@ use super::store::Listed;
 const MARKER: &str = ".ringmain-tier";
 
 pub(super) fn create(root: &Path) -> io::Result<()> {
-    if check(root).is_err() {
-        fs::create_dir_all(root)?;
-        fs::File::create(root.join(MARKER))?.sync_all()?;
-        for dir in root.ancestors() {
-            fs::File::open(dir)?.sync_all()?;
-        }
+    fs::create_dir_all(root)?;
+    fs::File::create(root.join(MARKER))?.sync_all()?;
+    for dir in root.ancestors() {
+        fs::File::open(dir)?.sync_all()?;
     }
     Ok(())
+}
+
+/// Whether `/etc/fstab` has a file system for `root` that is not mounted.
+pub(super) fn awaits_mount(root: &Path) -> bool {
+    match ["/etc/fstab", "/proc/self/mounts"].map(fs::read_to_string) {
+        [Ok(expected), Ok(mounted)] => lacks_mount(root, &expected, &mounted),
+        _ => false,
+    }
+}
+
+/// Both tables have the format of `fstab(5)`.
+pub(super) fn lacks_mount(root: &Path, expected: &str, mounted: &str) -> bool {
+    fn mount_points(table: &str) -> Vec<PathBuf> {
+        let lines = table.lines().filter(|it| !it.trim_start().starts_with('#'));
+        let fields = lines.filter_map(|it| it.split_whitespace().nth(1));
+        fields
+            .map(|it| PathBuf::from(it.replace("\\040", " ")))
+            .collect()
+    }
+    let mounted = mount_points(mounted);
+    mount_points(expected).into_iter().any(|it| {
+        root.starts_with(&it)
+            && it.parent().is_some()
+            && !mounted.contains(&fs::canonicalize(&it).unwrap_or(it))
+    })
 }
 
 pub(super) fn check(root: &Path) -> Result<(), String> {
     let marker = root.join(MARKER);
     fs::metadata(&marker).map(drop).map_err(|error| {
         format!(
-            "{}: {error}; mount the directory that all nodes share",
+            "{}: {error}; mount the directory that all nodes share, or create this file if the store is meant to be a new one",
             marker.display()
         )
     })
 }
 
-/// With the files of unfinished uploads, which `object_store` hides.
+/// With the files of unfinished uploads, which `object_store` hides. It follows symbolic links, as reads do.
 pub(super) fn list(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
     let (mut found, mut folders) = (Vec::new(), vec![prefix.to_owned()]);
     while let Some(folder) = folders.pop() {
@@ -40,7 +63,7 @@ pub(super) fn list(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
         for entry in entries {
             let entry = entry?;
             let key = format!("{folder}/{}", entry.file_name().to_string_lossy());
-            match unless_missing(entry.metadata())? {
+            match unless_missing(fs::metadata(entry.path()))? {
                 Some(it) if it.is_dir() => folders.push(key),
                 Some(it) => found.push(Listed {
                     key,

@@ -1,12 +1,13 @@
 //! Compares manifests with what the store has, for `ringmain tier verify` and `ringmain tier restore`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::keys::{MANIFEST, Place, Stamp};
+use super::keys::{MANIFEST, Place, Stamp, base_of_key};
 use super::manifest::{Batches, Manifest, Object};
 use super::store::{Store, StoreError};
+use crate::base::Offset;
 use crate::base::compact::SortCompact;
 
 /// The sizes of a partition's objects, by key, also in its origins.
@@ -14,12 +15,58 @@ pub(crate) struct Listing(pub BTreeMap<String, u64>);
 
 impl Listing {
     pub async fn of(store: &impl Store, place: &Place) -> Result<Self, StoreError> {
+        Self::below(store, place.prefixes(|_| true)).await
+    }
+
+    pub async fn below(store: &impl Store, prefixes: Vec<String>) -> Result<Self, StoreError> {
         let mut sizes = BTreeMap::new();
-        for prefix in place.prefixes(|_| true) {
+        for prefix in prefixes {
             let listed = store.list(prefix).await?;
             sizes.extend(listed.into_iter().map(|it| (it.key, it.bytes)));
         }
         Ok(Self(sizes))
+    }
+
+    /// One key, the base offset and the stamp of each upload that got as far as its `.meta` object.
+    pub fn finished_uploads(&self) -> impl Iterator<Item = (&str, Offset, Stamp)> {
+        self.0.keys().filter_map(|key| {
+            let (base, (folder, _)) = (base_of_key(key)?, key.rsplit_once('/')?);
+            // The manifest is written last, so it stands in for a lost `.meta` object.
+            let counts = key.strip_suffix(".log").is_none_or(|stem| {
+                !self.0.contains_key(&format!("{stem}.meta"))
+                    && self.0.contains_key(&format!("{folder}/{MANIFEST}"))
+            });
+            counts.then_some((key.as_str(), base, Stamp::of_key(key)?))
+        })
+    }
+
+    /// The finished uploads that a manifest of this place can list.
+    pub fn uploads(&self, place: &Place) -> BTreeSet<(Offset, Stamp)> {
+        let uploads = self.finished_uploads();
+        uploads
+            .filter_map(|(key, base, _)| Some((base, place.stamp_of(key)?)))
+            .collect()
+    }
+
+    /// If two histories have uploaded, the one with the highest manifest need not be the longer one. Then this drops the
+    /// keys above the furthest upload, and returns the end of that manifest.
+    pub async fn keep_longest_history(
+        &mut self,
+        store: &impl Store,
+        place: &Place,
+    ) -> Result<Option<Offset>, StoreError> {
+        let Some(highest) = newest_manifest(store, place, self).await? else {
+            return Ok(None);
+        };
+        let mut uploads = self.uploads(place);
+        uploads.retain(|it| it.1.generation == highest.stamp.generation);
+        match uploads.last() {
+            Some(&(base, stamp)) if base >= highest.end && stamp < highest.stamp => {
+                self.0.retain(|key, _| Stamp::of_key(key) <= Some(stamp));
+                Ok(Some(highest.end))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Whether both keys of the object exist, and its batches have their size.
@@ -51,43 +98,29 @@ pub(crate) async fn read_whole(
     Ok(())
 }
 
-/// The highest manifest whose objects all exist, or else the highest that can be read, and what is wrong with the highest. Even one that
-/// was never committed lists only committed records. `None` if the partition has no manifest.
+/// The highest manifest of the last generation that can be read. Even one that was never committed lists only committed
+/// records.
 pub(crate) async fn newest_manifest(
     store: &impl Store,
     place: &Place,
-) -> Result<Option<(Manifest, Vec<StoreError>)>, StoreError> {
-    let listing = Listing::of(store, place).await?;
-    // Other generations are being deleted.
-    let is_current = |stamp: &Stamp| {
-        let mut origins = place.origins.iter();
-        stamp.generation == place.generation || origins.any(|it| it.generation == stamp.generation)
-    };
+    listing: &Listing,
+) -> Result<Option<Manifest>, StoreError> {
     let manifests = listing.0.keys().filter(|key| key.ends_with(MANIFEST));
-    let stamps = manifests.filter_map(|key| Stamp::of_key(key));
-    let mut stamps: Vec<_> = stamps.filter(is_current).collect();
+    let mut stamps: Vec<_> = manifests.filter_map(|key| place.stamp_of(key)).collect();
     stamps.sort_compact();
-    let generation = stamps.last().map(|it| it.generation);
-    let mut incomplete: Option<(Manifest, Vec<StoreError>)> = None;
-    let mut unreadable = None;
+    // Only a restored topic has several generations.
+    let uploads = (!place.origins.is_empty()).then(|| listing.uploads(place));
+    let uploads = uploads.into_iter().flatten().map(|it| it.1);
+    let generation = uploads
+        .chain(stamps.last().copied())
+        .map(|it| it.generation)
+        .max();
     while let Some(stamp) = stamps.pop_if(|it| Some(it.generation) == generation) {
         match store.get_manifest(place, stamp).await {
-            Ok(manifest) => {
-                let objects = manifest.objects.iter();
-                let lacking = objects.filter_map(|it| listing.check(place, it).err());
-                let lacking: Vec<_> = lacking.collect();
-                if lacking.is_empty() {
-                    let newer = incomplete.into_iter().flat_map(|(_, lacking)| lacking);
-                    return Ok(Some((manifest, newer.chain(unreadable).collect())));
-                }
-                incomplete.get_or_insert((manifest, lacking));
-            }
+            Ok(manifest) => return Ok(Some(manifest)),
             Err(error @ StoreError::Unavailable(_)) => return Err(error),
-            Err(error) => unreadable = unreadable.or(Some(error)),
+            Err(error) => store.dismiss(&error),
         }
     }
-    match (incomplete, unreadable) {
-        (None, Some(error)) => Err(error),
-        (found, _) => Ok(found),
-    }
+    Ok(None)
 }

@@ -4,6 +4,7 @@
 //! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/BASE.log     batches, as in a segment file
 //! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/BASE.meta    their index, aborted transactions and producers
 //! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/manifest     all objects of the partition
+//! CLUSTER_ID/TOPIC_ID/PARTITION/STAMP/claimed      empty; the leader is to delete the uploads that its metadata lacks
 //! ```
 
 use std::fmt;
@@ -12,10 +13,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Object;
-use crate::base::{LeaderEpoch, TopicId};
+use crate::base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::storage::log_manager::PartitionKey;
 
 pub(crate) const MANIFEST: &str = "manifest";
+pub(crate) const CLAIMED: &str = "claimed";
 
 /// Names one attempt of a leader to change the manifest, so no key is written twice. A commit needs a higher stamp than
 /// the one before it.
@@ -54,6 +56,20 @@ impl Stamp {
     }
 }
 
+pub(crate) fn partition_of_key(key: &str) -> Option<PartitionIndex> {
+    key.rsplit('/').nth(2)?.parse().ok()
+}
+
+/// Of a `.log` or `.meta` object.
+pub(crate) fn base_of_key(key: &str) -> Option<Offset> {
+    let name = key.rsplit('/').next()?;
+    let base = name.strip_suffix(".log").or(name.strip_suffix(".meta"))?;
+    base.parse()
+        .ok()
+        .map(Offset)
+        .filter(|it| *it >= Offset::ZERO)
+}
+
 /// A topic from which another one was restored. Its objects are read in place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -89,6 +105,25 @@ pub(crate) struct Place {
 impl Place {
     pub fn manifest_key(&self, stamp: Stamp) -> String {
         format!("{}/{MANIFEST}", self.folder(stamp))
+    }
+
+    pub fn claimed_key(&self, stamp: Stamp) -> String {
+        format!("{}/{CLAIMED}", self.folder(stamp))
+    }
+
+    /// `None` for a key of another generation: one that is being deleted, or that an origin began after the restore.
+    pub fn stamp_of(&self, key: &str) -> Option<Stamp> {
+        let stamp = Stamp::of_key(key)?;
+        let mut origins = self.origins.iter();
+        let is_current = stamp.generation == self.generation
+            || origins.any(|it| it.generation == stamp.generation);
+        (is_current && key.starts_with(&self.folder(stamp))).then_some(stamp)
+    }
+
+    /// Whether the key is of the current generation, and so not an origin's.
+    pub fn is_own(&self, key: &str) -> bool {
+        self.stamp_of(key)
+            .is_some_and(|it| it.generation == self.generation)
     }
 
     pub fn log_key(&self, object: &Object) -> String {

@@ -130,6 +130,21 @@ impl Manifest {
     }
 }
 
+impl Object {
+    /// Enough for its keys.
+    pub fn empty_at(stamp: Stamp, base: Offset) -> Self {
+        Self {
+            stamp,
+            base,
+            end: base,
+            end_epoch: LeaderEpoch::UNKNOWN,
+            bytes: 0,
+            max_timestamp: -1,
+            aged_from: -1,
+        }
+    }
+}
+
 impl Meta {
     pub fn encode(&self) -> Bytes {
         encode(META_MAGIC, self)
@@ -182,6 +197,13 @@ impl Meta {
             range.checksum = with_header(range.checksum, batch);
         }
     }
+}
+
+/// A batch's base offset, length, leader epoch and CRC.
+pub(crate) type Fingerprint = [u8; UNCOVERED_BYTES];
+
+pub(crate) fn fingerprint(batch: &BatchView<'_>) -> Fingerprint {
+    std::array::from_fn(|at| batch.bytes()[at])
 }
 
 fn with_header(checksum: u32, batch: &BatchView<'_>) -> u32 {

@@ -1,7 +1,7 @@
 //! What tiered storage needs of an object store.
 //!
 //! An object is complete or absent, and can be read once its write has succeeded. A request that failed may still take
-//! effect, at any later time. A listing may lack objects, which only delays their deletion.
+//! effect, at any later time. A listing has the objects whose writes had succeeded when it began.
 
 use std::ops::Range;
 
@@ -19,6 +19,9 @@ pub(crate) enum StoreError {
     Missing(String),
     #[error("the object {key} is damaged: {reason}")]
     Damaged { key: String, reason: String },
+    /// A partition's objects do not form one log.
+    #[error("{0}")]
+    Inconsistent(String),
 }
 
 impl From<StoreError> for String {
@@ -31,6 +34,13 @@ impl From<StoreError> for String {
 pub(crate) struct Listed {
     pub key: String,
     pub bytes: u64,
+}
+
+impl Listed {
+    /// A directory also lists the files of writes that have not ended.
+    pub fn is_unfinished(&self) -> bool {
+        self.key.contains('#')
+    }
 }
 
 /// No method blocks its thread.
@@ -56,6 +66,18 @@ pub(crate) trait Store {
     /// A key that does not exist is no error.
     async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError>;
 
+    /// The caller can do without the missing or damaged object, so the node no longer reports it.
+    fn dismiss(&self, _: &StoreError) {}
+
+    /// [`Store::get`] of a whole object that need not exist.
+    async fn get_optional<T: Send + 'static>(
+        &self,
+        key: String,
+        decode: impl FnOnce(Bytes) -> Result<T, String> + Send + 'static,
+    ) -> Result<Option<T>, StoreError> {
+        optional(self.get(key, None, decode).await)
+    }
+
     async fn get_manifest(&self, place: &Place, stamp: Stamp) -> Result<Manifest, StoreError> {
         let decode = move |bytes: Bytes| Manifest::decode(&bytes, stamp);
         self.get(place.manifest_key(stamp), None, decode).await
@@ -65,6 +87,13 @@ pub(crate) trait Store {
         let stamp = object.stamp;
         let decode = move |bytes: Bytes| Meta::decode(&bytes, stamp);
         self.get(place.meta_key(object), None, decode).await
+    }
+}
+
+pub(super) fn optional<T>(found: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match found {
+        Err(StoreError::Missing(_)) => Ok(None),
+        found => found.map(Some),
     }
 }
 

@@ -9,10 +9,13 @@ use bytes::Bytes;
 use futures_lite::future::block_on;
 
 use super::bucket::Bucket;
-use super::keys::Stamp;
+use super::inspect::{Listing, newest_manifest};
+use super::keys::{Place, Stamp};
 use super::manifest::{Batches, Manifest, Meta, Object};
 use super::store::{Store, StoreError, Upload};
-use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use super::{catalog, forks, writers};
+use crate::base::ids::PartitionKey;
+use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 use crate::config::tier::{Credentials, Location, S3Config, StoreConfig};
 use crate::protocol::batch::{self, Compression};
 use crate::protocol::builder::BatchBuilder;
@@ -199,6 +202,116 @@ fn a_directory_holds_objects_of_any_size_and_tells_an_outage_from_a_missing_one(
     assert_eq!(listed.len(), 4);
     block_on(bucket.delete(listed.into_iter().map(|it| it.key).collect())).unwrap();
     assert!(root.exists() && !root.join("t").exists());
+}
+
+/// `tests/fixtures/tier/README.md` says what it holds.
+#[test]
+fn the_first_formats_of_writers_forks_and_restores_are_read() {
+    let home = tempfile::tempdir().unwrap();
+    let fixture = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/tier/writers-1.tar.gz"
+    );
+    let mut tar = std::process::Command::new("tar");
+    assert!(
+        tar.args(["-xzf", fixture, "-C"])
+            .arg(home.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    let bucket = &open(Location::Directory(home.path().to_owned()));
+    block_on(async {
+        let fork = bucket.list("forks".to_owned()).await?.remove(0).key;
+        let former = fork.split('/').nth(1).unwrap();
+        let mut saved = catalog::load_catalog(bucket, former).await?.contents;
+        assert_eq!(
+            forks::merge(bucket, former, &mut saved, &mut Vec::new()).await?,
+            ["later"]
+        );
+        let (t, later) = (saved.topics[0].id, saved.topics[1].id);
+        assert_eq!(
+            catalog::load_progress(bucket, former).await?.tiers[&(t, 0, 0)].end,
+            Offset(1)
+        );
+        let listed = writers::Writers::list(bucket, former).await?;
+        let heartbeats = writers::load_heartbeats(bucket, former, listed.processes).await?;
+        assert_eq!(
+            Vec::from_iter(heartbeats.values().map(|it| it.unwrap().interval_ms)),
+            [5_000]
+        );
+        let adopter = &listed.adopters[0];
+        let adopted =
+            catalog::load_if_intact::<Vec<TopicId>>(bucket, writers::adoption_key(former, adopter));
+        assert_eq!(adopted.await?, Some(vec![later]));
+        let ends = catalog::load_if_intact::<catalog::RestoredRanges>(
+            bucket,
+            catalog::restored_key(adopter, later, "later"),
+        );
+        assert_eq!(ends.await?, Some([(0, Offset(0)..Offset(1))].into()));
+        Ok::<_, StoreError>(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_store_below_a_file_system_that_is_not_mounted_is_not_new() {
+    let expected =
+        "/dev/a / ext4\n#host:/b /no/old nfs\nhost:/c /no/a\\040tier/ nfs\nhost:/d /no/up nfs";
+    for (root, lacks) in [
+        ("/no/a tier/x", true),
+        ("/no/a tiers", false),
+        ("/no/old", false),
+        ("/no/up", false),
+    ] {
+        let found = super::directory::lacks_mount(
+            std::path::Path::new(root),
+            expected,
+            "host:/d /no/up nfs",
+        );
+        assert_eq!(found, lacks, "{root}");
+    }
+}
+
+#[test]
+fn a_restore_prefers_the_longer_history_to_the_higher_stamp() {
+    let home = tempfile::tempdir().unwrap();
+    let bucket = open(Location::Directory(home.path().to_owned()));
+    bucket.create().unwrap();
+    let place = Place {
+        cluster_id: "c".into(),
+        key: PartitionKey {
+            topic_id: TopicId::random(),
+            partition: 0,
+        },
+        generation: STAMP.generation,
+        origins: Vec::new(),
+    };
+    let stamp = Stamp { serial: 1, ..STAMP };
+    let object = Object {
+        end: Offset(18),
+        ..Object::empty_at(stamp, Offset(9))
+    };
+    let longer = Manifest {
+        stamp,
+        start: object.base,
+        end: object.end,
+        objects: vec![object],
+        ..manifest()
+    };
+    for it in [&manifest(), &longer] {
+        block_on(bucket.put(place.manifest_key(it.stamp), it.encode())).unwrap();
+        block_on(bucket.put(place.meta_key(&it.objects[0]), Bytes::new())).unwrap();
+    }
+    let mut listing = block_on(Listing::of(&bucket, &place)).unwrap();
+    assert_eq!(
+        block_on(listing.keep_longest_history(&bucket, &place)),
+        Ok(Some(Offset(9)))
+    );
+    assert_eq!(
+        block_on(newest_manifest(&bucket, &place, &listing)),
+        Ok(Some(longer))
+    );
 }
 
 /// The heads of the requests that a mock has got.

@@ -1,5 +1,8 @@
 //! Tiered storage, in a directory. The ignored tests repeat some with MinIO.
 
+mod absences;
+mod copies;
+
 use std::fs;
 use std::process::Command;
 
@@ -123,6 +126,30 @@ fn bases(batches: &[Received]) -> Vec<i64> {
 
 fn every_batch(from: i64, end: i64) -> Vec<i64> {
     (from..end).step_by(3).collect()
+}
+
+/// The first letter of each record from offset 0 on, as librdkafka reads them.
+fn initials(cluster: &Cluster, topic: &str, count: usize) -> String {
+    let (consumer, mut found) = (
+        clients::consumer(&cluster.bootstrap(), topic, 1),
+        String::new(),
+    );
+    clients::consume(&consumer, count, PATIENCE, |it| {
+        assert_eq!(it.offset(), found.len() as i64);
+        found.push(it.payload().unwrap()[0].into());
+    });
+    found
+}
+
+fn has_text(store: &ObjectStore, suffix: &str, text: &str) -> bool {
+    let mut objects = store.objects(suffix).into_iter().flat_map(fs::read);
+    objects.any(|it| String::from_utf8_lossy(&it).contains(text))
+}
+
+fn wait_catalog(store: &ObjectStore, topic: &str) {
+    wait_until("the catalog", || {
+        has_text(store, "metadata", &format!("{topic:?}"))
+    });
 }
 
 /// Both streams of a command that must fail.

@@ -1,24 +1,26 @@
 //! Creates topics from what another cluster has left in the object store. Their objects stay where they are.
 
+mod partition;
+
 use serde::{Deserialize, Serialize};
 
 use super::TierError;
+use super::origins::unrestored_uploads;
 use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use crate::base::text::printable;
-use crate::base::{Offset, ProducerId};
+use crate::base::{Offset, ProducerId, TimestampMs};
 use crate::cluster::controller::tiers::{RestoredTopic, TierRequest};
 use crate::cluster::controller::{
     Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
 };
 use crate::cluster::image::tiers::TierState;
-use crate::cluster::reports::LogEnd;
 use crate::cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
 use crate::config::{Entries, TopicDefaults};
-use crate::shard::messages::PartitionKey;
-use crate::tier::catalog::{self, Catalog, LastProgress, SavedTopic};
-use crate::tier::inspect::newest_manifest;
-use crate::tier::keys::{Origin, Place};
-use crate::tier::store::{Store, StoreError};
+use crate::tier::catalog::{self, Catalog, LastProgress, RestoredRanges, SavedTopic};
+use crate::tier::forks;
+use crate::tier::inspect::{Listing, newest_manifest};
+use crate::tier::keys::Origin;
+use crate::tier::store::Store;
 
 /// The former cluster may have given out so many producer ids after its last catalog.
 const UNSAVED_PRODUCER_IDS: i64 = 1_000_000;
@@ -46,6 +48,9 @@ pub(crate) struct RestoreReport {
     /// Of the restored topics. The caller commits them.
     pub offsets: Vec<RestoredOffset>,
     pub problems: Vec<String>,
+    /// What was unusual, and has cost no record.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,7 +122,15 @@ impl<S: Store> Restore<'_, S> {
         }
         let cluster_id = self.source().await?;
         let saved = catalog::load_catalog(self.store, &cluster_id).await?;
-        let catalog = saved.contents;
+        let mut catalog = saved.contents;
+        let mut progress = catalog::load_progress(self.store, &cluster_id).await?;
+        let forked = forks::merge(
+            self.store,
+            &cluster_id,
+            &mut catalog,
+            &mut progress.problems,
+        )
+        .await?;
         let is_wanted =
             |it: &&SavedTopic| request.topic.as_ref().is_none_or(|name| *name == it.name);
         let topics: Vec<_> = catalog.topics.iter().filter(is_wanted).collect();
@@ -127,7 +140,6 @@ impl<S: Store> Restore<'_, S> {
                 printable(name)
             )));
         }
-        let mut progress = catalog::load_progress(self.store, &cluster_id).await?;
         let mut report = RestoreReport {
             cluster_id,
             catalog_saved_at_ms: saved.saved_at_ms,
@@ -136,6 +148,7 @@ impl<S: Store> Restore<'_, S> {
             group_configs: 0,
             offsets: Vec::new(),
             problems: std::mem::take(&mut progress.problems),
+            notes: Vec::new(),
         };
         if !request.dry_run {
             let next = catalog
@@ -151,6 +164,11 @@ impl<S: Store> Restore<'_, S> {
         }
         for topic in topics {
             let name = request.new_name.as_ref().unwrap_or(&topic.name);
+            if forked.contains(&topic.name) {
+                report.notes.push(format!(
+                    "`{name}` is from another history of that cluster, whose ACLs are not restored"
+                ));
+            }
             match self
                 .restore_topic(topic, name, &progress, &mut report)
                 .await
@@ -242,11 +260,13 @@ impl<S: Store> Restore<'_, S> {
             (Some(_), false) => Outcome::AlreadyRestored,
             (Some(topic), true) => {
                 let origins = self.image.tier_place(topic.key(0)).origins;
-                if origins.last().is_none_or(|it| it.topic_id != saved.id) {
+                let Some(origin) = origins.last().filter(|it| it.topic_id == saved.id) else {
                     let reason =
                         "another topic has this name; delete it, or restore with --as NEW_NAME";
                     return Err(TierError::Refused(reason.to_owned()));
-                }
+                };
+                let lack = unrestored_uploads(self.store, self.image, topic, origin).await?;
+                report.problems.extend(lack);
                 Outcome::AlreadyRestored
             }
         };
@@ -254,11 +274,18 @@ impl<S: Store> Restore<'_, S> {
         let offsets =
             offsets.flat_map(|it| it.offsets.iter().map(move |offset| (&it.group, *offset)));
         let offsets: Vec<_> = offsets.collect();
-        let mut partitions = Vec::new();
+        let (mut partitions, mut ranges) = (Vec::new(), RestoredRanges::new());
         for index in (0..saved.partition_count).filter(|_| saved.is_tiered) {
             let state = match outcome {
                 Outcome::AlreadyRestored => self.restored_state(name, index).await?,
-                _ => self.newest_state(saved, index, report).await?,
+                _ => {
+                    let (state, range) = self
+                        .newest_state(saved, index, progress, report)
+                        .await?
+                        .unzip();
+                    ranges.insert(index, range.unwrap_or_default());
+                    state
+                }
             };
             restored.states.extend(state.map(|it| (index, it)));
             let end = state.map_or(Offset::ZERO, |it| it.end.offset);
@@ -274,6 +301,12 @@ impl<S: Store> Restore<'_, S> {
         let replication_factor = restored.topic.replication_factor;
         if outcome != Outcome::AlreadyRestored {
             self.create(restored).await?;
+        }
+        if outcome == Outcome::Restored && !self.request.dry_run {
+            let bytes = catalog::encode(&ranges, TimestampMs::now().0);
+            let key = catalog::restored_key(self.image.cluster_id(), saved.id, name);
+            // A trial may have read-only credentials. The store logs the failure.
+            let _ = self.store.put(key, bytes).await;
         }
         for (group, (partition, offset)) in offsets {
             if let Some(it) = partitions.get(partition as usize) {
@@ -326,7 +359,7 @@ impl<S: Store> Restore<'_, S> {
         if let Some(state) = &mut state
             && state.manifest.is_some_and(|it| it.generation == place.generation)
             // The image's may have been replaced during this run.
-            && let Some((manifest, _)) = newest_manifest(self.store, &place).await?
+            && let Some(manifest) = newest_manifest(self.store, &place, &Listing::of(self.store, &place).await?).await?
         {
             (state.end.offset, state.bytes) = (state.start, 0);
             for object in manifest.objects_from(state.start) {
@@ -374,42 +407,5 @@ impl<S: Store> Restore<'_, S> {
             origins,
             states: Vec::new(),
         }
-    }
-
-    async fn newest_state(
-        &self,
-        saved: &SavedTopic,
-        partition: i32,
-        report: &mut RestoreReport,
-    ) -> Result<Option<TierState>, TierError> {
-        let place = Place {
-            cluster_id: report.cluster_id.as_str().into(),
-            key: PartitionKey {
-                topic_id: saved.id,
-                partition,
-            },
-            generation: saved.generation,
-            origins: saved.origins.clone(),
-        };
-        let (manifest, problems) = match newest_manifest(self.store, &place).await {
-            Ok(Some(found)) => found,
-            Ok(None) => return Ok(None),
-            Err(error @ StoreError::Unavailable(_)) => return Err(error.into()),
-            Err(error) => return Err(TierError::Refused(error.to_string())),
-        };
-        let problems = problems
-            .iter()
-            .map(|it| format!("{}-{partition}: {it}", saved.name));
-        report.problems.extend(problems);
-        Ok(Some(TierState {
-            start: manifest.start,
-            end: LogEnd {
-                epoch: manifest.end_epoch,
-                offset: manifest.end,
-            },
-            manifest: Some(manifest.stamp),
-            bytes: manifest.bytes(),
-            aged_from: manifest.aged_from(),
-        }))
     }
 }

@@ -159,6 +159,7 @@ fn text(report: &RestoreReport, is_dry_run: bool) -> String {
         report.acls_and_quotas,
         report.group_configs
     ));
+    notes.extend(report.notes.iter().map(|it| printable(it)));
     notes.extend(
         report
             .problems
@@ -168,7 +169,8 @@ fn text(report: &RestoreReport, is_dry_run: bool) -> String {
     let id = printable(&report.cluster_id);
     if is_dry_run {
         notes.push("nothing was changed".to_owned());
-    } else if report.topics.iter().any(|it| !it.partitions.is_empty()) {
+    } else if report.problems.is_empty() && report.topics.iter().any(|it| !it.partitions.is_empty())
+    {
         notes.push(format!("once that cluster is gone for good, let retention delete its objects: ringmain tier adopt {id}"));
     }
     format!(

@@ -1,7 +1,7 @@
 //! What the image holds for tiered storage: which manifest of each partition counts, and which objects await deletion.
 //! It does not grow with a partition's history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::LogEnd;
 use crate::storage::log_manager::PartitionKey;
 use crate::tier::keys::{Origin, Place, Stamp, topic_prefix};
+use crate::tier::writers::Writer;
 
 /// The metadata level that tiered storage needs.
 pub(crate) const TIER_LEVEL: u16 = 2;
@@ -126,6 +127,16 @@ impl MetadataImage {
             generation: topic.map_or(0, |it| it.generation),
             origins: topic.map(|it| it.origins.clone()).unwrap_or_default(),
         }
+    }
+
+    /// The registered processes.
+    pub(crate) fn tier_writers(&self) -> BTreeSet<Writer> {
+        let writers = self.registrations().map(|(node, it)| Writer {
+            node,
+            directory_id: it.directory_id.clone(),
+            incarnation: it.incarnation.0,
+        });
+        writers.collect()
     }
 
     /// The partitions whose state a commit has changed. That does not count as a change of their topic, and those of

@@ -56,6 +56,7 @@ pub(super) fn routes() -> Router<Console> {
         .route("/v1/tier/verify", post(tier::verify))
         .route("/v1/tier/restore", post(tier::restore))
         .route("/v1/tier/adopt", post(tier::adopt))
+        .route("/v1/tier/claim", post(tier::claim))
         .route("/v1/links", get(links::list))
         .route("/v1/reassignments", get(reassignments::list))
         .route(

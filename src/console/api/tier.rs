@@ -13,15 +13,14 @@ use tokio::time::timeout;
 use super::find_topic;
 use crate::admin::tier::restore::{Restore, RestoreReport, RestoreRequest};
 use crate::admin::tier::{
-    self, AdoptRequest, PartitionStatus, PartitionTier, TierError, TierStatus, Verified,
-    VerifyRequest,
+    self, AdoptRequest, ClaimRequest, Claimed, PartitionStatus, PartitionTier, TierError,
+    TierStatus, Verified, VerifyRequest, ownership,
 };
 use crate::base::text::{printable, shortened};
 use crate::client::Cluster;
 use crate::client::survey::Survey;
 use crate::client::topic_description::survey_partitions;
 use crate::cluster::MetadataImage;
-use crate::cluster::controller::tiers::TierRequest;
 use crate::config::tier::{ENABLE, is_tiered};
 use crate::console::{ApiError, Json, Need, Query, Session};
 use crate::security::acl::{CLUSTER, Operation, ResourceType};
@@ -184,12 +183,33 @@ pub(super) async fn adopt(
     Json(request): Json<AdoptRequest>,
 ) -> Result<Json<AdoptRequest>, ApiError> {
     session.require_changes()?;
-    let control = link(&session, Operation::Alter)?.control;
+    let TierLink { bucket, control } = link(&session, Operation::Alter)?;
     long_call(move || {
-        block_on(control.change_tiers(TierRequest::Adopt(request.cluster_id.clone())))?;
+        let image = || MetadataImage::clone(&session.state().image());
+        block_on(ownership::adopt(
+            &bucket,
+            &control,
+            image,
+            &request.cluster_id,
+        ))?;
         let from = printable(&request.cluster_id);
         session.log_change(&format!("adopt the objects of cluster {from}"));
         Ok(request)
+    })
+    .await
+}
+
+pub(super) async fn claim(
+    session: Session,
+    Json(ClaimRequest {}): Json<ClaimRequest>,
+) -> Result<Json<Claimed>, ApiError> {
+    session.require_changes()?;
+    let bucket = link(&session, Operation::Alter)?.bucket;
+    long_call(move || {
+        let image = || MetadataImage::clone(&session.state().image());
+        let claimed = block_on(ownership::claim(&bucket, image))?;
+        session.log_change("claim the object store");
+        Ok(claimed)
     })
     .await
 }

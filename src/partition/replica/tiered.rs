@@ -17,9 +17,10 @@ use crate::io::disk::Disk;
 use crate::observability::snapshot::TierSnapshot;
 use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
 use crate::storage::Retention;
-use crate::tier::inspect::newest_manifest;
+use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::{Manifest, Object};
+use crate::tier::rebuild::Rebuild;
 use crate::tier::store::{Store, StoreError};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -31,6 +32,10 @@ pub(super) struct Tiered {
     pub place: Arc<Place>,
     /// The last committed one that was read or written.
     pub manifest: Option<Arc<Manifest>>,
+    /// A committed one that is missing or damaged in the store.
+    pub lost_manifest: Option<Stamp>,
+    /// One in the store that has other records than this log.
+    pub differing_manifest: Option<Stamp>,
     /// The image makes this replica the leader, but its log lacks the tier end.
     pub awaits_reset: bool,
     /// The leader epoch that the times below are of.
@@ -92,6 +97,8 @@ impl<D: Disk> Partition<D> {
                     config,
                     place: Arc::new(place),
                     manifest: None,
+                    lost_manifest: None,
+                    differing_manifest: None,
                     awaits_reset: false,
                     epoch: LeaderEpoch::UNKNOWN,
                     check_at: Duration::ZERO,
@@ -255,7 +262,7 @@ impl<D: Disk> Partition<D> {
         });
     }
 
-    /// The manifest that `tier` names.
+    /// The manifest that `tier` names. One that the store has lost is rebuilt in memory.
     pub(super) async fn load_manifest(
         &self,
         store: &impl Store,
@@ -268,9 +275,21 @@ impl<D: Disk> Partition<D> {
         if let Some(known) = self.known_manifest().filter(|it| it.stamp == stamp) {
             return Ok(Some(known));
         }
-        let manifest = Arc::new(store.get_manifest(place, stamp).await?);
+        let manifest = Arc::new(match store.get_manifest(place, stamp).await {
+            Ok(manifest) => manifest,
+            Err(error @ StoreError::Unavailable(_)) => return Err(error),
+            Err(error) => {
+                self.note_lost_manifest(stamp);
+                Box::pin(rebuild_manifest(store, place, (stamp, tier), error)).await?
+            }
+        });
         self.keep_manifest(&manifest);
         Ok(Some(manifest))
+    }
+
+    /// The leader writes another, unless it was deleted for a commit that the metadata lacks.
+    pub(super) fn note_lost_manifest(&self, stamp: Stamp) {
+        self.with_tiered(|it| (it.lost_manifest, it.knows_all_commits) = (Some(stamp), false));
     }
 
     /// It may be older than the image's.
@@ -382,10 +401,42 @@ async fn successor(
     place: &Place,
     tier: TierState,
 ) -> Result<Option<Arc<Manifest>>, StoreError> {
-    match newest_manifest(store, place).await {
-        Ok(Some((it, _))) if Some(it.stamp) > tier.manifest => Ok(Some(Arc::new(it))),
+    let newest = newest_manifest(store, place, &Listing::of(store, place).await?).await?;
+    Ok(newest
+        .filter(|it| Some(it.stamp) > tier.manifest)
+        .map(Arc::new))
+}
+
+/// `loss` is the failure to read it.
+async fn rebuild_manifest(
+    store: &impl Store,
+    place: &Place,
+    (stamp, tier): (Stamp, TierState),
+    loss: StoreError,
+) -> Result<Manifest, StoreError> {
+    let listing = Listing::of(store, place).await?;
+    if listing.0.is_empty() && tier.has_records() {
+        return Err(loss);
+    }
+    let rebuild = Rebuild {
+        store,
+        place,
+        listing: &listing,
+        untimed_from: tier.aged_from,
+    };
+    match rebuild
+        .committed(stamp, tier.start, (tier.end.epoch, tier.end.offset))
+        .await
+    {
+        Ok(manifest) => {
+            warn!(%loss, "rebuilt a manifest from its objects");
+            store.dismiss(&loss);
+            Ok(manifest)
+        }
         Err(error @ StoreError::Unavailable(_)) => Err(error),
-        Ok(_) | Err(_) => Ok(None),
+        Err(error) => Err(StoreError::Inconsistent(format!(
+            "{loss}, and cannot be rebuilt: {error}"
+        ))),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The leader of a tiered partition: the order of its steps, and their commits. Each step begins from the image, so after
 //! a failure nothing has to be undone.
 
+mod comparison;
 mod lost_commits;
 mod retention;
 mod segment;
@@ -19,11 +20,13 @@ use crate::cluster::image::tiers::TierState;
 use crate::cluster::reports::LogEnd;
 use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
+use crate::io::local::Permit;
 use crate::partition::tiering::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
 use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::Manifest;
 use crate::tier::store::{Store, StoreError};
+use crate::tier::writers::Access;
 
 /// One step of the leader of one epoch.
 struct Step<'a, D: Disk, H> {
@@ -44,7 +47,7 @@ impl<D: Disk> Partition<D> {
         let has_work = self.with_tiered(|it| {
             if std::mem::replace(&mut it.epoch, epoch) != epoch {
                 (it.check_at, it.sweep_at, it.lagging_since) = (now, now, None);
-                it.knows_all_commits = false;
+                (it.knows_all_commits, it.differing_manifest) = (false, None);
             }
             let is_due = has_segment && !it.config.is_copy_disabled && !it.is_copy_delayed;
             it.lagging_since = is_due.then(|| it.lagging_since.unwrap_or(now));
@@ -115,9 +118,20 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             && replica.with_tiered(|it| it.place == self.place) == Some(true)
     }
 
+    fn check_leader(&self) -> Result<(), String> {
+        self.is_leader()
+            .then_some(())
+            .ok_or_else(|| "it no longer leads".to_owned())
+    }
+
     fn tier(&self) -> Result<TierState, String> {
-        let tier = self.replica.tier().filter(|_| self.is_leader());
-        tier.ok_or_else(|| "it no longer leads".to_owned())
+        self.check_leader()?;
+        (self.replica.tier()).ok_or_else(|| "it is no longer tiered".to_owned())
+    }
+
+    fn request_upload(&self) -> Result<(), String> {
+        let is_allowed = self.host.request_upload().then_some(());
+        is_allowed.ok_or_else(|| "the node has yet to send a heartbeat to the store".to_owned())
     }
 
     async fn run(&self) -> Result<bool, String> {
@@ -125,6 +139,9 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         // Records may have been deleted while the first commit was under way.
         let local_start = replica.log_start();
         let Some(tier) = replica.tier().filter(|it| it.end.offset >= local_start) else {
+            if local_start > Offset::ZERO && self.host.access() == Access::Read {
+                return Ok(false);
+            }
             return self.begin_at(local_start).await.map(|()| true);
         };
         let store = self.host.store();
@@ -146,7 +163,15 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         if let Err(error @ StoreError::Unavailable(_)) = &manifest {
             return Err(error.to_string());
         }
-        if Box::pin(self.recover_commits(manifest.is_err())).await? {
+        match self.host.access() {
+            Access::Read => return manifest.map_err(String::from).and(checked).map(|()| false),
+            // The other writer may have uploaded meanwhile.
+            Access::Add => {
+                _ = replica.with_tiered(|it| it.knows_all_commits &= it.lagging_since.is_none())
+            }
+            Access::Overwrite | Access::Delete => {}
+        }
+        if Box::pin(self.recover_commits()).await? {
             return Ok(true);
         }
         let manifest = manifest?;
@@ -160,7 +185,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
 
     /// Commits the first state, or one that gives up a tier which ends below the local log.
     async fn begin_at(&self, local_start: Offset) -> Result<(), String> {
-        if local_start > Offset::ZERO && Box::pin(self.recover_commits(false)).await? {
+        if local_start > Offset::ZERO && Box::pin(self.recover_commits()).await? {
             return Ok(());
         }
         if let Some(tier) = self.replica.tier().filter(TierState::has_records) {
@@ -211,7 +236,10 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let is_outdated =
             |it: &Manifest| it.start < tier.start || it.stamp.generation != self.place.generation;
         let needs_manifest = previous.is_some_and(is_outdated)
+            || self.is_named_lost()
             || replica.with_tiered(|it| it.needs_manifest) == Some(true);
+        // A restore takes the highest manifest, so beside another writer only an upload is worth one.
+        let needs_manifest = needs_manifest && self.host.access() > Access::Add;
         let mut permit = None;
         if self.is_upload_due(tier).await? {
             // Retention must not wait for the uploads of other partitions.
@@ -225,9 +253,19 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         if permit.is_none() && !needs_manifest {
             return Ok(false);
         }
-        let tier = self.tier()?;
+        self.commit_successor(previous, permit).await.map(|()| true)
+    }
+
+    /// With an upload, if there is a `permit` for one. Does nothing if `previous` is no longer the committed manifest.
+    async fn commit_successor(
+        &self,
+        previous: Option<&Manifest>,
+        permit: Option<Permit>,
+    ) -> Result<(), String> {
+        self.request_upload()?;
+        let (replica, tier) = (self.replica, self.tier()?);
         if tier.manifest != previous.map(|it| it.stamp) {
-            return Ok(true);
+            return Ok(());
         }
         let stamp = self.stamp()?;
         let mut next = Manifest {
@@ -250,8 +288,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         drop(permit);
         epochs.truncate_from_start(tier.start);
         next.epochs = epochs.entries().to_vec();
-        self.commit_manifest(&Arc::new(next), tier.manifest).await?;
-        Ok(true)
+        self.commit_manifest(&Arc::new(next), tier.manifest).await
     }
 
     async fn commit_manifest(

@@ -145,7 +145,7 @@ impl World {
         found.unwrap_or_else(|| panic!("a live object is missing: {key}"))
     }
 
-    fn manifest(&self, image: &MetadataImage, key: PartitionKey) -> Option<Manifest> {
+    pub fn manifest(&self, image: &MetadataImage, key: PartitionKey) -> Option<Manifest> {
         let stamp = image.tier(key)?.manifest?;
         let bytes = self.object(&image.tier_place(key).manifest_key(stamp));
         Some(Manifest::decode(&bytes, stamp).expect("a committed manifest is valid"))

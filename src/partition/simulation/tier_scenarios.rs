@@ -183,3 +183,82 @@ fn a_deposed_leader_deletes_nothing_of_its_successor() {
     scenario();
     assert_caught(Flaw::DeleteUncommittedObjects, "a live object is", scenario);
 }
+
+#[test]
+fn uploads_of_another_history_are_neither_taken_over_nor_deleted() {
+    fn scenario() {
+        let [script, other] = [start(1, false), start(1, false)];
+        script.objects.is_down.set(true);
+        for (run, count) in [(&script, 80), (&other, 60)] {
+            for _ in 0..count {
+                run.commit(Batch::plain(vec![(1, Some(count))]));
+            }
+        }
+        other.finish_tiered();
+        script.power_off(1);
+        let abandoned = other.objects.contents.borrow().clone();
+        script.objects.contents.replace(abandoned.clone());
+        script.objects.is_down.set(false);
+        script.finish();
+        script.run_for(5_000);
+        assert!(script.trace.count_of("uploads blocked") > 0);
+        assert!(*script.objects.contents.borrow() == abandoned);
+
+        // As `tier claim` does.
+        let stamp = other.manifest(&other.image(), other.key).unwrap().stamp;
+        let key = script.image().tier_place(script.key).claimed_key(stamp);
+        script
+            .objects
+            .contents
+            .borrow_mut()
+            .insert(key, Default::default());
+        script.write_into_the_tier();
+        script.finish_tiered();
+    }
+    scenario();
+    assert_caught(
+        Flaw::NoBatchComparison,
+        "the tier has another record",
+        scenario,
+    );
+}
+
+#[test]
+fn a_lost_manifest_is_written_again_as_it_was() {
+    let script = start(2, false);
+    for (stopped, next) in [(1, 2), (2, 1)] {
+        script.power_off(stopped);
+        script.wait_for(next, &[next]);
+        script.write_segments();
+        script.finish();
+    }
+    for is_in_memory in [true, false] {
+        script.run_for(5_000);
+        script.finish_tiered();
+        let manifest = || script.manifest(&script.image(), script.key).unwrap();
+        let lost = manifest();
+        assert!(lost.epochs.len() > 1);
+        if !is_in_memory {
+            (1..=2).for_each(|node| script.power_off(node));
+        }
+        let key = script
+            .image()
+            .tier_place(script.key)
+            .manifest_key(lost.stamp);
+        script.objects.contents.borrow_mut().remove(&key);
+        script.heal();
+        script.run_until("there is another manifest", || {
+            script.image().tier(script.key).unwrap().manifest > Some(lost.stamp)
+        });
+        let written = manifest();
+        assert!(
+            written.objects.starts_with(&lost.objects),
+            "{written:?}, {lost:?}"
+        );
+        assert!(
+            written.epochs.starts_with(&lost.epochs),
+            "{written:?}, {lost:?}"
+        );
+    }
+    script.finish_tiered();
+}

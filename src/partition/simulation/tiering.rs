@@ -19,6 +19,8 @@ use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
 use crate::storage::log::Expiry;
 use crate::storage::log_manager::PartitionKey;
 use crate::tier::cache::Host;
+use crate::tier::store::StoreError;
+use crate::tier::writers::Access;
 
 const TICK_MS: u64 = 100;
 
@@ -83,6 +85,26 @@ impl TierHost for SimHost {
             broker.world.trace.count(broker.node, "uncertain commit");
         }
         answer.map_err(|it| it.to_string())
+    }
+
+    /// There are no heartbeats, so another writer shows only by its uploads.
+    fn access(&self) -> Access {
+        Access::Delete
+    }
+
+    fn request_upload(&self) -> bool {
+        true
+    }
+
+    async fn may_delete(&self, _: &str) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
+    fn set_blocked(&self, _: PartitionKey, reason: Option<String>) {
+        let SimStore { world, process } = &self.store;
+        if reason.is_some() {
+            world.trace.count(process.node, "uploads blocked");
+        }
     }
 
     async fn assign_role(&self, key: PartitionKey) {

@@ -41,13 +41,9 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     ) -> Result<Object, String> {
         let (replica, store, now) = (self.replica, self.host.store(), self.host.timestamp());
         let mut object = Object {
-            stamp,
-            base,
             end,
             end_epoch: replica.epoch_before(end),
-            bytes: 0,
-            max_timestamp: -1,
-            aged_from: -1,
+            ..Object::empty_at(stamp, base)
         };
         let mut scan = self.begin_scan(&object, std::mem::take(epochs));
         if let Some(last) = last
@@ -107,7 +103,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     }
 
     /// Through the log, since the backlog may have the only copy.
-    async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
+    pub(super) async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
         let found = self.replica.log.read(from, READ_BYTES, end, true).await;
         let mut extents = found.map_err(|error| error.to_string())?.extents;
         let stands_alone = match &extents[..] {
@@ -123,7 +119,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             false => bytes_of::<D>(extents).await,
         };
         // A former leader may have been truncated meanwhile.
-        self.tier()?;
+        self.check_leader()?;
         bytes.map_err(|error| error.to_string())
     }
 

@@ -1,0 +1,70 @@
+//! Finds what a former cluster has uploaded beyond what a topic was restored with.
+
+use std::collections::BTreeMap;
+
+use super::TierError;
+use crate::base::{Offset, PartitionIndex};
+use crate::cluster::{MetadataImage, TopicImage};
+use crate::shard::messages::PartitionKey;
+use crate::tier::catalog::{self, RestoredRanges};
+use crate::tier::inspect::{Listing, newest_manifest};
+use crate::tier::keys::{Origin, partition_of_key};
+use crate::tier::store::{Store, StoreError};
+
+/// A message about the origin's uploads that the topic lacks, if there are any.
+pub(super) async fn unrestored_uploads(
+    store: &impl Store,
+    image: &MetadataImage,
+    topic: &TopicImage,
+    origin: &Origin,
+) -> Result<Option<String>, TierError> {
+    let key = catalog::restored_key(image.cluster_id(), origin.topic_id, &topic.name);
+    let saved: Option<RestoredRanges> = catalog::load_if_intact(store, key).await?;
+    let mut ranges = saved.unwrap_or_default();
+    // The first offset of each partition, and the number of segments.
+    let (mut lacking, mut count) = (BTreeMap::<PartitionIndex, Offset>::new(), 0);
+    let listing = Listing::below(store, vec![origin.prefix()]).await?;
+    for (key, base, stamp) in listing.finished_uploads() {
+        let Some(partition) = partition_of_key(key) else {
+            continue;
+        };
+        let range = match ranges.get(&partition) {
+            Some(range) => range.clone(),
+            None => Offset::ZERO..restored_end(store, image, topic.key(partition), origin).await?,
+        };
+        let is_restored = stamp.generation == origin.generation && range.contains(&base);
+        ranges.insert(partition, range);
+        if stamp.generation >= origin.generation && !is_restored {
+            let first = lacking.entry(partition).or_insert(base);
+            (*first, count) = (base.min(*first), count + 1);
+        }
+    }
+    Ok(lacking.first_key_value().map(|(partition, offset)| {
+        format!(
+            "topic `{}` lacks {count} of the segments that cluster {} has uploaded, the first at offset {offset} of partition \
+             {partition}; delete the topic and restore it again, or restore it --as NEW_NAME to keep what was written to it here",
+            topic.name, origin.cluster_id
+        )
+    }))
+}
+
+/// For a restore that has saved no ranges: where the topic's own uploads begin.
+async fn restored_end(
+    store: &impl Store,
+    image: &MetadataImage,
+    key: PartitionKey,
+    origin: &Origin,
+) -> Result<Offset, StoreError> {
+    let Some(tier) = image.tier(key) else {
+        return Ok(Offset::ZERO);
+    };
+    let place = image.tier_place(key);
+    let listing = Listing::of(store, &place).await?;
+    let manifest = newest_manifest(store, &place, &listing).await?;
+    let listed = manifest.iter().flat_map(|it| &it.objects);
+    let uploads = listed
+        .map(|it| (it.base, it.stamp))
+        .chain(listing.uploads(&place));
+    let later = uploads.filter(|it| it.1.generation > origin.generation);
+    Ok(later.map(|it| it.0).fold(tier.end.offset, Offset::min))
+}

@@ -1,0 +1,205 @@
+//! Sends this process's heartbeats to the object store, looks for other writers, and sets what the node may do there.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use super::writer_file::WriterFile;
+use super::{TICK, wait_until};
+use crate::admin::AdminState;
+use crate::base::TimestampMs;
+use crate::base::time::monotonic_now;
+use crate::cluster::MetadataImage;
+use crate::config::BrokerConfig;
+use crate::config::tier::is_tiered;
+use crate::observability::rate_limit::RateLimit;
+use crate::observability::tier::Scope;
+use crate::tier::bucket::Bucket;
+use crate::tier::catalog;
+use crate::tier::store::{Store, StoreError};
+use crate::tier::writers::tracker::Tracker;
+use crate::tier::writers::{
+    Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Writer, Writers, load_heartbeats,
+    timeout_of,
+};
+
+/// Beyond so many, the sequences of processes without a heartbeat in the store are dropped.
+const SEQUENCES_MAX: usize = 64;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error(
+        "the object store has another writer with this cluster's id (a process of node {}), so this node deletes and \
+         overwrites nothing there; see docs/tiering.md#another-writer",
+        .0.node
+    )]
+    OtherWriter(Writer),
+    #[error(
+        "the object store has another writer: cluster {0} has adopted this cluster's objects, so this node changes \
+         nothing there; see docs/tiering.md#another-writer"
+    )]
+    Adopted(String),
+    #[error(
+        "no other broker writes to the directory that this node has created as its object store, so it uploads nothing; \
+         mount the directory that all nodes share, and upgrade brokers of release 0.2.0"
+    )]
+    Unshared,
+}
+
+pub(in crate::node) struct Heartbeats {
+    data_dir: PathBuf,
+    interval: Duration,
+    file: WriterFile,
+    tracker: Tracker,
+    /// The last one that was sent.
+    last: Option<Heartbeat>,
+    /// Since when no other broker is seen in a directory that this node has created.
+    alone_since: Option<Duration>,
+    problem: Option<Problem>,
+}
+
+impl Heartbeats {
+    /// `image` is the stored one, which has the registrations of before this start.
+    pub(super) fn new(file: WriterFile, config: &BrokerConfig, image: &MetadataImage) -> Self {
+        Self {
+            data_dir: config.data_dir.clone(),
+            interval: (config.tier_tuning().catalog_interval).min(HEARTBEAT_INTERVAL_MAX),
+            tracker: Tracker::new(&image.tier_writers() | &file.members),
+            file,
+            last: None,
+            alone_since: None,
+            problem: None,
+        }
+    }
+
+    /// Runs from the first tiered topic until the task is dropped.
+    pub(super) async fn run(mut self, own: Writer, bucket: &Bucket, state: &AdminState) {
+        wait_until(state, |image| {
+            let tiers = image.tiers();
+            state.is_serving()
+                && (!tiers.topics.is_empty()
+                    || !tiers.purges.is_empty()
+                    || image.topics().any(|it| is_tiered(&it.overrides)))
+        })
+        .await;
+        loop {
+            // The store logs a failure.
+            let _ = self.check(&own, bucket, state).await;
+            let reason = self.problem.as_ref().map(Problem::to_string);
+            bucket.metrics().set_blocked(Scope::Node, reason);
+            let is_waiting = bucket.guard().access() == Access::Read && self.problem.is_none();
+            sleep(if is_waiting {
+                self.interval.min(TICK)
+            } else {
+                self.interval
+            })
+            .await;
+        }
+    }
+
+    async fn check(
+        &mut self,
+        own: &Writer,
+        bucket: &Bucket,
+        state: &AdminState,
+    ) -> Result<(), StoreError> {
+        let cluster_id = state.image().cluster_id().to_string();
+        let mut listed = Writers::list(bucket, &cluster_id).await?;
+        if let Some(adopter) = listed.adopters.pop() {
+            bucket.guard().set(Permission::default());
+            self.set_problem(Some(Problem::Adopted(adopter)));
+            return Ok(());
+        }
+        let image = state.image();
+        let mut registered = image.tier_writers();
+        registered.insert(own.clone());
+        let others = &listed.processes - &registered;
+        let heartbeats = load_heartbeats(bucket, &cluster_id, others).await?;
+        let (directory, now) = ((own, &self.file.sequences), monotonic_now());
+        let verdict = self.tracker.judge(directory, &registered, &heartbeats, now);
+
+        self.file.may_be_unshared &= image.brokers().len() > 1;
+        let is_alone =
+            self.file.may_be_unshared && listed.processes.iter().all(|it| it.node == own.node);
+        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
+        let is_unshared = (self.alone_since).is_some_and(|it| now >= it + timeout_of(self.last));
+        let is_silent = verdict.other_writer.is_some()
+            && self.last.is_none()
+            && !bucket.guard().is_upload_requested();
+        let other_writer = verdict.other_writer.map(Problem::OtherWriter);
+        self.set_problem(other_writer.or(is_unshared.then_some(Problem::Unshared)));
+
+        let mut permission = Permission {
+            access: if is_alone {
+                Access::Read
+            } else {
+                verdict.access
+            },
+            is_silent,
+            writers: &listed.processes | &registered,
+        };
+        permission
+            .writers
+            .retain(|it| !verdict.stopped.contains(it));
+        if !is_silent && let Some(heartbeat) = self.next_heartbeat(own, &listed.processes).await {
+            let bytes = catalog::encode(&heartbeat, TimestampMs::now().0);
+            // A store that is full must still allow deletions.
+            permission.is_silent = bucket.put(own.key(&cluster_id), bytes).await.is_err()
+                && !listed.processes.contains(own);
+        }
+        if listed.processes.contains(own) {
+            let keys = Vec::from_iter(verdict.stopped.iter().map(|it| it.key(&cluster_id)));
+            // The next check repeats it.
+            let _ = bucket.delete(keys).await;
+        } else {
+            permission.writers.extend(verdict.stopped);
+        }
+        bucket.guard().set(permission);
+        Ok(())
+    }
+
+    /// `None` until the data directory names this process. Uploads do not wait for that, since they free a full disk.
+    async fn next_heartbeat(
+        &mut self,
+        own: &Writer,
+        listed: &BTreeSet<Writer>,
+    ) -> Option<Heartbeat> {
+        static FAILURES: RateLimit<1, 300> = RateLimit::new();
+        let sequence = self.last.map_or(0, |it| it.sequence) + 1;
+        let sequences = &mut self.file.sequences;
+        if sequences.len() > SEQUENCES_MAX {
+            sequences.retain(|id, _| listed.iter().any(|it| it.incarnation == *id));
+        }
+        sequences.insert(own.incarnation, sequence);
+        self.file.members.clone_from(self.tracker.members());
+        let (file, dir) = (self.file.clone(), self.data_dir.clone());
+        let durable_sequence = match spawn_blocking(move || file.save(&dir)).await.ok()? {
+            Ok(()) => sequence,
+            Err(error) => {
+                if FAILURES.allows() {
+                    warn!(%error, "cannot write tier-writer in the data directory; check that disk");
+                }
+                self.last?.durable_sequence
+            }
+        };
+        self.last = Some(Heartbeat {
+            sequence,
+            durable_sequence,
+            interval_ms: self.interval.as_millis() as u64,
+        });
+        self.last
+    }
+
+    fn set_problem(&mut self, problem: Option<Problem>) {
+        match &problem {
+            _ if problem == self.problem => {}
+            Some(problem) => error!("{problem}"),
+            None => info!("this node uses the object store in full again"),
+        }
+        self.problem = problem;
+    }
+}

@@ -1,0 +1,161 @@
+//! Decides which heartbeats are of this cluster. It does no I/O.
+//!
+//! | A heartbeat of | Is |
+//! |---|---|
+//! | This data directory | A predecessor's if the directory has its sequence or only its registration, and it stops; else another writer's |
+//! | A process that this node has seen registered | This cluster's |
+//! | Another process of a registered directory | Unexplained until that directory's node deletes it |
+//! | A directory that is not registered | A removed or wiped node's if it does not change, and else unexplained |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{Access, Heartbeat, Heartbeats, Writer, timeout_of};
+
+/// An unexplained heartbeat is reported after this time. A node that restarts explains its own much sooner.
+const UNEXPLAINED_MAX: Duration = Duration::from_secs(60);
+
+/// The last durable sequence of each process of a data directory, by incarnation.
+pub(crate) type Sequences = BTreeMap<u64, u64>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Tracker {
+    /// Those that are or were registered.
+    members: BTreeSet<Writer>,
+    /// When each heartbeat was first seen, and as what.
+    first_seen: BTreeMap<Writer, (Duration, Option<Heartbeat>)>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    pub access: Access,
+    /// To be reported.
+    pub other_writer: Option<Writer>,
+    /// Stopped processes of this cluster, whose heartbeats are to be deleted.
+    pub stopped: Vec<Writer>,
+}
+
+impl Tracker {
+    pub fn new(members: BTreeSet<Writer>) -> Self {
+        Self {
+            members,
+            first_seen: BTreeMap::new(),
+        }
+    }
+
+    pub fn members(&self) -> &BTreeSet<Writer> {
+        &self.members
+    }
+
+    /// `heartbeats` are those of the listed writers that are not `registered`.
+    pub fn judge(
+        &mut self,
+        (own, sequences): (&Writer, &Sequences),
+        registered: &BTreeSet<Writer>,
+        heartbeats: &Heartbeats,
+        now: Duration,
+    ) -> Verdict {
+        self.members.retain(|it| heartbeats.contains_key(it));
+        self.members.extend(registered.iter().cloned());
+        self.first_seen.retain(|it, _| heartbeats.contains_key(it));
+        let (mut access, mut other_writer, mut stopped) = (Access::Delete, None, Vec::new());
+        let mut has_copy = false;
+        for (writer, &heartbeat) in heartbeats {
+            let first_seen = self.first_seen.entry(writer.clone());
+            let (since, first) = *first_seen.or_insert((now, heartbeat));
+            let age = now.saturating_sub(since);
+            let is_own = writer.directory_id == own.directory_id;
+            let is_peers =
+                !is_own && (registered.iter()).any(|it| it.directory_id == writer.directory_id);
+            let sequence = heartbeat.map_or(0, |it| it.durable_sequence);
+            let is_recorded = match sequences.get(&writer.incarnation) {
+                Some(recorded) => *recorded >= sequence,
+                None => self.members.contains(writer),
+            };
+            // One heartbeat may arrive after its process has ended.
+            let is_running = heartbeat
+                .zip(first)
+                .is_some_and(|(last, first)| last.sequence.saturating_sub(first.sequence) > 1);
+            if is_own && (!is_recorded || is_running) {
+                (access, other_writer, has_copy) = (Access::Add, Some(writer), true);
+            } else if is_peers && self.members.contains(writer) {
+                // Its node deletes it.
+            } else if is_peers || (!is_own && heartbeat != first && !self.members.contains(writer))
+            {
+                access = Access::Add;
+                other_writer = other_writer.or((age >= UNEXPLAINED_MAX).then_some(writer));
+            } else if age >= timeout_of(heartbeat) {
+                stopped.push(writer.clone());
+            } else {
+                access = access.min(Access::Overwrite);
+            }
+        }
+        // Two nodes that have restarted must not wait for each other.
+        stopped.retain(|it| {
+            access > Access::Add || (!has_copy && it.directory_id == own.directory_id)
+        });
+        Verdict {
+            access,
+            other_writer: other_writer.cloned(),
+            stopped,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::NodeId;
+
+    fn writer(directory_id: &str, incarnation: u64) -> Writer {
+        Writer {
+            node: NodeId(1),
+            directory_id: directory_id.to_owned(),
+            incarnation,
+        }
+    }
+
+    #[test]
+    fn only_the_stopped_processes_of_this_cluster_allow_deletions() {
+        use Access::{Add, Delete, Overwrite};
+        let (own, sequences) = (writer("own", 2), Sequences::from([(1, 7)]));
+        let registered = BTreeSet::from([own.clone(), writer("peer", 4)]);
+        // A writer, its sequence and the access at first and a minute later, and whether its heartbeat is then deleted.
+        for row in [
+            (writer("own", 1), [7, 7], [Overwrite, Delete], true),
+            (writer("own", 1), [6, 7], [Overwrite, Delete], true),
+            (writer("own", 1), [7, 8], [Overwrite, Add], false),
+            (writer("own", 1), [5, 7], [Overwrite, Add], false),
+            (writer("own", 8), [1, 1], [Overwrite, Delete], true),
+            (writer("own", 9), [1, 1], [Add, Add], false),
+            (writer("peer", 3), [1, 1], [Delete, Delete], false),
+            (writer("peer", 9), [1, 1], [Add, Add], false),
+            (writer("gone", 9), [1, 1], [Overwrite, Delete], true),
+            (writer("gone", 9), [1, 2], [Overwrite, Add], false),
+        ] {
+            let mut tracker =
+                Tracker::new([writer("own", 1), writer("own", 8), writer("peer", 3)].into());
+            let [first, later] = [0, 1].map(|step| {
+                let heartbeat = Heartbeat {
+                    sequence: row.1[step],
+                    durable_sequence: row.1[step],
+                    interval_ms: u64::MAX,
+                };
+                let heartbeats = [(row.0.clone(), Some(heartbeat))].into();
+                let now = UNEXPLAINED_MAX * step as u32;
+                tracker.judge((&own, &sequences), &registered, &heartbeats, now)
+            });
+            assert_eq!(
+                (first.access, first.stopped.len()),
+                (row.2[0], 0),
+                "{row:?}"
+            );
+            let expected = Verdict {
+                access: row.2[1],
+                other_writer: (row.2[1] == Add).then(|| row.0.clone()),
+                stopped: Vec::from_iter(row.3.then(|| row.0.clone())),
+            };
+            assert_eq!(later, expected, "{row:?}");
+        }
+    }
+}
