@@ -12,6 +12,7 @@
 //! Devices share nothing that a hung operation could hold. Each has its own threads, and on each executor its own
 //! [`queue`]. A node with one disk has no `Device`.
 
+mod descriptor;
 mod freeze;
 mod queue;
 #[cfg(test)]
@@ -19,7 +20,7 @@ mod tests;
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -31,6 +32,8 @@ use rustix::io::Errno;
 
 use super::error::errno_of;
 use super::real_disk::FreeSpaceThread;
+pub(super) use descriptor::Descriptor;
+use descriptor::OpenDescriptors;
 use freeze::FreezeProbe;
 pub(super) use queue::{Kind, Ticket, blocking, submit};
 
@@ -50,6 +53,7 @@ pub(crate) struct Device {
     write_progress: AtomicU64,
     writes_stalled_at: AtomicU64,
     freeze_probe: Option<Arc<FreezeProbe>>,
+    descriptors: OpenDescriptors,
     closer: OnceLock<Option<Sender<OwnedFd>>>,
     pub(super) free_space: FreeSpaceThread,
 }
@@ -70,6 +74,7 @@ impl Device {
             write_progress: AtomicU64::new(0),
             writes_stalled_at: AtomicU64::new(u64::MAX),
             freeze_probe: probe_file.map(FreezeProbe::new),
+            descriptors: OpenDescriptors::default(),
             closer: OnceLock::new(),
             free_space: FreeSpaceThread::new(),
         })
@@ -77,7 +82,12 @@ impl Device {
 
     /// The first reason stays. True for that one.
     pub fn fail(&self, reason: &str) -> bool {
-        self.failure.set(reason.to_owned()).is_ok()
+        let is_first = self.failure.set(reason.to_owned()).is_ok();
+        if is_first {
+            // Without a thread, each file is closed by its last holder.
+            drop(start(self.descriptors.revoke()));
+        }
+        is_first
     }
 
     pub fn failure(&self) -> Option<&str> {
@@ -174,36 +184,4 @@ pub(crate) fn is_device_error(error: &io::Error) -> bool {
         errno_of(error),
         Some(Errno::IO | Errno::ROFS | Errno::NODEV | Errno::NXIO | Errno::UCLEAN | Errno::NOTCONN)
     )
-}
-
-/// An open file, and the device that it is on.
-#[derive(Debug)]
-pub(super) struct Descriptor {
-    /// `None` only while it is dropped.
-    descriptor: Option<OwnedFd>,
-    pub device: Option<Arc<Device>>,
-}
-
-impl Descriptor {
-    pub fn new(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Arc<Self> {
-        Arc::new(Self {
-            descriptor: Some(descriptor),
-            device,
-        })
-    }
-}
-
-impl AsFd for Descriptor {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        let descriptor = self.descriptor.as_ref();
-        descriptor.expect("it is open until it is dropped").as_fd()
-    }
-}
-
-impl Drop for Descriptor {
-    fn drop(&mut self) {
-        if let Some((device, descriptor)) = self.device.as_ref().zip(self.descriptor.take()) {
-            device.close(descriptor);
-        }
-    }
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::executor::tests::{PATIENCE, on_an_executor, run};
 use crate::io::executor::{sleep, timeout};
-use crate::io::real_disk::RealDisk;
+use crate::io::real_disk::{RealDisk, RealFile};
 use crate::io::ring;
 
 /// A read of a pipe that nobody writes hangs as one of a dead disk does.
@@ -124,4 +124,28 @@ fn long_work_fails_the_device_only_if_a_probe_hangs_too() {
     let (_release, held) = mpsc::channel::<()>();
     assert!(device.run(&fifo, move || held.recv()).is_err());
     assert_eq!(device.failure(), Some("it has not responded for 0.01 s"));
+}
+
+#[test]
+fn a_failure_closes_the_files_that_responses_still_hold() {
+    on_an_executor(|dir| async move {
+        let device = Device::new(PATIENCE);
+        let (disk, path) = (RealDisk::on(Some(device.clone())), dir.join("held"));
+        let file = disk.open(&path, OpenMode::Create).await.unwrap();
+        let _spliced = RealFile::splice_source(&file.share().unwrap());
+        let path = path.canonicalize().unwrap();
+        let count = || {
+            let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+            open.filter(|it| it.path().read_link().is_ok_and(|it| it == path))
+                .count()
+        };
+        assert_eq!(count(), 2);
+        device.fail("a test says so");
+        let started = std::time::Instant::now();
+        while count() > 0 {
+            assert!(started.elapsed() < PATIENCE);
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert!(file.read_at(0, 1).await.is_err());
+    });
 }
