@@ -53,9 +53,20 @@ pub(crate) const BACKLOG_DIR: &str = "backlog";
 /// No file is begun beyond so many spans on a node: 256 MiB of them.
 const SPANS_MAX: usize = 16 << 20;
 
-/// Names the runs of one segment. Random.
+/// Names the runs of one segment. Random, but for the low 16 bits, which count the truncations of its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct MarkerId(pub u64);
+
+impl MarkerId {
+    pub fn new(truncations: u32) -> Self {
+        Self((rand::random::<u64>() << u16::BITS) | u64::from(truncations as u16))
+    }
+
+    /// Whether no truncation can have voided its runs, in a log that has had so many. Release 0.2.0 chose all bits at random.
+    pub fn follows(self, truncations: u32) -> bool {
+        truncations == 0 || self.0 as u16 == truncations as u16
+    }
+}
 
 /// How a core uses the backlog.
 #[derive(Debug, Clone, Copy)]
@@ -329,11 +340,13 @@ impl Backlog {
         }
     }
 
-    /// The number of the oldest file that has users and is not pinned.
+    /// The number of the oldest file that has users, and that write-back can free.
     pub fn oldest_in_use(&self) -> Option<u64> {
         let state = self.state();
         let mut in_use = state.in_use.iter().copied();
-        in_use.find(|number| !state.unclaimed.pinned.contains_key(number))
+        in_use.find(|it| {
+            !state.unclaimed.pinned.contains_key(it) && !state.mismatches.is_shortened(*it)
+        })
     }
 
     /// Whether write-back would free more space than it takes.

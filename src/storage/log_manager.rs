@@ -70,6 +70,8 @@ pub(crate) enum Slot<L> {
 pub(crate) struct Offline {
     pub folder: String,
     pub reason: String,
+    /// By its checkpoint and its entries.
+    truncations: u32,
     /// Repeated in every later checkpoint, so that recovery keeps knowing what was acknowledged.
     checkpoint: Option<PartitionCheckpoint>,
 }
@@ -152,8 +154,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Takes a log out of later checkpoints. The caller retires it.
     pub fn remove(&self, key: PartitionKey) -> Option<Slot<L>> {
-        self.set_awaited(key, false);
-        self.slots.borrow_mut().remove(&key)
+        let slot = self.slots.borrow_mut().remove(&key);
+        slot.inspect(|slot| self.stop_awaiting(key, slot))
     }
 
     /// The identity of a log that has moved so often in this run.

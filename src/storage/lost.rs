@@ -6,17 +6,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::commit::format::{Entry, EntryKind};
-use super::commit::kept::keep_logged;
+use super::commit::kept::spill;
 use super::names::{
     FileKind, file_name, folder_aside, key_aside, parse_key_aside, parse_partition_folder,
 };
 use super::partition_files::{PARTITION_METADATA, encode_partition_metadata};
-use super::truncation::{TRUNCATION, Truncation, count_of, untag_checkpoint};
+use super::truncation::{TRUNCATION, Truncation, known_count};
 use super::{CoreStorage, PartitionCheckpoint};
 use crate::base::{Offset, PartitionKey, TopicId};
 use crate::io::disk::Disk;
 
-const SPILL_SUFFIX: &str = "-missing";
+const SPILL_SUFFIX: &str = "-spill";
 const LOST: &str = "lost";
 
 /// Whether the replica in `dir` is lost. Replaces the folder if it is missing and had records.
@@ -32,17 +32,13 @@ pub(crate) async fn detect<D: Disk>(
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         names => return Ok(names?.iter().any(|name| name == LOST)),
     }
-    let counts = logged.iter().map(|entry| count_of(entry.place.ownership));
-    let truncations = counts
-        .chain(checkpoint.map(|it| untag_checkpoint(it.clone()).0))
-        .max()
-        .unwrap_or(0);
+    let truncations = known_count(checkpoint, logged);
     if truncations == 0 && is_all_logged(checkpoint, logged) && !has_runs(core, key) {
         return Ok(false);
     }
-    let spill = spill_folder(dir, key);
-    disk.create_dir_all(&spill).await?;
-    keep_logged(disk, &spill, logged).await?;
+    if !logged.is_empty() || has_runs(core, key) {
+        spill(disk, &spill_folder(dir, key), logged).await?;
+    }
     create_empty(disk, dir, key.topic_id, truncations, Some(LOST)).await?;
     Ok(true)
 }
@@ -83,7 +79,7 @@ fn has_runs<D: Disk>(core: &CoreStorage<D>, key: PartitionKey) -> bool {
     (core.backlog.node()).is_some_and(|node| !node.markers_of(key).is_empty())
 }
 
-/// `TOPIC.TOPIC_ID.PARTITION-missing` beside the partition's folder `dir`. Startup reads it with the commit logs.
+/// `TOPIC.TOPIC_ID.PARTITION-spill` beside the partition's folder `dir`. Startup reads it with the commit logs.
 pub(super) fn spill_folder(dir: &Path, key: PartitionKey) -> PathBuf {
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     let topic = parse_partition_folder(&name).map_or("", |(topic, _)| topic);

@@ -140,9 +140,8 @@ impl Truncation {
 
 /// How a log's checkpoint and commit log entries apply to its folder. They know of more truncations than the folder if
 /// its file `truncation` is missing, or if it was put back after an empty one had [replaced](super::lost) it.
+#[derive(Clone, Copy)]
 pub(super) struct Fencing {
-    /// Without its tag.
-    pub checkpoint: Option<PartitionCheckpoint>,
     /// Entries with a lower count are ignored.
     pub entries_from: u32,
     /// The log's count from now on.
@@ -151,12 +150,13 @@ pub(super) struct Fencing {
 }
 
 impl Fencing {
+    /// Also returns the checkpoint at which recovery begins, without its tag.
     pub fn new(
         last: Option<Truncation>,
         saved: Option<PartitionCheckpoint>,
         logged: &[Entry],
         first_base: Option<Offset>,
-    ) -> io::Result<Self> {
+    ) -> io::Result<(Self, Option<PartitionCheckpoint>)> {
         let own = last.map_or(0, |it| it.count);
         let untagged = saved.clone().map(untag_checkpoint);
         let count = untagged.as_ref().map_or(own, |it| own.max(it.0));
@@ -175,12 +175,12 @@ impl Fencing {
             Some(last) => Some(last.checkpoint(saved.filter(|_| !is_put_back), first_base)),
             None => untagged.filter(|_| !is_put_back).map(|it| it.1),
         };
-        Ok(Self {
-            checkpoint,
+        let fencing = Self {
             entries_from: if is_put_back { own } else { count },
             count,
             is_folder_behind: count > own,
-        })
+        };
+        Ok((fencing, checkpoint))
     }
 }
 
@@ -214,6 +214,15 @@ pub(crate) async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<
 /// The ownership in the commit log entries of a log that was truncated `count` times.
 pub(super) fn tag_ownership(count: u32, ownership: u64) -> u64 {
     (u64::from(count) << COUNT_SHIFT) | ownership
+}
+
+/// The most truncations that a log's checkpoint or entries know of.
+pub(super) fn known_count(checkpoint: Option<&PartitionCheckpoint>, logged: &[Entry]) -> u32 {
+    let counts = logged.iter().map(|entry| count_of(entry.place.ownership));
+    counts.fold(
+        checkpoint.map_or(0, |it| untag_checkpoint(it.clone()).0),
+        u32::max,
+    )
 }
 
 pub(super) fn count_of(ownership: u64) -> u32 {

@@ -6,10 +6,11 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, Weak};
 
 use rustix::fs::{Mode, OFlags};
 
+use crate::base::sync::lock;
 use crate::io::device::Descriptor;
 use crate::io::open_files::{process_limit, shared_files_max};
 use crate::io::splice::SpliceSource;
@@ -75,7 +76,7 @@ impl SharedFile {
 
     /// The file that is already open by this unique path, or else this one.
     pub fn deduplicate(self: Arc<Self>, path: &Path) -> Arc<Self> {
-        let mut open = UNIQUE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&UNIQUE);
         if let Some(known) = open.get(path).and_then(Weak::upgrade) {
             return known;
         }

@@ -32,6 +32,10 @@ impl Mismatches {
         self.absent.is_empty() && self.shortened.is_empty() && self.unlisted.is_empty()
     }
 
+    pub fn is_shortened(&self, number: u64) -> bool {
+        self.shortened.iter().any(|it| it.number == number)
+    }
+
     fn is_of_crashed_run(&self, file: &BacklogFile) -> bool {
         (file.entry.get()).is_some_and(|it| Some(it.generation) == self.crashed_generation)
     }
@@ -43,6 +47,16 @@ pub(crate) struct MissingFile {
     pub path: PathBuf,
     /// It may account for records beyond the checkpoint, whose absence no scan can notice.
     pub is_of_crashed_run: bool,
+}
+
+/// What tells the runs that a log needs from void ones.
+pub(crate) struct LogOutline<'a> {
+    pub key: PartitionKey,
+    pub dir: &'a Path,
+    pub markers: &'a [(Offset, MarkerId)],
+    pub truncations: u32,
+    /// Retention or compaction may have removed the segments with lower bases.
+    pub kept_from: Offset,
 }
 
 impl Backlog {
@@ -65,39 +79,34 @@ impl Backlog {
     pub fn has_whole_file(&self, name: &str) -> bool {
         let state = self.state();
         BacklogFile::parse_name(name).is_some_and(|(number, _)| {
-            let mut shortened = state.mismatches.shortened.iter();
-            state.in_use.contains(&number) && shortened.all(|it| it.number != number)
+            state.in_use.contains(&number) && !state.mismatches.is_shortened(number)
         })
     }
 
-    /// The segments in `dir` that have runs, no marker for them, and not their bytes either. A truncation or a compaction
-    /// may have replaced those bytes; otherwise the marker is missing.
+    /// The segments that have runs, no marker for them, and not their bytes either, or no file. A truncation or a
+    /// compaction may have replaced those bytes; otherwise the marker is missing.
     pub async fn missing_markers<D: Disk>(
         &self,
         disk: &D,
-        dir: &Path,
-        key: PartitionKey,
-        markers: &[(Offset, MarkerId)],
+        log: LogOutline<'_>,
     ) -> io::Result<Vec<(Offset, MissingFile)>> {
-        let (mut unmarked, mut missing) = (self.markers_of(key), Vec::new());
-        unmarked.retain(|it| !markers.contains(it));
+        let (mut unmarked, mut missing) = (self.markers_of(log.key), Vec::new());
+        unmarked.retain(|it| !log.markers.contains(it));
         for (base, id) in unmarked {
-            let path = dir.join(file_name(base, FileKind::Log));
-            let file = match disk.open(&path, OpenMode::Existing).await {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                file => file?,
-            };
-            for span in self.found(id).iter().rev() {
-                let range = span.start.into()..span.end.into();
-                if may_end_in_hole(&file, &range).await? && !is_batches(&file, &range).await? {
-                    let marker = MissingFile {
-                        path: dir.join(marker_name(base, id)),
-                        is_of_crashed_run: self.state().mismatches.is_of_crashed_run(&span.file),
-                    };
-                    missing.push((base, marker));
-                    break;
+            let (path, spans) = (log.dir.join(file_name(base, FileKind::Log)), self.found(id));
+            let unwritten = match disk.open(&path, OpenMode::Existing).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    spans.last().filter(|_| base >= log.kept_from)
                 }
-            }
+                file => last_unwritten(&file?, &spans).await?,
+            };
+            let Some(span) = unwritten else { continue };
+            let marker = MissingFile {
+                path: log.dir.join(marker_name(base, id)),
+                is_of_crashed_run: id.follows(log.truncations)
+                    && self.state().mismatches.is_of_crashed_run(&span.file),
+            };
+            missing.push((base, marker));
         }
         Ok(missing)
     }
@@ -134,6 +143,30 @@ impl<D: Disk> CoreBacklog<D> {
     }
 }
 
+/// The last span whose bytes are not in the segment's own file.
+async fn last_unwritten<'a, F: DiskFile>(
+    file: &F,
+    spans: &'a [Span],
+) -> io::Result<Option<&'a Span>> {
+    for span in spans.iter().rev() {
+        let range = span.start.into()..span.end.into();
+        if may_end_in_hole(file, &range).await? && !is_batches(file, &range).await? {
+            return Ok(Some(span));
+        }
+    }
+    Ok(None)
+}
+
+/// The ranges of a segment below `end` that its own file must have: one before each span and one after the last. Most are empty.
+pub(crate) fn gaps(spans: &[Span], end: u64) -> impl Iterator<Item = Range<u64>> {
+    let starts = std::iter::once(0).chain(spans.iter().map(|it| u64::from(it.end)));
+    let ends = spans
+        .iter()
+        .map(move |it| end.min(it.start.into()))
+        .chain([end]);
+    starts.zip(ends).map(|(from, to)| from..to)
+}
+
 /// Whether a segment's own file lacks something below `end` that no span has. If the backlog `is_trusted`, this costs one
 /// read: it looks only where a folder from before the last write-back would have a hole.
 pub(crate) async fn has_hole<F: DiskFile>(
@@ -142,9 +175,7 @@ pub(crate) async fn has_hole<F: DiskFile>(
     end: u64,
     is_trusted: bool,
 ) -> io::Result<bool> {
-    let starts = std::iter::once(0).chain(spans.iter().map(|it| u64::from(it.end)));
-    let ends = spans.iter().map(|it| end.min(it.start.into())).chain([end]);
-    for (nth, gap) in starts.zip(ends).map(|(from, to)| from..to).enumerate() {
+    for (nth, gap) in gaps(spans, end).enumerate() {
         if is_trusted && nth == 0 && !may_end_in_hole(file, &gap).await? {
             break;
         }

@@ -89,12 +89,13 @@ impl Backlog {
         }
     }
 
-    pub fn set_awaited(&self, key: PartitionKey, is_awaited: bool) {
+    /// True if that is a change.
+    pub fn set_awaited(&self, key: PartitionKey, is_awaited: bool) -> bool {
         let awaited = &mut self.state().unclaimed.awaited;
         match is_awaited {
             true => awaited.insert(key),
             false => awaited.remove(&key),
-        };
+        }
     }
 
     pub fn awaited(&self) -> Vec<PartitionKey> {

@@ -3,15 +3,17 @@
 //!
 //! - In a partition's folder: what they held of a partition that cannot be opened. It stays until a start
 //!   opens the partition; an unreadable sector may be readable by then.
+//! - In a [spill folder](crate::storage::lost): the same, in case the partition's folder is missing or gets replaced.
 //! - In a core's folder: what its logs [carried over](crate::storage::Log::carried_over). It stays until the
 //!   commit log of this run has it, and is read only where a start was interrupted before.
 
+use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
 
-use super::format::{Entry, GroupHeader, decode_entries, encode_group};
+use super::format::{Entry, EntryKind, GroupHeader, decode_entries, encode_group};
 use crate::base::{PartitionIndex, TopicId};
 use crate::io::disk::Disk;
 use crate::storage::partition_files::replace_file;
@@ -32,6 +34,34 @@ pub async fn keep_logged<D: Disk>(disk: &D, dir: &Path, logged: &[Entry]) -> io:
         write_entries(disk, dir, &entries).await?;
     }
     sync_parent(disk, dir).await
+}
+
+/// Makes the entries those of a spill folder, whose former ones are among them. Returns them without the repetitions that an
+/// interrupted startup causes. Durable when it resolves.
+pub(crate) async fn spill<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    logged: &[Entry],
+) -> io::Result<Vec<Entry>> {
+    let (mut seen, mut entries) = (HashSet::new(), logged.to_vec());
+    entries.retain(|Entry { place, kind }| {
+        let extent = match kind {
+            EntryKind::Inline(batches) => (batches.len(), None),
+            EntryKind::Reference(reference) => (0, Some(reference.end)),
+            EntryKind::Truncation { .. } | EntryKind::Deletion => {
+                seen.clear();
+                return true;
+            }
+        };
+        seen.insert((place.ownership, place.segment_base, place.position, extent))
+    });
+    disk.create_dir_all(dir).await?;
+    if read_entries(disk, dir).await? != entries {
+        write_entries(disk, dir, &entries).await?;
+    }
+    disk.sync_dir(dir).await?;
+    sync_parent(disk, dir).await?;
+    Ok(entries)
 }
 
 /// Keeps in a core's folder what its logs carried over, until [`forget_carried`]. Durable when it resolves. What

@@ -133,7 +133,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if segment.backlog.has_marker() || !segment.exists.get() {
             return;
         }
-        let id = MarkerId(rand::random());
+        let id = MarkerId::new(self.truncations.get());
         segment.backlog.marker.set(Marker::Coming(id));
         self.core.backlog.has_markers.set(true);
         state.background_tasks += 1;

@@ -187,8 +187,7 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     folder: Folder,
     /// Of the segments that have runs, by base offset.
     backlogs: BTreeMap<Offset, Rc<SegmentBacklog>>,
-    /// Nothing suggests that a segment has more holes than spans.
-    trusts_backlog: bool,
+    fencing: Fencing,
     /// Files whose absence would explain damage.
     missing: Vec<PathBuf>,
     truncation: Option<Truncation>,
@@ -235,12 +234,12 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     let logged = with_kept(&core.disk, &dir, &folder, logged).await;
     let mut logged = logged.map_err(failed)?;
     let first_base = folder.logs.keys().next().copied();
-    let fencing = Fencing::new(truncation, checkpoint, &logged, first_base).map_err(failed)?;
+    let (fencing, checkpoint) =
+        Fencing::new(truncation, checkpoint, &logged, first_base).map_err(failed)?;
     logged.retain(|entry| count_of(entry.place.ownership) >= fencing.entries_from);
-    let checkpoint = fencing.checkpoint;
     let mut recovery = Recovery {
         truncation,
-        trusts_backlog: !fencing.is_folder_behind,
+        fencing,
         missing: Vec::new(),
         core: &core,
         dir: &dir,
@@ -352,10 +351,10 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let inner = log_start..checkpoint.map_or(log_start, |it| it.segment_base);
         self.remove_orphan_indexes(|base| !inner.contains(base))
             .await?;
-        self.check_checkpoint_segment(checkpoint, log_start)?;
         let is_startup = matches!(spans, Spans::Startup);
         if is_startup {
             Box::pin(self.check_backlog_files(key, log_start)).await?;
+            self.check_checkpoint_segment(checkpoint, log_start)?;
         }
         self.attach_runs(spans).await?;
         let flushed_offset = checkpoint.map_or(Offset::ZERO, |known| known.flushed_offset);

@@ -16,10 +16,26 @@ use crate::storage::lost;
 const TICKS_PER_RELEASE: u32 = 5;
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
-    pub(super) fn set_awaited(&self, key: PartitionKey, is_awaited: bool) {
+    pub(super) fn begin_awaiting(&self, key: PartitionKey) {
         if let Some(node) = self.storage.backlog.node() {
-            node.set_awaited(key, is_awaited);
+            node.set_awaited(key, true);
         }
+    }
+
+    /// Removes the spill folder in the background, if the partition was awaited.
+    pub(super) fn stop_awaiting(&self, key: PartitionKey, slot: &Slot<L>) {
+        if !(self.storage.backlog.node()).is_some_and(|it| it.set_awaited(key, false)) {
+            return;
+        }
+        let dir = match slot {
+            Slot::Online(owner) => lost::spill_folder(owner.log().dir(), key),
+            Slot::Offline(it) => lost::spill_folder(&self.setup.data_dir.join(&it.folder), key),
+        };
+        let disk = self.storage.disk.clone();
+        // There may be none, and the next startup removes what is left.
+        (self.storage.spawn)(local_task(
+            async move { drop(disk.remove_dir_all(&dir).await) },
+        ));
     }
 
     /// `None` if the log is not on this core.
@@ -38,7 +54,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 continue;
             }
             match self.has_records(key) {
-                Some(false) => self.set_awaited(key, true),
+                Some(false) => self.begin_awaiting(key),
                 Some(true) | None => self.discard(&dir).await?,
             }
         }
@@ -63,12 +79,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             return;
         };
         for key in node.awaited() {
-            if let (Some(true), Some(Slot::Online(owner))) = (self.has_records(key), self.get(key))
-            {
-                node.set_awaited(key, false);
-                let (this, dir) = (Rc::clone(self), lost::spill_folder(owner.log().dir(), key));
-                // There may be none, and the next startup removes what is left.
-                (self.storage.spawn)(local_task(async move { drop(this.discard(&dir).await) }));
+            if let (Some(true), Some(slot)) = (self.has_records(key), self.get(key)) {
+                self.stop_awaiting(key, &slot);
             }
         }
         if self.setup.shard != ShardId(0) || !node.has_unclaimed() {

@@ -11,6 +11,7 @@ use crate::io::disk::Disk;
 use crate::storage::error::is_unreadable;
 use crate::storage::names::{folder_aside, key_aside, parse_key_aside};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use crate::storage::truncation::known_count;
 
 const SUFFIX: &str = "-damaged";
 
@@ -37,6 +38,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             let offline = Offline {
                 folder,
                 reason: "it is being rebuilt".to_owned(),
+                truncations: known_count(Some(&owner.log().last_checkpoint()), &[]),
                 checkpoint: Some(owner.log().last_checkpoint()),
             };
             self.slots

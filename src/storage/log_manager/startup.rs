@@ -18,12 +18,13 @@ use crate::base::{Offset, ShardId};
 use crate::io::disk::Disk;
 use crate::storage::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
 use crate::storage::commit::format::{Entry, EntryKind};
-use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged};
+use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged, spill};
 use crate::storage::commit::log::LocalResult;
 use crate::storage::commit::{CommitLog, LoggedEntries};
 use crate::storage::error::is_full;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::replace_file;
+use crate::storage::truncation::known_count;
 use crate::storage::{inventory, lost};
 
 /// What a startup found on the disk.
@@ -67,12 +68,17 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                         let offline = Offline {
                             folder,
                             reason,
+                            truncations: known_count(checkpoint.as_ref(), &logged),
                             checkpoint,
                         };
                         (Slot::Offline(Rc::new(offline)), Some((id, logged)))
                     }
                 };
-                this.set_awaited(key, matches!(slot, Slot::Offline(_)));
+                match &slot {
+                    Slot::Offline(_) => this.begin_awaiting(key),
+                    // It may have been rebuilt.
+                    Slot::Online(_) => this.stop_awaiting(key, &slot),
+                }
                 this.slots.borrow_mut().insert(key, slot);
                 unused
             }
@@ -92,7 +98,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         reviewed.map_err(|error| format!("cannot remove a spill folder: {error}"))
     }
 
-    /// Spills the entries of offline logs into their folders, or beside those that are missing. Batches of unknown topics
+    /// Spills the entries of offline logs beside their folders, and into those that exist. Batches of unknown topics
     /// become a segment in a `-stray` folder.
     pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
         let disk = &self.storage.disk;
@@ -106,18 +112,23 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 Some(Slot::Offline(offline)) => Some(data_dir.join(&offline.folder)),
                 Some(Slot::Online(_)) | None => None,
             };
-            if let Some(mut dir) = offline.filter(|_| !entries.is_empty()) {
-                if lost::is_missing(disk, &dir).await {
-                    dir = lost::spill_folder(&dir, key);
-                }
-                keep_logged(disk, &dir, &entries).await.map_err(|error| {
+            if let Some(dir) = offline.filter(|_| !entries.is_empty()) {
+                let kept = async {
+                    let entries = spill(disk, &lost::spill_folder(&dir, key), &entries).await?;
+                    match lost::is_missing(disk, &dir).await {
+                        true => Ok(()),
+                        // That copy goes with a folder that is put aside, and earlier releases read it.
+                        false => keep_logged(disk, &dir, &entries).await,
+                    }
+                };
+                kept.await.map_err(|error: io::Error| {
                     format!(
                         "cannot keep the records of an offline partition in {}: {error}",
                         dir.display()
                     )
                 })?;
                 warn!(dir = %dir.display(), entries = entries.len(),
-                    "the commit log holds records of a partition that is offline; they are kept in its folder until it can be opened");
+                    "the commit log holds records of a partition that is offline; they are kept until it can be opened");
                 continue;
             }
             let mut bytes = Vec::new();

@@ -30,7 +30,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let former = match slot {
             Slot::Online(owner) => FormerLog::of(owner.log()),
             Slot::Offline(offline) => FormerLog {
-                truncations: (offline.checkpoint.clone()).map_or(0, |it| untag_checkpoint(it).0),
+                truncations: offline.truncations,
                 moves: 0,
             },
         };

@@ -1,23 +1,24 @@
 //! What the backlog and its inventory say is missing from a data directory.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use futures_lite::future::block_on;
 
 use super::{Promises, Verification};
-use crate::base::{PartitionIndex, PartitionKey};
+use crate::base::{Offset, PartitionIndex, PartitionKey};
 use crate::cluster::MetadataImage;
 use crate::io::disk::Disk;
 use crate::io::reading_disk::ReadingDisk;
+use crate::storage::backlog::missing::LogOutline;
 use crate::storage::backlog::segment::parse_marker_name;
-use crate::storage::lost;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
 };
-use crate::storage::truncation::TRUNCATION;
+use crate::storage::truncation::{TRUNCATION, Truncation};
+use crate::storage::{KEPT_ENTRIES, lost};
 
 impl Verification {
     /// Returns the folders in which a segment may lack its backlog marker.
@@ -37,7 +38,7 @@ impl Verification {
             let what = "it is missing or shortened, and may be the only copy of acknowledged records; put it back";
             self.add(&file.path, None, what, file.is_of_crashed_run);
         }
-        let mut present = HashSet::new();
+        let mut present = HashMap::new();
         for (folder, topic, partition) in folders {
             let text = std::fs::read_to_string(folder.join(PARTITION_METADATA));
             let written = text.ok().and_then(|it| decode_partition_metadata(&it).ok());
@@ -48,29 +49,36 @@ impl Verification {
                 topic_id,
                 partition: *partition,
             };
-            present.insert(key);
+            present.insert(key, folder);
             let names = block_on(ReadingDisk.list_dir(folder))?;
             let markers: Vec<_> = names
                 .iter()
                 .filter_map(|it| parse_marker_name(it))
                 .collect();
-            let is_original = !names
-                .iter()
-                .any(|it| it == TRUNCATION || it == COMPACTION_CHECKPOINT);
-            for (_, marker) in block_on(node.missing_markers(&ReadingDisk, folder, key, &markers))?
-            {
+            let is_compacted = names.iter().any(|it| it == COMPACTION_CHECKPOINT);
+            let truncation = block_on(Truncation::read(&ReadingDisk, folder, TRUNCATION));
+            let promise = promises
+                .of
+                .get(&(topic_id, *partition))
+                .filter(|it| !it.is_unknown());
+            let kept_from = promise.map_or(Offset(i64::MAX), |it| it.start());
+            let outline = LogOutline {
+                key,
+                dir: folder,
+                markers: &markers,
+                truncations: truncation.map_or(0, |it| it.count),
+                kept_from,
+            };
+            for (_, marker) in block_on(node.missing_markers(&ReadingDisk, outline))? {
                 unmarked.push(folder.clone());
-                if is_original {
+                if marker.is_of_crashed_run && !is_compacted {
                     let what = "this empty file is missing, so the segment lacks its records in the backlog; put it back";
-                    self.add(&marker.path, None, what, marker.is_of_crashed_run);
+                    self.add(&marker.path, None, what, true);
                 }
             }
             for (base, id) in markers {
                 let segment = folder.join(file_name(base, FileKind::Log));
-                let promise = promises.of.get(&(topic_id, *partition));
-                let is_needed =
-                    promise.is_some_and(|it| base >= it.start()) && !node.found(id).is_empty();
-                if is_needed && !segment.exists() {
+                if base >= kept_from && !node.found(id).is_empty() && !segment.exists() {
                     let what = "it is missing, and has records in the backlog; put it back";
                     self.add(&segment, None, what, true);
                 }
@@ -91,8 +99,11 @@ impl Verification {
                 Some(None) => continue,
                 None => topic_id.to_string(),
             };
-            let is_absent = !present.contains(&key) && !node.markers_of(key).is_empty();
-            if is_absent || spills.iter().any(|it| it.0 == key) {
+            let is_absent = !present.contains_key(&key) && !node.markers_of(key).is_empty();
+            let has_entries = present
+                .get(&key)
+                .is_some_and(|it| it.join(KEPT_ENTRIES).exists());
+            if is_absent || (!has_entries && spills.iter().any(|it| it.0 == key)) {
                 let what = "it is or was missing, and has records outside its folder. Put it back or delete its topic, then start and stop the broker";
                 self.add(&dir.join(format!("{topic}-{partition}")), None, what, true);
             }

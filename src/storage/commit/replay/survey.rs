@@ -163,7 +163,7 @@ async fn require_listed_logs<D: Disk>(
             .fold(BLOCK, u64::max);
         if let Some(file) = file_paths(&dir).find(|it| size_of(it) < size_bytes) {
             let reason = format!(
-                "it is missing or shortened, and may be the only copy of acknowledged records. Nothing was changed; put it back, or remove {} to go on without it",
+                "it is missing or shortened, and may be the only copy of acknowledged records. Nothing was changed; put it back, or remove {} and this core's other commit files to go on without their records",
                 entry.path(data_dir).display()
             );
             return Err(ReplayError::Unknown { file, reason });

@@ -173,6 +173,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             && self.references.is_empty()
             && self.config.flush_messages <= 1
             && !self.folder.has_kept_entries
+            && !self.fencing.is_folder_behind
             // Without timestamps, retention goes by the file's modification time, which must cover them.
             && !patch.has_untimed()
     }

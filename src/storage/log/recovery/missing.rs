@@ -10,7 +10,7 @@ use super::{Recovery, Start};
 use crate::base::{Offset, PartitionKey};
 use crate::io::disk::{Disk, OpenMode};
 use crate::storage::backlog::Backlog;
-use crate::storage::backlog::missing::has_hole;
+use crate::storage::backlog::missing::{LogOutline, gaps, has_hole};
 use crate::storage::backlog::segment::parse_marker_name;
 use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::derived::DerivedState;
@@ -33,15 +33,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let Some(node) = core.backlog.node() else {
             return Ok(());
         };
-        for (base, id) in &self.folder.markers {
-            let is_absent = *base >= log_start && !self.folder.logs.contains_key(base);
-            if is_absent && !node.found(*id).is_empty() {
-                return Err(self.corrupt(*base, 0, "the file is missing"));
-            }
-        }
         let (last, mut awaited) = (self.last_base(), self.awaited_files(node).await?);
         if !self.folder.markers.is_empty() {
-            self.trusts_backlog &= node.matches_inventory();
             let ends_in_backlog = self.folder.markers.iter().any(|it| Some(it.0) == last);
             for file in node.missing_files() {
                 if file.is_of_crashed_run && ends_in_backlog {
@@ -50,17 +43,44 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 self.missing.push(file.path);
             }
         }
-        let markers = node.missing_markers(&core.disk, self.dir, key, &self.folder.markers);
-        for (base, marker) in self.io(markers.await)? {
-            // A truncation begins a segment, which may have the base of one that it removed.
-            let is_original = self.truncation.is_none() && base >= self.compaction.gaps_below;
-            if marker.is_of_crashed_run && Some(base) == last && is_original {
+        let outline = LogOutline {
+            key,
+            dir: self.dir,
+            markers: &self.folder.markers,
+            truncations: self.fencing.count,
+            kept_from: log_start.max(self.compaction.gaps_below),
+        };
+        let markers = node.missing_markers(&core.disk, outline).await;
+        for (base, marker) in self.io(markers)? {
+            if marker.is_of_crashed_run && Some(base) >= last && base >= self.compaction.gaps_below
+            {
                 awaited.push(name_of(&marker.path));
             }
-            self.folder.offset_indexes.remove(&base);
+            self.suspect(base);
             self.missing.push(marker.path);
         }
-        self.wait_for_files(&awaited).await
+        self.wait_for_files(&awaited).await?;
+        for (base, id) in self.folder.markers.clone() {
+            let Some(end) = node.found(id).last().map(|it| u64::from(it.end)) else {
+                continue;
+            };
+            match self.folder.logs.get(&base).copied() {
+                None if base >= log_start => {
+                    return Err(self.corrupt(base, 0, "the file is missing"));
+                }
+                // By a truncation, or else it is damaged.
+                Some(size_bytes) if size_bytes < end && Some(base) != last => self.suspect(base),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the segment with this base verified or, if there is none, the one that would have to reach beyond it.
+    fn suspect(&mut self, base: Offset) {
+        if let Some((base, _)) = self.folder.logs.range(..=base).next_back() {
+            self.folder.offset_indexes.remove(base);
+        }
     }
 
     /// The names in [`INCOMPLETE`] that have not come back.
@@ -99,25 +119,51 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         ))))
     }
 
-    /// Due before the commit log's entries are applied, which would create the segment.
+    /// Due before runs and commit log entries are applied, which would create or lengthen the segment.
     pub(super) fn check_checkpoint_segment(
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
         log_start: Offset,
     ) -> Result<(), OpenError> {
-        let absent = checkpoint.filter(|it| {
-            it.position.0 > 0
-                && it.segment_base >= self.compaction.gaps_below.max(log_start)
-                && !self.folder.logs.contains_key(&it.segment_base)
-        });
-        absent.map_or(Ok(()), |it| {
-            Err(self.corrupt(it.segment_base, 0, "the file is missing"))
-        })
+        let Some((base, position)) = checkpoint.map(|it| (it.segment_base, it.position.0)) else {
+            return Ok(());
+        };
+        let size_bytes = match self.folder.logs.get(&base) {
+            _ if position == 0 || base < self.compaction.gaps_below => return Ok(()),
+            None if base < log_start => return Ok(()),
+            None => return Err(self.corrupt(base, 0, "the file is missing")),
+            Some(size_bytes) => *size_bytes,
+        };
+        let markers = self.folder.markers.iter().filter(|it| it.0 == base);
+        let spans = markers.filter_map(|(_, id)| Some(self.core.backlog.node()?.found(*id)));
+        let spans: Vec<_> = spans.flatten().collect();
+        let needed = gaps(&spans, position).filter(|it| !it.is_empty()).last();
+        match needed.filter(|it| it.end > size_bytes) {
+            Some(gap) => {
+                let reason = format!(
+                    "the file ends there, {} bytes too early",
+                    gap.end - size_bytes
+                );
+                Err(self.corrupt(base, size_bytes, reason))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Looks at what lies before the scan: holes that no span fills, and indexes whose segment is missing.
     pub(super) async fn suspect_segments(&mut self, start: Start) -> Result<(), OpenError> {
-        let mut suspects = Vec::new();
+        let is_trusted = !self.fencing.is_folder_behind
+            && self
+                .core
+                .backlog
+                .node()
+                .is_some_and(Backlog::matches_inventory);
+        // A startup without the file `truncation` puts the truncated batches back.
+        let regrown = self.truncation.filter(|it| {
+            it.last_base >= self.compaction.gaps_below
+                && self.folder.logs.get(&it.last_base) > Some(&it.last_size_bytes)
+        });
+        let mut suspects: Vec<_> = regrown.iter().map(|it| it.last_base).collect();
         for (base, backlog) in self.backlogs.range(..=start.segment_base) {
             let end = match self.folder.logs.get(base) {
                 Some(size_bytes) if *base < start.segment_base => *size_bytes,
@@ -126,17 +172,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             let path = self.path(*base, FileKind::Log);
             let file = self.io(self.core.disk.open(&path, OpenMode::Existing).await)?;
             let spans = backlog.spans.borrow().clone();
-            if self.io(has_hole(&file, &spans, end, self.trusts_backlog).await)? {
+            if self.io(has_hole(&file, &spans, end, is_trusted).await)? {
                 suspects.push(*base);
             }
         }
         for base in self.folder.orphan_indexes() {
-            suspects.extend(self.folder.logs.range(..base).next_back().map(|it| *it.0));
+            suspects.push(base);
             self.missing.push(self.path(base, FileKind::Log));
         }
-        for base in suspects {
-            self.folder.offset_indexes.remove(&base);
-        }
+        suspects.into_iter().for_each(|base| self.suspect(base));
         Ok(())
     }
 

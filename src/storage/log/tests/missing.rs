@@ -172,6 +172,54 @@ fn whatever_is_absent_after_a_later_kill_can_be_put_back() {
     every_absence_is_undone(Ending::KilledAfterOverload);
 }
 
+#[test]
+fn a_segment_with_runs_is_missed_with_all_its_files_or_when_shortened() {
+    for ending in [Ending::Stopped, Ending::KilledInOverload] {
+        let (whole, expected) = written(ending);
+        let dir = Path::new("/data/t-0");
+        let paths = entries(&whole, dir).unwrap();
+        let has_extension =
+            |path: &Path, wanted: &str| path.extension().is_some_and(|it| it == wanted);
+        let markers: Vec<_> = paths
+            .iter()
+            .filter(|it| has_extension(it, "backlog"))
+            .collect();
+        assert!(markers.len() > 2, "{markers:?}");
+        for (nth, marker) in markers.iter().enumerate() {
+            let stem = marker.with_extension("").with_extension("");
+            let is_rolled = nth + 1 < markers.len();
+            for is_shortened in [false, true].into_iter().take(1 + usize::from(is_rolled)) {
+                println!("{ending:?}, {}, shortened: {is_shortened}", stem.display());
+                let disk = whole.kill(2);
+                let copy = take(&disk, dir);
+                let mut left = copy.clone();
+                left.retain_mut(|(path, bytes)| {
+                    if *path == stem.with_extension("log") {
+                        bytes.truncate(bytes.len() / 3);
+                    }
+                    is_shortened || path.with_extension("").with_extension("") != stem
+                });
+                put_back(&disk, dir, &left);
+                assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+                put_back(&disk, dir, &copy);
+                assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_entries_of_an_offline_partition_outlast_the_replacement_of_its_folder() {
+    let (disk, expected) = written(Ending::KilledAfterOverload);
+    let dir = Path::new("/data/t-0");
+    let copy = take(&disk, dir);
+    put_back(&disk, dir, &copy);
+    take(&disk, &dir.join("00000000000000000000.log"));
+    assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    put_back(&disk, dir, &copy);
+    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+}
+
 /// Without an inventory, the directory is as release 0.2.0 leaves it.
 #[test]
 fn a_missing_backlog_file_takes_only_its_own_partitions_offline() {
