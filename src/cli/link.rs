@@ -121,7 +121,7 @@ Examples:
   ringmain link resume old
   ringmain link resume old --topic orders --skip   # without what the source has deleted
 
-A partition whose cause still holds stops again.")]
+A partition whose cause still holds stops again. One that may have missed a tombstone needs --skip.")]
 struct ResumeArgs {
     #[command(flatten)]
     selection: Selection,

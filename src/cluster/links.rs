@@ -106,7 +106,7 @@ pub(crate) struct Mirror {
     /// Zero if the source has no topic ids.
     pub source_id: TopicId,
     pub phase: Phase,
-    /// What the source had compacted by then is not missed: the latest of the creation, a `resume --skip`, and a
+    /// What the source had compacted by then is not missed: the creation, or a later
     /// time whose records all partitions have committed.
     pub since_ms: i64,
     pub stops: BTreeMap<PartitionIndex, Stop>,

@@ -12,7 +12,6 @@ use super::api::{Changes, LinkStatus, Note, Report, Request, Verified, explain_u
 use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
 use super::{Mirrors, report, security, status, verify};
-use crate::base::TimestampMs;
 use crate::base::text::shortened;
 use crate::broker::errors::controller_code;
 use crate::broker::links::{LINK_API_NAME, LinkCall};
@@ -144,10 +143,7 @@ impl Mirrors {
                 name,
                 topics,
                 skips,
-            } => {
-                let now = TimestampMs::now();
-                (name, "resumed", LinkCommand::Resume { topics, skips, now })
-            }
+            } => (name, "resumed", LinkCommand::Resume { topics, skips }),
             Request::Abort { name, topics } => (name, "aborted", LinkCommand::Abort(topics)),
             Request::Delete { name } => (name, "deleted", LinkCommand::Delete),
         };

@@ -35,7 +35,6 @@ pub(crate) enum LinkCommand {
     Resume {
         topics: Vec<String>,
         skips: bool,
-        now: TimestampMs,
     },
     Abort(Vec<String>),
     Delete,
@@ -93,7 +92,7 @@ pub(crate) fn decide(
             is_failover,
             keeps_local_offsets,
         } => draft.promote(topics, *is_failover, *keeps_local_offsets)?,
-        LinkCommand::Resume { topics, skips, now } => draft.resume(topics, *skips, *now)?,
+        LinkCommand::Resume { topics, skips } => draft.resume(topics, *skips)?,
         LinkCommand::Abort(topics) => draft.abort(topics)?,
         LinkCommand::Delete => draft.delete()?,
         LinkCommand::FollowTopics(source) => draft.follow_topics(&link, source, context),
@@ -274,10 +273,12 @@ impl LinkDraft<'_> {
         Ok(())
     }
 
-    fn resume(&mut self, topics: &[String], skips: bool, now: TimestampMs) -> Decided<()> {
+    fn resume(&mut self, topics: &[String], skips: bool) -> Decided<()> {
+        // A tombstone stays missed if the retention is raised afterwards, and the leader would no longer notice.
+        let stays = |stop: &Stop| !skips && matches!(stop, Stop::Compacted { .. });
         for (topic, stored) in select(self.image, self.name, topics)? {
             let is_draining = matches!(stored.phase, Phase::Draining { .. });
-            if !stored.is_fetching() || (!is_draining && stored.stops.is_empty()) {
+            if !stored.is_fetching() || (!is_draining && stored.stops.values().all(stays)) {
                 continue;
             }
             self.note(topic);
@@ -288,9 +289,10 @@ impl LinkDraft<'_> {
             mirror.phase = Phase::Copying;
             // A partition whose cause still holds stops again.
             for (partition, stop) in std::mem::take(&mut mirror.stops) {
-                if skips && matches!(stop, Stop::Outrun { .. } | Stop::Compacted { .. }) {
+                if stays(&stop) {
+                    mirror.stops.insert(partition, stop);
+                } else if skips && matches!(stop, Stop::Outrun { .. } | Stop::Compacted { .. }) {
                     mirror.skipping.insert(partition);
-                    mirror.since_ms = now.0;
                 }
             }
         }

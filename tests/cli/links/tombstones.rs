@@ -52,7 +52,14 @@ fn miss_a_tombstone(first_retention_ms: i64) {
     compact_second_record(&pair.source, ahead_ms);
     pair.target.start_again();
     pair.await_status("stopped: c-0: the source has compacted offset 1");
+    output(
+        &pair.source,
+        "topic alter c -c delete.retention.ms=86400000",
+    );
+    assert_has(&output(&pair.target, "link resume l"), &["nothing waits"]);
     assert_has(&refusal(&pair.target, "link verify l"), &["tombstone"]);
+    output(&pair.target, "link resume l --skip");
+    pair.await_copy("c");
 }
 
 #[test]
