@@ -198,7 +198,11 @@ pub const FETCH_SESSION_PARTITIONS_PER_SHARD_MAX: usize = 100_000;
 /// small reads, few enough to leave memory and file descriptors to the rest.
 pub const PARTITIONS_OPENED_AT_A_TIME: usize = 32;
 
-/// Memory for indexes of closed segments, in bytes a core. What does not fit is read again.
+/// Index files that a core has open on each disk, to read a page. Further reads wait.
+pub(crate) const INDEX_READS_AT_A_TIME: usize = 16;
+
+/// Memory for index pages and for entries that are in no file yet, in bytes a core. Beyond it, pages are read again and
+/// entries are saved early.
 pub const INDEX_CACHE_BYTES: usize = 32 << 20;
 
 /// Memory for the keys of what was appended to compacted topics, in bytes a core. What does not fit is read when it is

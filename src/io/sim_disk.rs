@@ -85,6 +85,7 @@ impl SimDisk {
                 crashed: false,
                 faults: BTreeMap::new(),
                 reads: 0,
+                read_bytes: 0,
                 failing_reads: 0..0,
                 completions: 0,
                 reached: 0,
@@ -127,6 +128,12 @@ impl SimDisk {
     /// Reads of files and of directories, so far.
     pub fn reads(&self) -> u64 {
         self.lock().reads
+    }
+
+    /// What reads of files have taken from the device so far, in bytes of whole blocks.
+    #[cfg(test)]
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.lock().read_bytes
     }
 
     /// So many reads of files and of directories fail, from the `first`-th on, as they do from a
@@ -541,7 +548,9 @@ impl Disk for SimDisk {
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.read(|state| {
             let inode = state.find(path)?;
-            Ok(state.file(inode)?.current.clone())
+            let bytes = state.file(inode)?.current.clone();
+            state.read_bytes += bytes.len().next_multiple_of(DISK_BLOCK_BYTES) as u64;
+            Ok(bytes)
         })
         .await
     }
@@ -649,6 +658,8 @@ impl DiskFile for SimFile {
                 let start = (position as usize).min(current.len());
                 let end = start.saturating_add(len).min(current.len());
                 let bytes = current[start..end].to_vec();
+                let blocks = end.div_ceil(DISK_BLOCK_BYTES) - start / DISK_BLOCK_BYTES;
+                state.read_bytes += (blocks * DISK_BLOCK_BYTES) as u64;
                 if self.is_shared {
                     let fetched = state.fetched_bytes.entry(self.inode).or_default();
                     match fetched.last_mut() {

@@ -1,6 +1,6 @@
-//! A bound on things that are loaded on demand and can be loaded again: open files, indexes.
+//! A bound on things that are loaded on demand and can be loaded again: open files, index pages.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
@@ -30,6 +30,10 @@ impl<T> Slot<T> {
         value
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.is_loaded()
+    }
+
     /// Forgets the value; who holds it still keeps it alive.
     pub fn clear(&self) {
         self.value.borrow_mut().take();
@@ -56,10 +60,26 @@ impl<T> Evict for Slot<T> {
     }
 }
 
-/// The bound: the sum of the weights of loaded slots. What was not used for the longest time goes
+/// Weight that cannot be evicted. It counts against one budget until this is dropped.
+#[derive(Default)]
+pub(crate) struct Pinned {
+    weight: Cell<usize>,
+    total: OnceCell<Rc<Cell<usize>>>,
+}
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        if let Some(total) = self.total.get() {
+            total.set(total.get() - self.weight.get());
+        }
+    }
+}
+
+/// The bound: the sum of the weights of loaded slots and of what is pinned. What was not used for the longest time goes
 /// first, roughly (second chance).
 pub struct Budget {
-    max: usize,
+    max: Cell<usize>,
+    pinned: Rc<Cell<usize>>,
     used: Cell<usize>,
     loaded: RefCell<VecDeque<(Weak<dyn Evict>, usize)>>,
 }
@@ -67,25 +87,56 @@ pub struct Budget {
 impl Budget {
     pub fn new(max: usize) -> Self {
         Self {
-            max,
+            max: Cell::new(max),
+            pinned: Rc::default(),
             used: Cell::new(0),
             loaded: RefCell::default(),
         }
     }
 
-    /// The weight of what is loaded; what was dropped meanwhile may count still.
+    /// The weight of what is loaded or pinned; what was dropped meanwhile may count still.
     pub fn used(&self) -> usize {
-        self.used.get()
+        self.used.get() + self.pinned()
+    }
+
+    pub(crate) fn max(&self) -> usize {
+        self.max.get()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_max(&self, max: usize) {
+        self.max.set(max);
+        self.make_room();
+    }
+
+    pub(crate) fn pinned(&self) -> usize {
+        self.pinned.get()
+    }
+
+    /// Sets the weight of `pinned`, and evicts values to make room for it.
+    #[inline]
+    pub(crate) fn pin(&self, pinned: &Pinned, weight: usize) {
+        if pinned.weight.get() != weight {
+            let total = pinned.total.get_or_init(|| Rc::clone(&self.pinned));
+            total.set(total.get() + weight - pinned.weight.replace(weight));
+            self.make_room();
+        }
     }
 
     /// Puts a loaded value into its slot, and evicts others until the budget holds.
     pub fn load<T: 'static>(&self, slot: &Rc<Slot<T>>, value: Rc<T>, weight: usize) {
         *slot.value.borrow_mut() = Some(value);
         let as_evict: Rc<dyn Evict> = slot.clone();
+        self.used.set(self.used.get() + weight);
+        self.make_room();
+        let mut loaded = self.loaded.borrow_mut();
+        loaded.push_back((Rc::downgrade(&as_evict), weight));
+    }
+
+    fn make_room(&self) {
         let mut loaded = self.loaded.borrow_mut();
         let mut chances = loaded.len();
-        self.used.set(self.used.get() + weight);
-        while self.used.get() > self.max
+        while self.used() > self.max()
             && let Some((candidate, candidate_weight)) = loaded.pop_front()
         {
             if let Some(slot) = candidate.upgrade()
@@ -101,7 +152,6 @@ impl Budget {
             self.used
                 .set(self.used.get().saturating_sub(candidate_weight));
         }
-        loaded.push_back((Rc::downgrade(&as_evict), weight));
     }
 }
 
@@ -123,6 +173,18 @@ mod tests {
         assert!(slots[2].get().is_some());
         assert!(slots[3].get().is_some());
         assert_eq!(budget.used(), 3);
+    }
+
+    #[test]
+    fn pinned_weight_evicts_values_and_counts_until_it_is_dropped() {
+        let (budget, slot, pinned) = (Budget::new(3), Rc::default(), Pinned::default());
+        budget.load(&slot, Rc::new(0), 2);
+        budget.pin(&pinned, 1);
+        assert_eq!((budget.used(), slot.is_empty()), (3, false));
+        budget.pin(&pinned, 2);
+        assert_eq!((budget.used(), slot.is_empty()), (2, true));
+        drop(pinned);
+        assert_eq!(budget.used(), 0);
     }
 
     #[test]

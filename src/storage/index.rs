@@ -9,8 +9,14 @@
 //! grew, and a last one when the segment is rolled or closed. Both are derived data: whatever is
 //! wrong with them is mended from the log.
 
-use crate::base::{Offset, TimestampMs};
+use std::ops::Range;
 
+use crate::base::{Offset, TimestampMs};
+use paged::Counts;
+
+mod compat;
+pub(crate) mod paged;
+pub(crate) mod search;
 #[cfg(test)]
 mod tests;
 
@@ -61,12 +67,14 @@ pub struct IndexedBatch {
     pub max_timestamp: TimestampMs,
 }
 
-/// Both indexes of one segment, in memory.
+/// Both indexes of one segment, or consecutive entries of them, in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentIndex {
     base: Offset,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
+    /// Of the time entry before `times`, which only the file has.
+    stored_time: TimestampMs,
     bytes_since_entry: u64,
     /// The greatest timestamp and the last offset of its batch.
     max_timestamp: Option<(TimestampMs, Offset)>,
@@ -80,6 +88,7 @@ impl SegmentIndex {
             base,
             offsets: Vec::new(),
             times: Vec::new(),
+            stored_time: TimestampMs::NONE,
             bytes_since_entry: 0,
             max_timestamp: None,
             first_timestamp: None,
@@ -118,7 +127,7 @@ impl SegmentIndex {
         let last = self
             .times
             .last()
-            .map_or(TimestampMs::NONE, |entry| entry.timestamp);
+            .map_or(self.stored_time, |entry| entry.timestamp);
         if timestamp > last
             && let Some(relative) = self.relative(offset)
         {
@@ -144,37 +153,6 @@ impl SegmentIndex {
             .map_or(0, |at| self.offsets[at].position as u64)
     }
 
-    /// The greatest known start of a batch that is above `after` and at most `at_most`, whose last
-    /// offset is below `end`.
-    pub fn boundary(&self, after: u64, at_most: u64, end: Offset) -> Option<u64> {
-        let relative = end.0.saturating_sub(self.base.0);
-        let beyond = self.offsets.partition_point(|entry| {
-            entry.position as u64 <= at_most && i64::from(entry.relative) < relative
-        });
-        let position = self.offsets[beyond.checked_sub(1)?].position as u64;
-        (position > after).then_some(position)
-    }
-
-    /// An offset behind all batches that begin before `position`, where an entry tells one.
-    pub fn end_before(&self, position: u64) -> Option<Offset> {
-        let next = self
-            .offsets
-            .partition_point(|entry| (entry.position as u64) < position);
-        let entry = self.offsets.get(next)?;
-        Some(self.base.plus(i64::from(entry.relative)))
-    }
-
-    /// The offset from which to look for the first batch with a timestamp of at least
-    /// `timestamp`: every batch before it is older.
-    pub fn offset_before_time(&self, timestamp: TimestampMs) -> Offset {
-        let after = self
-            .times
-            .partition_point(|entry| entry.timestamp < timestamp);
-        after.checked_sub(1).map_or(self.base, |at| {
-            self.base.plus(i64::from(self.times[at].relative))
-        })
-    }
-
     /// The greatest timestamp and the last offset of the batch that holds it.
     pub fn max_timestamp(&self) -> Option<(TimestampMs, Offset)> {
         self.max_timestamp
@@ -189,22 +167,40 @@ impl SegmentIndex {
         self.first_timestamp = Some(timestamp);
     }
 
-    /// Whether either index has reached Kafka's limit for the file.
-    pub fn is_full(&self, index_bytes_max: usize) -> bool {
-        self.offsets.len() >= index_bytes_max / OFFSET_ENTRY_BYTES
-            || self.times.len() >= (index_bytes_max / TIME_ENTRY_BYTES).saturating_sub(1)
-    }
-
     /// The position of the batch of the last entry: a scan that continues the index begins there.
     pub fn last_position(&self) -> u64 {
         self.offsets.last().map_or(0, |entry| entry.position as u64)
     }
 
-    /// Memory that it takes, in bytes.
-    pub fn memory_bytes(&self) -> usize {
-        size_of::<Self>()
-            + self.offsets.capacity() * size_of::<OffsetEntry>()
+    pub(crate) fn counts(&self) -> Counts {
+        Counts {
+            offsets: self.offsets.len(),
+            times: self.times.len(),
+        }
+    }
+
+    /// Memory that the entries take.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.offsets.capacity() * size_of::<OffsetEntry>()
             + self.times.capacity() * size_of::<TimeEntry>()
+    }
+
+    /// Whether over half of the offset entries are of batches before `position`.
+    pub(crate) fn is_mostly_below(&self, position: u64) -> bool {
+        let middle = self.offsets.get(self.offsets.len() / 2);
+        middle.is_some_and(|entry| (entry.position as u64) < position)
+    }
+
+    /// Whether a scan from the last entry of `earlier` has found that entry again, and no time entry missing before it.
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        let last = earlier.offsets.last().map_or(-1, |entry| entry.relative);
+        let next_time = self.times.get(earlier.times.len());
+        self.offsets.starts_with(&earlier.offsets) && next_time.is_none_or(|it| it.relative > last)
+    }
+
+    pub(crate) fn keep_times(&mut self, kept: Range<usize>) {
+        self.times.truncate(kept.end);
+        self.times.drain(..kept.start);
     }
 
     /// Forgets what is known of batches at or after `position`, the start of a batch. What it says

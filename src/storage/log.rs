@@ -35,8 +35,10 @@ mod deferring;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod in_flight;
+mod indexes;
 mod keys;
 mod lifecycle;
+mod locate;
 mod member;
 mod moving;
 mod offsets;
@@ -85,6 +87,8 @@ use crate::observability::snapshot::DiskWrites;
 use data_dir::DataDirFlushes;
 use deferring::Deferring;
 use in_flight::InFlight;
+use indexes::pages::IndexPages;
+use indexes::spilling::Spilling;
 use segment::Segment;
 use space::Reserve;
 use upkeep::Upkeep;
@@ -116,8 +120,10 @@ pub struct CoreStorage<D: Disk> {
     pub tail: TailCache,
     /// Open segment files; the weight is one each.
     pub files: Budget,
-    /// Indexes of rolled segments; the weight is in bytes.
+    /// Index pages, and entries that are in no file yet; the weight is in bytes.
     pub indexes: Budget,
+    index_pages: IndexPages,
+    spilling: Rc<Spilling>,
     commit_log: RefCell<Option<Rc<CommitLog<D>>>>,
     pub(crate) backlog: Rc<CoreBacklog<D>>,
     /// Logs that the next tick looks at.
@@ -174,7 +180,7 @@ const DIRECT_BYTES_MIN: usize = 128 << 10;
 
 impl<D: Disk> CoreStorage<D> {
     /// `tail_bytes_max` and `index_bytes_max` bound the memory for the newest batches and for
-    /// indexes of rolled segments, `open_files_max` the file descriptors.
+    /// indexes, `open_files_max` the file descriptors.
     pub fn new(
         disk: D,
         spawn: Spawn,
@@ -189,6 +195,8 @@ impl<D: Disk> CoreStorage<D> {
             tail: TailCache::new(tail_bytes_max),
             files: Budget::new(open_files_max),
             indexes: Budget::new(index_bytes_max),
+            index_pages: IndexPages::default(),
+            spilling: Rc::default(),
             commit_log: RefCell::new(None),
             stirred: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
@@ -596,7 +604,7 @@ impl<S: DerivedState> OpenedLog<S> {
             is_stirred: false,
             unflushed_since: None,
         };
-        Log {
+        let log = Log {
             inner: Rc::new(LogInner {
                 core,
                 identity: self.identity,
@@ -617,7 +625,9 @@ impl<S: DerivedState> OpenedLog<S> {
                 last_block: Semaphore::new(1),
                 committed: RefCell::new(Box::new(|| Offset(i64::MAX))),
             }),
-        }
+        };
+        log.inner.join_index_budget();
+        log
     }
 }
 

@@ -14,6 +14,7 @@ mod descriptors;
 mod dir_moves;
 mod disk_full;
 mod folder_names;
+mod index_reads;
 mod log_dirs;
 mod missing;
 mod power_cut;

@@ -224,7 +224,7 @@ impl Indexes {
         })
     }
 
-    /// The newest segment has its indexes in the broker's memory; of all others they are files.
+    /// The newest segment may have its indexes only in the broker's memory; of all others they are files.
     fn demand(&self, findings: &mut Vec<Finding>) {
         for path in [&self.offsets_path, &self.times_path] {
             if !path.exists() {

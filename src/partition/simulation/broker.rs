@@ -232,7 +232,8 @@ impl Broker {
                 disk.clone(),
                 Rc::clone(&self.process.spawner),
                 tail_bytes,
-                100_000,
+                // The small one has pages of two entries, and saves entries early.
+                tail_bytes,
                 8,
             );
             storage.backlog.attach(reader.backlog());

@@ -72,6 +72,7 @@ fn a_scan_from_the_last_entry_restores_the_index() {
 }
 
 #[test]
+#[allow(deprecated)]
 fn look_ups_find_the_entry_at_or_before() {
     let index = filled(&[5, 9, 7, 9, 11, 8, 20, 21, 22]);
     for (offset, position) in [
@@ -158,4 +159,31 @@ fn positions_above_two_gibibytes_get_no_entry_rather_than_a_wrong_one() {
         INTERVAL_BYTES,
     );
     assert_eq!(index.position_at_or_before(Offset(2)), 0);
+}
+
+#[test]
+fn a_search_by_page_finds_what_the_whole_index_has_however_uneven_its_keys() {
+    const PAGE_ENTRIES: usize = 4;
+    let timestamps: Vec<i64> = (0..2_000_i64).map(|nth| nth.pow(5)).collect();
+    let whole = filled(&timestamps);
+    let mut paged = paged::PagedIndex::new(whole.clone());
+    paged.mark_stored(Counts {
+        offsets: 0,
+        times: 990,
+    });
+    for timestamp in timestamps.into_iter().map(TimestampMs) {
+        let target = search::Target::Time(timestamp);
+        let (mut search, mut pages) = (search::Search::begin(&paged, target, 0, Offset::ZERO), 0);
+        while let Some(entry) = search.wanted() {
+            let (first, mut page) = (entry - entry % PAGE_ENTRIES, whole.clone());
+            page.keep_times(first..(first + PAGE_ENTRIES).min(paged.stored.times));
+            search.narrow(first, &page);
+            pages += 1;
+        }
+        let expected = whole.times.iter().rfind(|it| it.timestamp <= timestamp);
+        let expected = expected.map(|it| whole.base.plus(it.relative.into()));
+        assert_eq!(search.hit.map(|it| it.last_offset), expected);
+        // Four interpolations, and twice the eight steps of a bisection.
+        assert!(pages <= 20, "{pages} pages for {timestamp}");
+    }
 }

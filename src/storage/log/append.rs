@@ -130,8 +130,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let len = batch.bytes.len();
         let segment = state.active().clone();
         let position = segment.size_bytes.get();
-        if let Some(index) = &mut *segment.index.borrow_mut() {
-            index.note(
+        segment.change_index(&self.core, |index| {
+            index.recent.note(
                 IndexedBatch {
                     last_offset: batch.last_offset,
                     position,
@@ -140,7 +140,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 },
                 state.config.index_interval_bytes,
             );
-        }
+        });
         segment.size_bytes.set(position + len as u64);
         if state.config.is_compacted {
             let noted_keys = &mut *segment.noted_keys.borrow_mut();
@@ -205,10 +205,7 @@ impl<F: DiskFile> LogState<F> {
             return false;
         }
         let index = segment.index.borrow();
-        let Some(index) = index.as_ref() else {
-            return true;
-        };
-        let first = index.first_timestamp().filter(|timestamp| timestamp.0 >= 0);
+        let first = index.recent.first_timestamp().filter(|it| it.0 >= 0);
         let age_ms = match first {
             Some(first) => batch.max_timestamp.0.saturating_sub(first.0),
             None => now.0.saturating_sub(segment.created.0),

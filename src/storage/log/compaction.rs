@@ -47,6 +47,7 @@ use crate::storage::batch_view::BatchView;
 use crate::storage::derived::DerivedState;
 use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW, encode_dropped_below};
 use crate::storage::index::SegmentIndex;
+use crate::storage::index::paged::PagedIndex;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, CompactionMark, encode_compaction_mark, replace_file,
@@ -212,18 +213,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             segments
                 .take_while(|(segment, end)| {
                     *end <= flushed.min(stable_end)
-                        && !segment.is_saving.get()
+                        && !segment.is_saving()
                         && !segment.backlog.has_marker()
                 })
                 .map(|(segment, end)| Candidate { segment, end })
                 .collect()
         };
         if rules.min_lag_ms > 0 {
-            let segments = candidates.iter().map(|candidate| candidate.segment.clone());
-            let segments: Vec<_> = segments.collect();
-            for nth in 0..segments.len() {
+            for nth in 0..candidates.len() {
                 let cutoff = TimestampMs(now.0.saturating_sub(rules.min_lag_ms - 1));
-                if !self.inner.is_older(&segments, nth, cutoff).await? {
+                let segment = &candidates[nth].segment;
+                if !self.inner.is_older(segment, cutoff).await? {
                     candidates.truncate(nth);
                     break;
                 }
@@ -510,7 +510,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             })
             .await?;
         }
-        index.note_time();
         Ok((output.finish().await?, index))
     }
 
@@ -541,7 +540,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         for candidate in group {
             candidate.segment.doom().await;
             // Who makes the old file's index anew must not do so over the new one's.
-            while candidate.segment.is_saving.get() {
+            while candidate.segment.is_saving() {
                 yield_now().await;
             }
         }
@@ -552,12 +551,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let segment = Segment::rolled(replacement.base, first.segment.created, size_bytes);
         segment.last_append.set(last_append);
         self.save_last_append(&segment).await;
-        let saved = self
-            .save_index(&segment, &index, size_bytes, replacement.end)
-            .await;
-        if let Err(error) = saved {
+        segment.change_index(&self.core, |it| *it = PagedIndex::new(index));
+        if let Err(error) = self.finish_index(&segment, replacement.end).await {
             tracing::warn!(dir = %self.dir.display(), base = %segment.base, %error, "the indexes of a compacted segment could not be saved");
-            *segment.index.borrow_mut() = Some(index);
         }
         {
             let mut state = self.state.borrow_mut();

@@ -11,6 +11,7 @@
 //! The sealed copy looks like a log that was truncated at its end. Its truncation count is higher than the original's,
 //! so recovery ignores what checkpoints and commit logs have from an earlier stay on that disk.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::local::{Permit, join_all};
 use crate::storage::aborted::encode_aborted;
 use crate::storage::dropped::DROPPED_BELOW;
-use crate::storage::index::SegmentIndex;
+use crate::storage::index::paged::PagedIndex;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, encode_partition_metadata,
@@ -72,6 +73,8 @@ struct CopiedSegment<F: DiskFile> {
     bytes: u64,
     /// The original is rolled, and the copy and its indexes are flushed.
     is_complete: bool,
+    /// Describes the copy's index files, once they are written.
+    index: RefCell<Option<PagedIndex>>,
 }
 
 /// A flushed log that takes no appends and whose files do not change. Dropping this opens it again.
@@ -88,6 +91,8 @@ pub(crate) struct Seal<F: DiskFile> {
     truncation: Truncation,
     snapshot: Vec<u8>,
     snapshots: Vec<Offset>,
+    /// Those of the sealed copy, by base offset.
+    indexes: RefCell<BTreeMap<Offset, PagedIndex>>,
 }
 
 impl<D: Disk, S: DerivedState> LogCopy<D, S> {
@@ -207,6 +212,9 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         .await;
         finished.into_iter().collect::<Result<(), _>>()?;
         written?;
+        let copies = self.segments.iter();
+        let indexes = copies.filter_map(|(base, it)| Some((*base, it.index.borrow().clone()?)));
+        seal.indexes.replace(indexes.collect());
         self.disk.sync_dir(&self.dir).await.map_err(Target)
     }
 
@@ -262,6 +270,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
             file: Some(file),
             bytes: if result.is_ok() { until } else { from },
             is_complete: false,
+            index: RefCell::default(),
         };
         self.segments.insert(segment.base, copy);
         result
@@ -275,12 +284,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         end: Offset,
     ) -> Result<(), CopyError> {
         let inner = &self.log.inner;
-        let mut index = loop {
-            inner.load_index(segment).await.map_err(unreadable)?;
-            if let Some(index) = segment.with_index(SegmentIndex::clone) {
-                break index;
-            }
-        };
+        let mut index = inner.whole_index(segment).await.map_err(unreadable)?;
         index.note_time();
         let name = |kind| segment.file_name(kind);
         let mut files = vec![
@@ -290,6 +294,11 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
             ),
             (name(FileKind::TimeIndex), index.encode_times(end)),
         ];
+        if let Some(copy) = self.copy_of(segment) {
+            let stored = index.counts();
+            copy.index
+                .replace(Some(PagedIndex::in_files(index, stored, end)));
+        }
         let aborted = inner.derived.borrow().aborted(segment.base, end);
         if !aborted.is_empty() {
             files.push((name(FileKind::TransactionIndex), encode_aborted(&aborted)));
@@ -419,6 +428,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             segments: copied,
             snapshot: inner.derived.borrow().encode_snapshot(),
             snapshots: state.snapshots.clone(),
+            indexes: RefCell::default(),
         };
         let frozen = FrozenLog {
             log: self.clone(),
@@ -439,6 +449,9 @@ impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
             let segment = Segment::<D::File>::rolled(original.base, original.created, *size_bytes);
             segment.last_append.set(original.last_append.get());
             segment.has_untimed.set(original.has_untimed.get());
+            if let Some(index) = seal.indexes.borrow_mut().remove(&original.base) {
+                segment.index.replace(index);
+            }
             segment
         });
         let active = Segment::new(end, now);

@@ -4,18 +4,17 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use super::indexes::saving::Purpose;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
 use crate::base::compact::SortCompact;
 use crate::base::{FilePosition, Offset};
-use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
-use crate::storage::aborted::encode_aborted;
+use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::storage::backlog::Release;
 use crate::storage::backlog::segment::marker_name;
 use crate::storage::checkpoint::PartitionCheckpoint;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::LogError;
-use crate::storage::index::SegmentIndex;
 use crate::storage::names::{FileKind, file_name, folder_aside};
 use crate::storage::partition_files::replace_file;
 
@@ -29,7 +28,7 @@ const SNAPSHOTS_KEPT: usize = 2;
 /// bytes of log behind: recovery then reads no more than that to mend them.
 const INDEX_BEHIND_BYTES_MAX: u64 = 8 << 20;
 
-/// The same of a segment with runs, whose checkpoints are frequent: each rewrites and fsyncs both files.
+/// The same of a segment with runs, whose checkpoints are frequent: each fsyncs both files.
 const DEFERRED_INDEX_BEHIND_BYTES_MAX: u64 = 32 << 20;
 
 /// A hurried close leaves so many bytes of log unindexed: the startup reads them at once.
@@ -54,7 +53,7 @@ pub struct SegmentInfo {
     pub size_bytes: u64,
     pub is_active: bool,
     pub has_marker: bool,
-    /// Of its records; unknown while a rolled segment's index is not loaded.
+    /// Of its records; unknown while its index is damaged.
     pub max_timestamp: Option<crate::base::TimestampMs>,
 }
 
@@ -157,12 +156,20 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if mark.segment_base == active.base
             && mark.position.saturating_sub(active.index_saved_bytes.get()) >= behind_bytes_max
         {
-            let index = active.index.borrow().clone();
-            if let Some(index) = index {
-                inner
-                    .save_index(&active, &index, mark.position, mark.offset)
-                    .await?;
-            }
+            inner.save_index(&active, Purpose::Recovery).await?;
+        }
+        // Recovery takes the index files before the checkpoint's segment for complete.
+        let saving: Vec<_> = {
+            let state = inner.state.borrow();
+            let rolled = state
+                .segments
+                .iter()
+                .take_while(|it| it.base < mark.segment_base);
+            rolled.filter(|it| it.is_saving()).cloned().collect()
+        };
+        for segment in saving {
+            let is_saved = || (!segment.is_saving()).then_some(());
+            inner.progress_waiters.wait(0, is_saved).await;
         }
         let log_start = self.log_start_offset();
         self.save_epochs().await?;
@@ -245,9 +252,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     size_bytes: segment.size_bytes.get(),
                     is_active: next.is_none(),
                     has_marker: segment.backlog.has_marker(),
-                    max_timestamp: segment
-                        .with_index(|index| index.max_timestamp())
-                        .flatten()
+                    max_timestamp: (segment.index.borrow().recent.max_timestamp())
                         .map(|(timestamp, _)| timestamp),
                 }
             })
@@ -375,13 +380,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             inner.remove_unused_marker(&active).await?;
             inner.save_last_append(&active).await;
-            let index = active.index.borrow_mut().take();
+            let _turn = active.index_turn.acquire(1).await;
             let spared_bytes = if is_hurried { UNINDEXED_BYTES_MAX } else { 0 };
-            if let Some(mut index) = index
-                && active.index_saved_bytes.get() + spared_bytes < size_bytes
-            {
-                index.note_time();
-                inner.save_index(&active, &index, size_bytes, end).await?;
+            if active.index_saved_bytes.get() + spared_bytes < size_bytes {
+                active.change_index(&inner.core, |index| index.recent.note_time());
+                inner.write_index(&active, size_bytes, end).await?;
             }
         }
         let snapshot = inner.derived.borrow().encode_snapshot();
@@ -493,7 +496,7 @@ impl<F: DiskFile> LogState<F> {
         let finished = self.flushed.segment_base;
         let ends = self.segments.iter().skip(1).map(|next| next.base);
         let old = self.segments.iter().zip(ends).take_while(|(first, end)| {
-            *end <= below && first.base < finished && !first.is_saving.get()
+            *end <= below && first.base < finished && !first.is_saving()
         });
         let mut bytes = 0;
         let are_few = |(segment, _): &(&Rc<Segment<F>>, Offset)| {
@@ -573,72 +576,5 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let path = |offset| self.dir.join(file_name(offset, FileKind::Snapshot));
         let obsolete = obsolete.into_iter().map(path).collect();
         self.core.disk.remove_files(obsolete).await
-    }
-
-    /// Writes the index files for what lies below a place of the segment. Durable when it
-    /// resolves.
-    pub(super) async fn save_index(
-        &self,
-        segment: &Segment<D::File>,
-        index: &SegmentIndex,
-        position_end: u64,
-        offset_end: Offset,
-    ) -> io::Result<()> {
-        let disk = &self.core.disk;
-        let path = |kind| self.dir.join(segment.file_name(kind));
-        disk.write_file(
-            &path(FileKind::OffsetIndex),
-            &index.encode_offsets(position_end),
-        )
-        .await?;
-        disk.write_file(&path(FileKind::TimeIndex), &index.encode_times(offset_end))
-            .await?;
-        let aborted = self.derived.borrow().aborted(segment.base, offset_end);
-        if !aborted.is_empty() {
-            let bytes = encode_aborted(&aborted);
-            disk.write_file(&path(FileKind::TransactionIndex), &bytes)
-                .await?;
-        }
-        disk.sync_dir(&self.dir).await?;
-        segment.index_saved_bytes.set(position_end);
-        Ok(())
-    }
-
-    /// Writes the index files of a rolled segment and lets go of its memory.
-    pub(super) fn save_index_in_background(self: &Rc<Self>, segment: Rc<Segment<D::File>>) {
-        let index = segment.index.borrow().clone();
-        let Some(mut index) = index else { return };
-        self.state.borrow_mut().background_tasks += 1;
-        segment.is_saving.set(true);
-        let inner = self.clone();
-        (self.core.spawn)(local_task(async move {
-            index.note_time();
-            let size_bytes = segment.size_bytes.get();
-            let end = inner.written_end(&segment);
-            inner.save_last_append(&segment).await;
-            let saved = inner.save_index(&segment, &index, size_bytes, end).await;
-            match saved {
-                Ok(()) => {
-                    segment.index.borrow_mut().take();
-                    let weight = index.memory_bytes();
-                    inner
-                        .core
-                        .indexes
-                        .load(&segment.saved_index, Rc::new(index), weight);
-                }
-                Err(error) => {
-                    // Recovery makes them anew, where it finds none; until then they stay in memory.
-                    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
-                        let path = inner.dir.join(segment.file_name(kind));
-                        let _ = inner.core.disk.remove_files(vec![path]).await;
-                    }
-                    tracing::warn!(dir = %inner.dir.display(), base = %segment.base, %error, "the indexes of a segment could not be saved");
-                    *segment.index.borrow_mut() = Some(index);
-                }
-            }
-            segment.is_saving.set(false);
-            inner.state.borrow_mut().background_tasks -= 1;
-            inner.progress_waiters.wake_all();
-        }));
     }
 }

@@ -80,7 +80,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             state.check_condition().map_err(io::Error::other)?;
             let mark = state.written;
             let is_flushed = state.pending_count == 0 && state.flushed == mark;
-            let is_saving = state.segments.iter().any(|segment| segment.is_saving.get());
+            let is_saving = state.segments.iter().any(|segment| segment.is_saving());
             if !is_flushed || mark.offset != state.log_end || is_saving {
                 return Err(io::Error::other("the log is in use"));
             }

@@ -9,7 +9,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::scan::{Found, Scanner};
+use super::indexes::IndexError;
+use super::locate::{Locator, Reach};
+use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
 use crate::base::Offset;
@@ -19,12 +21,8 @@ use crate::protocol::batch::BatchHeader;
 use crate::storage::backlog::segment::OpenFile;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
-use crate::storage::index::SegmentIndex;
 use crate::storage::names::FileKind;
 use crate::storage::tail::{Chunk, TailBatch};
-
-/// Headers that a read looks at to fill up what the index left of `max_bytes`.
-const HEADERS_LOOKED_AT_MAX: usize = 64;
 
 /// Where whole, consecutive batches lie.
 #[derive(Debug, Clone)]
@@ -141,12 +139,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             Rc::clone(state.segments.iter().rfind(|it| it.base <= offset)?)
         };
-        inner.load_index(&segment).await.ok()?;
         let open = inner.open_for_reading(&segment).await.ok()?;
+        let find = |_| async { Locator::new(inner, &segment, &open).find(offset).await };
+        let position = inner.repairing(&segment, find).await.ok()??.start;
         let mut scanner = open.look(segment.written_bytes.get());
-        let from = inner.ask_index(&segment, |index| index.position_at_or_before(offset));
-        let found = inner.find_batch(&segment, &mut scanner, from, offset).await;
-        let (position, ..) = found.ok()??;
         let found = inner.looked_at(&segment, scanner.batch_at(position, None).await);
         if let Found::Batch(batch) = found.ok()? {
             return BatchHeader::parse(batch.bytes()).ok();
@@ -230,7 +226,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if max_bytes == 0 && !minimum_one_batch {
             return Ok(Break(ReadOutcome::cut_short()));
         }
-        let found = self.inner.read_file(&segment, offset, limits).await;
+        let read = |uses_index| self.inner.read_file(&segment, offset, limits, uses_index);
+        // Boxed, so that the futures of reads from memory stay small.
+        let found = Box::pin(self.inner.repairing(&segment, read)).await;
         if found.is_err() && self.inner.is_replaced(&segment).await {
             return Ok(Continue(offset));
         }
@@ -242,10 +240,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<F: DiskFile> LogState<F> {
-    fn check_readable(&self, offset: Offset) -> Result<(), ReadError> {
+    pub(super) fn check_open_for_reads(&self) -> Result<(), ReadError> {
         if self.condition == Condition::Closed && !self.is_frozen {
             return Err(ReadError::Closed);
         }
+        Ok(())
+    }
+
+    fn check_readable(&self, offset: Offset) -> Result<(), ReadError> {
+        self.check_open_for_reads()?;
         if offset < self.log_start || offset > self.log_end {
             return Err(ReadError::OffsetOutOfRange {
                 offset,
@@ -308,7 +311,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment: &Rc<Segment<D::File>>,
         offset: Offset,
         limits: ReadLimits,
-    ) -> Result<ReadStep<D>, ReadError> {
+        uses_index: bool,
+    ) -> Result<ReadStep<D>, IndexError> {
         let ReadLimits {
             max_bytes,
             visible_end,
@@ -316,107 +320,58 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             skips_empty,
             ..
         } = limits;
-        self.load_index(segment).await?;
         let open = self.open_for_reading(segment).await?;
         let (limit, limit_offset) = (segment.written_bytes.get(), self.written_end(segment));
-        let mut scanner = open.look(limit);
-        let from = self.ask_index(segment, |index| index.position_at_or_before(offset));
-        let mut found = self.find_batch(segment, &mut scanner, from, offset).await?;
+        let mut locator = Locator::new(self, segment, &open);
+        let mut found = locator.find(offset).await?;
         while skips_empty
-            && let Some((start, end, last_offset)) = found
-            && end - start == BATCH_HEADER_BYTES as u64
-            && last_offset.next() < visible_end
+            && let Some(batch) = found
+            && batch.end - batch.start == BATCH_HEADER_BYTES as u64
+            && batch.last_offset.next() < visible_end
         {
-            let next = last_offset.next();
-            found = self.find_batch(segment, &mut scanner, end, next).await?;
+            found = locator.batch_at(batch.end).await?;
             if found.is_none() {
-                return Ok(Continue(next));
+                return Ok(Continue(batch.last_offset.max(offset).next()));
             }
         }
-        let Some((start, first_end, last_offset)) = found else {
+        let Some(first) = found else {
             if offset < limit_offset {
                 let reason = format!(
                     "it ends before offset {offset}; it was shortened, or the next segment is missing"
                 );
-                return Err(self.corrupt(segment, limit, reason));
+                return Err(self.corrupt(segment, limit, reason).into());
             }
             return Ok(Break(ReadOutcome::default()));
         };
-        if last_offset >= visible_end {
+        let start = first.start;
+        if first.last_offset >= visible_end {
             return Ok(Break(ReadOutcome::default()));
         }
-        if first_end - start > max_bytes && !minimum_one_batch {
+        if first.end - start > max_bytes && !minimum_one_batch {
             return Ok(Break(ReadOutcome::cut_short()));
         }
         let end_max = start.saturating_add(max_bytes).min(limit);
         let end_max = end_max.min(segment.backlog.fetch_end_max(start));
-        let mut end = first_end;
-        if end_max == limit && visible_end >= self.written_end(segment) {
-            end = limit;
-        } else if let Some(boundary) = self.ask_index(segment, |index| {
-            index.boundary(first_end, end_max, visible_end)
-        }) {
-            end = boundary;
-        }
-        // The index is sparse: fill up with what follows, unless enough is found already.
-        for _ in 0..HEADERS_LOOKED_AT_MAX {
-            if end >= end_max || end - start > max_bytes / 2 {
-                break;
-            }
-            match self.looked_at(segment, scanner.header_at(end).await)? {
-                Found::Batch(batch)
-                    if end + batch.len() as u64 <= end_max && batch.last_offset() < visible_end =>
-                {
-                    end += batch.len() as u64;
-                }
-                _ => break,
-            }
-        }
+        let (end, end_offset) = if end_max == limit && visible_end >= limit_offset {
+            (limit, limit_offset)
+        } else {
+            let reach = Reach {
+                position_max: end_max,
+                enough: start + max_bytes / 2,
+                visible_end,
+                uses_index,
+            };
+            let end = locator.end_of_range(first, reach).await?;
+            (end.position, end.offset)
+        };
         let (extents, backlog_bytes) = self.looked_at(segment, open.extents(start..end).await)?;
         (self.core.backlog.fetched_bytes).update(|bytes| bytes + backlog_bytes);
-        let end_offset = self.ask_index(segment, |index| index.end_before(end));
-        let end_offset = end_offset.unwrap_or_else(|| self.written_end(segment));
         Ok(Break(ReadOutcome {
             end: end_offset,
             has_more: end_offset < visible_end,
             extents,
             len: end - start,
         }))
-    }
-
-    /// The batch that contains `offset`, or the next one: its start, its end, its last offset.
-    /// Looks from `from` on, the start of a batch at or before it.
-    pub(super) async fn find_batch(
-        &self,
-        segment: &Segment<D::File>,
-        scanner: &mut Scanner<'_, D::File>,
-        from: u64,
-        offset: Offset,
-    ) -> Result<Option<(u64, u64, Offset)>, ReadError> {
-        let mut position = from;
-        let mut trusts_index = from > 0;
-        loop {
-            match self.looked_at(segment, scanner.header_at(position).await)? {
-                Found::Batch(batch) => {
-                    let end = position + batch.len() as u64;
-                    if batch.last_offset() >= offset {
-                        return Ok(Some((position, end, batch.last_offset())));
-                    }
-                    position = end;
-                }
-                Found::End => return Ok(None),
-                Found::Bad(_) if trusts_index => {
-                    // The index led astray: walk from the front this once.
-                    tracing::warn!(file = %self.segment_path(segment).display(), position, "the index points into a batch; the file is walked from its front");
-                    trusts_index = false;
-                    position = 0;
-                    segment.saved_index.clear();
-                }
-                Found::Bad(fault) => {
-                    return Err(self.corrupt(segment, position, fault));
-                }
-            }
-        }
     }
 
     /// The offset at which what the device has of a segment ends.
@@ -459,75 +414,5 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .open(&self.core, &self.dir, OpenMode::Existing)
             .await;
         self.looked_at(segment, opened)
-    }
-
-    /// Asks a loaded index; one that was evicted meanwhile knows nothing, which is never wrong.
-    pub(super) fn ask_index<T>(
-        &self,
-        segment: &Segment<D::File>,
-        ask: impl Fn(&SegmentIndex) -> T,
-    ) -> T {
-        segment
-            .with_index(&ask)
-            .unwrap_or_else(|| ask(&SegmentIndex::new(segment.base)))
-    }
-
-    /// Loads the index of a rolled segment, from its files or, where these are damaged, from the
-    /// log.
-    pub(super) async fn load_index(&self, segment: &Segment<D::File>) -> Result<(), ReadError> {
-        if segment.with_index(|_| ()).is_some() {
-            return Ok(());
-        }
-        let size_bytes = segment.size_bytes.get();
-        let end = self.written_end(segment);
-        let path = |kind| self.dir.join(segment.file_name(kind));
-        let offsets = self.core.disk.read_file(&path(FileKind::OffsetIndex)).await;
-        let times = self.core.disk.read_file(&path(FileKind::TimeIndex)).await;
-        let decoded = match (offsets, times) {
-            (Ok(offsets), Ok(times)) => {
-                SegmentIndex::decode(segment.base, &offsets, &times, size_bytes, end)
-            }
-            (Err(error), _) | (_, Err(error)) => Err(error.to_string()),
-        };
-        let index = match decoded {
-            Ok(index) => index,
-            Err(reason) => {
-                tracing::warn!(file = %path(FileKind::OffsetIndex).display(), %reason, "the index cannot be used and is made anew");
-                self.rebuild_index(segment).await?
-            }
-        };
-        let weight = index.memory_bytes();
-        self.core
-            .indexes
-            .load(&segment.saved_index, Rc::new(index), weight);
-        Ok(())
-    }
-
-    async fn rebuild_index(&self, segment: &Segment<D::File>) -> Result<SegmentIndex, ReadError> {
-        let interval_bytes = self.state.borrow().config.index_interval_bytes;
-        let open = self.open_for_reading(segment).await?;
-        let size_bytes = segment.size_bytes.get();
-        let mut scanner = open.walk(size_bytes);
-        let mut index = SegmentIndex::new(segment.base);
-        let mut position = 0;
-        loop {
-            match self.looked_at(segment, scanner.batch_at(position, None).await)? {
-                Found::Batch(batch) => {
-                    index.note(super::recovery::indexed(&batch, position), interval_bytes);
-                    position += batch.len() as u64;
-                }
-                Found::End => break,
-                Found::Bad(fault) => {
-                    return Err(self.corrupt(segment, position, fault));
-                }
-            }
-        }
-        index.note_time();
-        if let Some(_saving) = segment.begin_saving() {
-            let end = self.written_end(segment);
-            let saved = self.save_index(segment, &index, size_bytes, end).await;
-            self.looked_at(segment, saved)?;
-        }
-        Ok(index)
     }
 }

@@ -54,6 +54,7 @@ use crate::storage::commit::kept::KEPT_ENTRIES;
 use crate::storage::derived::DerivedState;
 use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::storage::error::OpenError;
+use crate::storage::index::paged::{Counts, PagedIndex};
 use crate::storage::index::{IndexedBatch, SegmentIndex};
 use crate::storage::log_manager::salvage::INCOMPLETE;
 use crate::storage::names::{FileKind, file_name, parse_file_name};
@@ -87,6 +88,8 @@ struct Folder {
     logs: BTreeMap<Offset, u64>,
     offset_indexes: BTreeSet<Offset>,
     time_indexes: BTreeSet<Offset>,
+    /// Sizes of the offset and the time index in bytes, by base offset.
+    index_bytes: BTreeMap<Offset, (usize, usize)>,
     snapshots: BTreeSet<Offset>,
     /// Sizes of the lists of aborted transactions in bytes, by base offset.
     aborted: BTreeMap<Offset, u64>,
@@ -115,9 +118,11 @@ impl Folder {
                 }
                 Some((offset, FileKind::OffsetIndex)) => {
                     folder.offset_indexes.insert(offset);
+                    folder.index_bytes.entry(offset).or_default().0 = size_bytes as usize;
                 }
                 Some((offset, FileKind::TimeIndex)) => {
                     folder.time_indexes.insert(offset);
+                    folder.index_bytes.entry(offset).or_default().1 = size_bytes as usize;
                 }
                 Some((offset, FileKind::Snapshot)) => {
                     folder.snapshots.insert(offset);
@@ -373,16 +378,19 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .range(..start.segment_base)
             .map(|(base, size_bytes)| (*base, *size_bytes))
             .collect();
+        let mut with_indexes = Vec::new();
         for (nth, (base, size_bytes)) in trusted.iter().enumerate() {
             let segment = Rc::new(self.segment_with_runs(*base, *size_bytes));
-            if !self.folder.has_indexes(*base) {
-                let end = trusted
-                    .get(nth + 1)
-                    .map_or(start.segment_base, |(next, _)| *next);
-                self.rebuild_rolled(&segment, end).await?;
+            let end = trusted
+                .get(nth + 1)
+                .map_or(start.segment_base, |(next, _)| *next);
+            match self.folder.has_indexes(*base) {
+                true => with_indexes.push((Rc::clone(&segment), end)),
+                false => self.rebuild_rolled(&segment, end).await?,
             }
             segments.push_back(segment);
         }
+        self.read_index_ends(&with_indexes).await;
         let scanned: Vec<(Offset, u64)> = self
             .folder
             .logs
@@ -390,39 +398,40 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .map(|(base, size_bytes)| (*base, *size_bytes))
             .collect();
         let mut index = SegmentIndex::new(start.segment_base);
+        let mut stored = Counts::default();
         let mut first = None;
         if let Some((base, size_bytes)) = scanned.first().copied() {
             let segment = self.existing_segment(base, size_bytes);
-            index = self.index_up_to(&segment, start).await?;
+            (index, stored) = self.index_up_to(&segment, start).await?;
             first = Some(segment);
         }
         self.restore_derived(checkpoint, &segments, first.as_ref(), &index, start)
             .await?;
 
         let mut log_end = start.offset;
+        let mut first = first.map(|segment| (segment, index, stored));
         for (nth, (base, size_bytes)) in scanned.iter().enumerate() {
-            let segment = match first.take() {
-                Some(segment) => segment,
-                None => self.existing_segment(*base, *size_bytes),
-            };
+            let (segment, mut index, stored) = first.take().unwrap_or_else(|| {
+                let segment = self.existing_segment(*base, *size_bytes);
+                (segment, SegmentIndex::new(*base), Counts::default())
+            });
             let next = scanned.get(nth + 1).map(|(next, _)| *next);
-            if nth > 0 {
-                index = SegmentIndex::new(*base);
-            }
             let from = if nth == 0 { start.position } else { 0 };
             log_end = self
                 .scan_segment(&segment, &mut index, from, log_end, next)
                 .await?;
             if next.is_some() {
                 index.note_time();
-                self.save_index(&segment, &index, log_end).await?;
-                segment.index_saved_bytes.set(segment.size_bytes.get());
-            } else {
-                if self.index_is_stale {
-                    self.save_index(&segment, &index, log_end).await?;
-                    segment.index_saved_bytes.set(segment.size_bytes.get());
-                }
-                *segment.index.borrow_mut() = Some(index.clone());
+            }
+            segment.change_index(self.core, |it| {
+                *it = PagedIndex::new(index);
+                it.mark_stored(stored);
+            });
+            if next.is_some() || self.index_is_stale {
+                self.save_index(&segment, log_end).await?;
+            } else if segment.pinned_bytes() > 0 && self.core.must_spill_indexes() {
+                // On a full disk the entries stay in memory.
+                let _ = self.save_index(&segment, log_end).await;
             }
             segments.push_back(Rc::new(segment));
         }

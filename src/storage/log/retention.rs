@@ -10,11 +10,6 @@ use crate::base::{Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
-use crate::storage::index::{SegmentIndex, decode_times};
-use crate::storage::names::FileKind;
-
-/// Time indexes that are read with one call.
-const READ_AT_A_TIME: usize = 64;
 
 /// How much of a log is kept; `None` is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -82,7 +77,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let is_too_old = match retention.ms {
                 Some(ms) if !is_too_much => {
                     let cutoff = TimestampMs(now.0.saturating_sub_unsigned(ms));
-                    self.inner.is_older(&segments, nth, cutoff).await?
+                    self.inner.is_older(segment, cutoff).await?
                 }
                 _ => false,
             };
@@ -139,26 +134,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    /// Of the records of the `nth` segment; the time of its last append where none has a timestamp.
+    /// Of the records of a segment; the time of its last append where none has a timestamp.
     pub(super) async fn greatest_timestamp(
-        &self,
-        segments: &[Rc<Segment<D::File>>],
-        nth: usize,
+        self: &Rc<Self>,
+        segment: &Rc<Segment<D::File>>,
     ) -> Result<TimestampMs, ReadError> {
-        let segment = &segments[nth];
-        if segment.greatest_timestamp.get().is_none() && segment.with_index(|_| ()).is_none() {
-            // Who has asked for so many may go on.
-            let next = segments.iter().skip(nth).take(nth + 1);
-            self.read_timestamps(next.take(READ_AT_A_TIME)).await;
-        }
         if let Some(known) = segment.greatest_timestamp.get() {
             return Ok(known);
         }
-        self.load_index(segment).await?;
-        let is_final = segment.index.borrow().is_none();
-        let greatest = match self.ask_index(segment, record_time) {
-            Some(greatest) => greatest,
-            None => self.looked_at(segment, self.last_append(segment).await)?,
+        let is_final = segment.base < self.state.borrow().flushed.segment_base;
+        self.confirm_max_timestamp(segment).await;
+        let greatest = match self.max_timestamp_of(segment).await? {
+            Some((greatest, _)) if greatest.0 >= 0 => greatest,
+            _ => self.looked_at(segment, self.last_append(segment).await)?,
         };
         if is_final {
             segment.greatest_timestamp.set(Some(greatest));
@@ -166,16 +154,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(greatest)
     }
 
-    /// Whether all records of the `nth` segment are older than `cutoff`. Those without a timestamp count from the
+    /// Whether all records of a segment are older than `cutoff`. Those without a timestamp count from the
     /// segment's last append.
     pub(super) async fn is_older(
-        &self,
-        segments: &[Rc<Segment<D::File>>],
-        nth: usize,
+        self: &Rc<Self>,
+        segment: &Rc<Segment<D::File>>,
         cutoff: TimestampMs,
     ) -> io::Result<bool> {
-        let segment = &segments[nth];
-        let newest = self.greatest_timestamp(segments, nth).await;
+        let newest = self.greatest_timestamp(segment).await;
         Ok(newest.map_err(io::Error::other)? < cutoff
             && (segment.has_untimed.get() == Some(false)
                 || self.last_append(segment).await? < cutoff
@@ -229,31 +215,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             tracing::warn!(file = %path.display(), %error, "cannot set the modification time; after a restart the segment may be retained longer");
         }
     }
-
-    /// Learns the greatest timestamps of segments from the last entries of their time indexes, where those files
-    /// are sound. Thousands of segments may be asked for it: that must not load their indexes.
-    async fn read_timestamps(&self, segments: impl Iterator<Item = &Rc<Segment<D::File>>>) {
-        let unknown = segments.filter(|segment| {
-            segment.greatest_timestamp.get().is_none() && segment.with_index(|_| ()).is_none()
-        });
-        let unknown: Vec<_> = unknown.collect();
-        let names = unknown
-            .iter()
-            .map(|segment| segment.file_name(FileKind::TimeIndex));
-        let paths = names.map(|name| self.dir.join(name)).collect();
-        let files = self.core.disk.read_files(paths).await;
-        for (segment, bytes) in unknown.into_iter().zip(files) {
-            let times = bytes.ok().and_then(|bytes| decode_times(&bytes).ok());
-            let newest = times.and_then(|times| Some(times.last()?.timestamp));
-            segment.greatest_timestamp.set(newest);
-        }
-    }
-}
-
-/// The greatest timestamp of a segment, if any of its records has one.
-fn record_time(index: &SegmentIndex) -> Option<TimestampMs> {
-    let (timestamp, _) = index.max_timestamp()?;
-    (timestamp.0 >= 0).then_some(timestamp)
 }
 
 impl<F: DiskFile> LogState<F> {

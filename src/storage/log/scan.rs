@@ -91,6 +91,14 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         Self { gate, ..self }
     }
 
+    /// Has it read one block at a time.
+    pub(crate) fn by_block(self) -> Self {
+        Self {
+            window_bytes: DISK_BLOCK_BYTES,
+            ..self
+        }
+    }
+
     fn new(file: &'a F, size_bytes: u64, window_bytes: usize, ahead_max: usize) -> Self {
         Self {
             source: Source::File(file),

@@ -1,6 +1,6 @@
 //! One segment: a file of batches with its indexes.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -9,23 +9,16 @@ use futures_lite::future::yield_now;
 
 use super::CoreStorage;
 use super::keys::NotedKeys;
+use super::locate::Bookmarks;
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
-use crate::io::local::oneshot;
+use crate::io::local::{Semaphore, oneshot};
 use crate::storage::backlog::Span;
 use crate::storage::backlog::segment::{Marker, OpenFile, SegmentBacklog};
-use crate::storage::budget::Slot;
+use crate::storage::budget::{Pinned, Slot};
 use crate::storage::index::SegmentIndex;
+use crate::storage::index::paged::PagedIndex;
 use crate::storage::names::{FileKind, file_name};
-
-/// While it lives, a task writes the segment's index files.
-pub struct Saving<'a>(&'a Cell<bool>);
-
-impl Drop for Saving<'_> {
-    fn drop(&mut self) {
-        self.0.set(false);
-    }
-}
 
 /// Counts an open in progress.
 struct Opening(Rc<Cell<usize>>);
@@ -61,9 +54,17 @@ pub struct Segment<F: DiskFile> {
     pub allocated_bytes: Cell<u64>,
     /// Whether the file was made.
     pub exists: Cell<bool>,
-    /// The index while the segment is active or its files are not written yet.
-    pub index: RefCell<Option<SegmentIndex>>,
-    /// Bytes of batches that the index files cover.
+    /// Its entries change only through [`change_index`](Self::change_index).
+    pub index: RefCell<PagedIndex>,
+    pinned: Pinned,
+    /// For whoever writes the index files or rebuilds the index.
+    pub index_turn: Semaphore,
+    /// An entry of the offset index in the page where the last search ended.
+    pub searched_entry: Cell<usize>,
+    pub(super) bookmarks: Bookmarks,
+    /// Where and why a rebuild of the index has failed, so that no other is tried.
+    pub bad_batch: OnceCell<(u64, String)>,
+    /// Bytes of batches that the index files durably cover.
     pub index_saved_bytes: Cell<u64>,
     /// Of the records of a rolled segment, once it was asked for.
     pub greatest_timestamp: Cell<Option<TimestampMs>>,
@@ -71,8 +72,8 @@ pub struct Segment<F: DiskFile> {
     pub noted_keys: RefCell<Option<NotedKeys>>,
     /// The derived state before the first batch, to be saved when the file is made.
     pub snapshot: RefCell<Option<Vec<u8>>>,
-    /// A task writes the index files at the moment.
-    pub is_saving: Cell<bool>,
+    /// Tasks that write the index files, or wait to.
+    pub savers: Cell<u32>,
     /// The files are being removed: nobody may open them any more.
     pub is_doomed: Cell<bool>,
     /// Not to be replaced once the file was opened.
@@ -80,7 +81,6 @@ pub struct Segment<F: DiskFile> {
     /// Opens in progress.
     opening: Rc<Cell<usize>>,
     file: Rc<Slot<OpenFile<F>>>,
-    pub saved_index: Rc<Slot<SegmentIndex>>,
 }
 
 /// A segment whose batches the device has, on its way to another core.
@@ -93,7 +93,7 @@ pub struct SegmentParts {
     size_bytes: u64,
     allocated_bytes: u64,
     exists: bool,
-    index: Option<SegmentIndex>,
+    index: PagedIndex,
     index_saved_bytes: u64,
     greatest_timestamp: Option<TimestampMs>,
     snapshot: Option<Vec<u8>>,
@@ -149,21 +149,25 @@ impl<F: DiskFile> Segment<F> {
             staged_bytes: Cell::new(0),
             allocated_bytes: Cell::new(0),
             exists: Cell::new(false),
-            index: RefCell::new(Some(SegmentIndex::new(base))),
+            index: RefCell::new(PagedIndex::new(SegmentIndex::new(base))),
+            pinned: Pinned::default(),
+            index_turn: Semaphore::new(1),
+            searched_entry: Cell::new(0),
+            bookmarks: Bookmarks::default(),
+            bad_batch: OnceCell::new(),
             index_saved_bytes: Cell::new(0),
             greatest_timestamp: Cell::new(None),
             noted_keys: RefCell::new(None),
             snapshot: RefCell::new(None),
-            is_saving: Cell::new(false),
+            savers: Cell::new(0),
             is_doomed: Cell::new(false),
             backlog: Rc::default(),
             opening: Rc::default(),
             file: Rc::default(),
-            saved_index: Rc::default(),
         }
     }
 
-    /// A segment whose file holds `size_bytes` and whose index is in its files.
+    /// A segment whose file holds `size_bytes`. Its index counts as damaged until the caller sets it.
     pub fn rolled(base: Offset, created: TimestampMs, size_bytes: u64) -> Self {
         let segment = Self::new(base, created);
         segment.size_bytes.set(size_bytes);
@@ -173,7 +177,7 @@ impl<F: DiskFile> Segment<F> {
         segment.exists.set(true);
         segment.has_untimed.set(None);
         segment.index_saved_bytes.set(size_bytes);
-        segment.index.borrow_mut().take();
+        segment.index.replace(PagedIndex::damaged(base));
         segment
     }
 
@@ -232,17 +236,26 @@ impl<F: DiskFile> Segment<F> {
         self.close();
     }
 
-    /// Nothing where the files are being removed, or another task writes them.
-    pub fn begin_saving(&self) -> Option<Saving<'_>> {
-        let is_free = !self.is_doomed.get() && !self.is_saving.replace(true);
-        is_free.then_some(Saving(&self.is_saving))
+    pub fn is_saving(&self) -> bool {
+        self.savers.get() > 0
     }
 
-    /// Asks the index, in memory or loaded; nothing where it must be loaded first.
-    pub fn with_index<T>(&self, ask: impl FnOnce(&SegmentIndex) -> T) -> Option<T> {
-        if let Some(index) = &*self.index.borrow() {
-            return Some(ask(index));
-        }
-        self.saved_index.get().map(|index| ask(&index))
+    pub fn index_id(&self) -> u64 {
+        self.index.borrow().id
+    }
+
+    /// Memory of the index entries that are in no file.
+    pub fn pinned_bytes(&self) -> usize {
+        self.index.borrow().recent.entry_bytes()
+    }
+
+    /// Changes the index, and charges its memory to the core.
+    pub fn change_index<D: Disk>(
+        &self,
+        core: &CoreStorage<D>,
+        change: impl FnOnce(&mut PagedIndex),
+    ) {
+        change(&mut self.index.borrow_mut());
+        core.indexes.pin(&self.pinned, self.pinned_bytes());
     }
 }

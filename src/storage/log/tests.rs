@@ -5,6 +5,7 @@ mod compaction;
 mod crash;
 mod deletion;
 mod dir_moves;
+mod indexes;
 mod missing;
 mod node;
 mod real;

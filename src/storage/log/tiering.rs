@@ -50,7 +50,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let next = segments.partition_point(|it| it.base <= offset);
             segments[next.saturating_sub(1)].clone()
         };
-        self.inner.greatest_timestamp(&[segment], 0).await
+        self.inner.greatest_timestamp(&segment).await
     }
 
     /// Calls `work` with the records of a batch, whose CRC must be right. A large one takes a worker thread.

@@ -1,16 +1,20 @@
 //! Looking up offsets by time.
 
+use std::rc::Rc;
+
 use futures_lite::future::yield_now;
 
 use super::Log;
+use super::segment::Segment;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::io::disk::Disk;
 use crate::storage::batch_view::BatchView;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
 
-/// What a search through a file reads at a time, in bytes.
-const STRETCH_BYTES: u64 = 256 << 10;
+/// What a search through a file reads at a time, in bytes: it doubles from the first to the second.
+const STRETCH_BYTES_MIN: u64 = 8 << 10;
+const STRETCH_BYTES_MAX: u64 = 256 << 10;
 
 /// The answer to a look-up by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,29 +42,21 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let log_start = self.log_start_offset();
-        let segments: Vec<_> = {
-            let state = self.inner.state.borrow();
-            state.segments.iter().cloned().collect()
+        let segments = self.segments_below(visible_end);
+        let is_older = |segment: &Rc<Segment<D::File>>| {
+            let greatest = segment.index.borrow().recent.max_timestamp();
+            greatest.is_some_and(|(greatest, _)| greatest < timestamp)
         };
-        for segment in segments {
-            if segment.base >= visible_end {
-                break;
-            }
-            if segment.size_bytes.get() == 0 {
-                continue;
-            }
-            let loaded = self.inner.load_index(&segment).await;
-            if loaded.is_err() && self.inner.is_replaced(&segment).await {
+        // While timestamps grow, only the last segment that is passed can hide the record behind a shortened time index.
+        let passed = segments.iter().take_while(|it| is_older(it)).count();
+        self.confirm_last(&segments[..passed]).await;
+        for segment in segments.iter().filter(|it| !is_older(it)) {
+            let from = self.inner.offset_before_time(segment, timestamp).await;
+            if from.is_err() && self.inner.is_replaced(segment).await {
                 let again = self.search_time(timestamp, visible_end, find_record);
                 return Box::pin(again).await;
             }
-            loaded?;
-            let (greatest, from) = self.inner.ask_index(&segment, |index| {
-                (index.max_timestamp(), index.offset_before_time(timestamp))
-            });
-            if greatest.is_some_and(|(greatest, _)| greatest < timestamp) {
-                continue;
-            }
+            let from = from?;
             let end = self.segment_end(&segment.base).min(visible_end);
             let find = async |batch: &BatchView<'_>| match batch.max_timestamp() >= timestamp {
                 true => self.record_in(batch, timestamp, find_record).await,
@@ -93,23 +89,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         log_start: Offset,
         find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let segments: Vec<_> = {
-            let state = self.inner.state.borrow();
-            state.segments.iter().cloned().collect()
-        };
+        let segments = self.segments_below(Offset(i64::MAX));
+        self.confirm_last(&segments).await;
         let mut greatest: Option<(TimestampMs, Offset)> = None;
         for segment in segments {
-            if segment.size_bytes.get() == 0 {
-                continue;
-            }
-            let loaded = self.inner.load_index(&segment).await;
-            if loaded.is_err() && self.inner.is_replaced(&segment).await {
+            let found = self.inner.max_timestamp_of(&segment).await;
+            if self.inner.is_replaced(&segment).await {
                 return Box::pin(self.max_timestamp_from(log_start, find_record)).await;
             }
-            loaded?;
-            let mut found = self
-                .inner
-                .ask_index(&segment, |index| index.max_timestamp());
+            let mut found = found?;
             if let Some((timestamp, last_offset)) = found
                 && segment.base < log_start
                 && (last_offset < log_start
@@ -140,6 +128,25 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             return Ok(None);
         };
         self.record_at(last_offset, timestamp, find_record).await
+    }
+
+    /// Those with batches that begin below `end`.
+    fn segments_below(&self, end: Offset) -> Vec<Rc<Segment<D::File>>> {
+        let state = self.inner.state.borrow();
+        let below = state.segments.iter().take_while(|it| it.base < end);
+        below
+            .filter(|it| it.size_bytes.get() > 0)
+            .cloned()
+            .collect()
+    }
+
+    /// Confirms the greatest timestamp of the last segment, and goes on backward while they turn out wrong.
+    async fn confirm_last(&self, segments: &[Rc<Segment<D::File>>]) {
+        for segment in segments.iter().rev() {
+            if !self.inner.confirm_max_timestamp(segment).await {
+                break;
+            }
+        }
     }
 
     /// The greatest timestamp among the records of a batch from the log start on.
@@ -252,7 +259,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 offset = batch.last_offset().next();
                 rest = &rest[batch.len()..];
             }
-            bytes_max = STRETCH_BYTES;
+            bytes_max = (2 * bytes_max).clamp(STRETCH_BYTES_MIN, STRETCH_BYTES_MAX);
             // What is in memory is there at once.
             yield_now().await;
         }

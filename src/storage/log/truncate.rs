@@ -128,7 +128,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         for segment in segments {
             segment.doom().await;
             // A reader may be rebuilding its index.
-            while segment.is_saving.get() {
+            while segment.is_saving() {
                 yield_now().await;
             }
         }

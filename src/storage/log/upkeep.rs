@@ -15,13 +15,14 @@ pub(super) trait Upkeep {
 
 impl<D: Disk> CoreStorage<D> {
     /// What is due once a second: what is pending since the device was full is tried again, the commit log
-    /// hears of direct writes, flushes that were postponed are made, and idle logs give memory back.
+    /// hears of direct writes, flushes that were postponed are made, and idle logs and indexes give memory back.
     pub fn tick(&self, now: TimestampMs) {
         for log in self.stirred.take() {
             if let Some(log) = log.upgrade() {
                 log.tick(now);
             }
         }
+        self.spill_indexes();
     }
 }
 

@@ -1,39 +1,78 @@
 //! Recovery of indexes: taken from their files where these are good, made anew otherwise.
 
+use std::rc::Rc;
+
 use super::{Recovery, Start, indexed};
 use crate::base::Offset;
+use crate::base::limits::INDEX_READS_AT_A_TIME;
 use crate::io::disk::Disk;
+use crate::io::local::join_all;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
-use crate::storage::index::SegmentIndex;
+use crate::storage::index::paged::{Counts, PagedIndex};
+use crate::storage::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
 use crate::storage::log::scan::Found;
 use crate::storage::log::segment::Segment;
 use crate::storage::names::FileKind;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
+    /// Learns the greatest timestamps of rolled segments, given with their ends. An index whose files end badly is
+    /// rebuilt at its first use.
+    pub(super) async fn read_index_ends(&self, rolled: &[(Rc<Segment<D::File>>, Offset)]) {
+        for some in rolled.chunks(INDEX_READS_AT_A_TIME) {
+            let reads = some.iter().map(|(segment, end)| async move {
+                if let Some(index) = self.index_in_files(segment.base, *end).await {
+                    segment.change_index(self.core, |it| *it = index);
+                }
+            });
+            join_all(reads).await;
+        }
+    }
+
+    async fn index_in_files(&self, base: Offset, end: Offset) -> Option<PagedIndex> {
+        let (offset_bytes, time_bytes) = *self.folder.index_bytes.get(&base)?;
+        if !offset_bytes.is_multiple_of(OFFSET_ENTRY_BYTES)
+            || !time_bytes.is_multiple_of(TIME_ENTRY_BYTES)
+        {
+            return None;
+        }
+        // Two entries, so that zeros are out of order.
+        let last_two = time_bytes.saturating_sub(2 * TIME_ENTRY_BYTES)..time_bytes;
+        let path = self.path(base, FileKind::TimeIndex);
+        let times = self.core.read_index(&path, last_two).await.ok()?;
+        let last = SegmentIndex::decode(base, &[], &times, 0, end).ok()?;
+        let stored = Counts {
+            offsets: offset_bytes / OFFSET_ENTRY_BYTES,
+            times: time_bytes / TIME_ENTRY_BYTES,
+        };
+        Some(PagedIndex::in_files(last, stored, end))
+    }
+
     /// The index of the segment in which the scan begins, for what lies before it: from its files
-    /// where they are good, made anew otherwise.
+    /// where they are good, made anew otherwise. Also returns how many of its entries came from the files.
     pub(super) async fn index_up_to(
         &mut self,
         segment: &Segment<D::File>,
         start: Start,
-    ) -> Result<SegmentIndex, OpenError> {
+    ) -> Result<(SegmentIndex, Counts), OpenError> {
         if start.position == 0 {
-            return Ok(SegmentIndex::new(segment.base));
+            return Ok((SegmentIndex::new(segment.base), Counts::default()));
         }
         if let Some(mut index) = self.saved_index(segment, start).await {
-            let before = index.clone();
+            let in_files = index.counts();
             index.cut(start.position);
-            self.index_is_stale = index != before;
+            self.index_is_stale = index.counts() != in_files;
+            let kept = index.clone();
             let from = index.rewind_to_last_entry(self.config.index_interval_bytes);
             if self
                 .walk(segment, &mut index, from, None, start)
                 .await?
                 .is_ok()
+                && index.continues(&kept)
             {
                 self.find_first_timestamp(segment, &mut index).await?;
                 segment.index_saved_bytes.set(start.position);
-                return Ok(index);
+                return Ok((index, kept.counts()));
             }
         }
         self.report.rebuilt_indexes += 1;
@@ -44,7 +83,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .walk(segment, &mut index, 0, Some(segment.base), start)
             .await?
         {
-            Ok(()) => Ok(index),
+            Ok(()) => Ok((index, Counts::default())),
             Err((position, reason)) => Err(self.corrupt(segment.base, position, reason)),
         }
     }
@@ -141,22 +180,20 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             return Err(self.corrupt(segment.base, position, reason));
         }
         index.note_time();
-        self.save_index(segment, &index, end).await
+        segment.change_index(self.core, |it| *it = PagedIndex::new(index));
+        self.save_index(segment, end).await
     }
 
+    /// Replaces what follows the stored entries in the files with the recent ones.
     pub(super) async fn save_index(
         &self,
         segment: &Segment<D::File>,
-        index: &SegmentIndex,
         end: Offset,
     ) -> Result<(), OpenError> {
-        let disk = &self.core.disk;
-        let offsets = index.encode_offsets(segment.size_bytes.get());
-        let times = index.encode_times(end);
-        let offsets_path = self.path(segment.base, FileKind::OffsetIndex);
-        let times_path = self.path(segment.base, FileKind::TimeIndex);
-        self.io(disk.write_file(&offsets_path, &offsets).await)?;
-        self.io(disk.write_file(&times_path, &times).await)?;
-        self.io(disk.sync_dir(self.dir).await)
+        let (core, size_bytes) = (self.core, segment.size_bytes.get());
+        self.io(core.store_entries(self.dir, segment, size_bytes, end).await)?;
+        self.io(core.disk.sync_dir(self.dir).await)?;
+        segment.index_saved_bytes.set(size_bytes);
+        Ok(())
     }
 }

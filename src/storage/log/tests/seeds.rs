@@ -231,6 +231,10 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                 Err(error) if is_injected(&error) => return Ok(()),
                 started => started?,
             };
+            if seed % 3 == 1 && flaw == Flaw::None && matches!(lie, Lie::None) {
+                // Pages of two entries, and saves at most ticks.
+                (0..core_count).for_each(|core| node.storage(core).indexes.set_max(200));
+            }
             if seed % 2 == 1 {
                 for held in &node.partitions {
                     held.set_segment_bytes(60_000);

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -150,11 +151,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.stage_index(plan, kept.index).await
     }
 
-    async fn kept_below(&self, segment: &Segment<D::File>, end: Offset) -> Result<Kept, ReadError> {
+    async fn kept_below(
+        &self,
+        segment: &Rc<Segment<D::File>>,
+        end: Offset,
+    ) -> Result<Kept, ReadError> {
         let inner = &self.inner;
         let interval_bytes = self.config().index_interval_bytes;
-        inner.load_index(segment).await?;
-        let mut index = inner.ask_index(segment, SegmentIndex::clone);
+        let mut index = inner.whole_index(segment).await?;
         index.cut(index.position_at_or_before(end.plus(-1)) + 1);
         let mut kept = Kept {
             size_bytes: index.rewind_to_last_entry(interval_bytes),

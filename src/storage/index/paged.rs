@@ -1,0 +1,128 @@
+//! What memory keeps of a segment's indexes: how many entries the files have, and the entries that follow those.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
+use crate::base::{Offset, TimestampMs};
+
+/// Numbers of entries in both indexes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub offsets: usize,
+    pub times: usize,
+}
+
+impl Counts {
+    /// Whether either has reached Kafka's limit for the file.
+    pub(super) fn is_full(self, index_bytes_max: usize) -> bool {
+        self.offsets >= index_bytes_max / OFFSET_ENTRY_BYTES
+            || self.times >= (index_bytes_max / TIME_ENTRY_BYTES).saturating_sub(1)
+    }
+}
+
+/// What is known of the ends of the files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ends {
+    Sound,
+    /// The time index may have lost its last entries.
+    Unconfirmed,
+    /// Nothing can be asked until the index is rebuilt.
+    Damaged,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct PagedIndex {
+    /// The entries behind the stored ones. Its first and greatest timestamps are the whole segment's.
+    pub recent: SegmentIndex,
+    /// Entries at the front of the files. They never change under one `id`.
+    pub stored: Counts,
+    /// Unique in the process; names the cached pages.
+    pub id: u64,
+    pub ends: Ends,
+}
+
+impl PagedIndex {
+    /// With all entries in memory.
+    pub fn new(whole: SegmentIndex) -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        Self {
+            recent: whole,
+            stored: Counts::default(),
+            id: NEXT_ID.fetch_add(1, Relaxed),
+            ends: Ends::Sound,
+        }
+    }
+
+    pub fn damaged(base: Offset) -> Self {
+        Self {
+            ends: Ends::Damaged,
+            ..Self::new(SegmentIndex::new(base))
+        }
+    }
+
+    /// Of a rolled segment that ends before `end`. `last` has at least the last entry of its time index.
+    pub fn in_files(last: SegmentIndex, stored: Counts, end: Offset) -> Self {
+        let ends = match last.max_timestamp {
+            Some((_, offset)) if offset.next() == end => Ends::Sound,
+            _ => Ends::Unconfirmed,
+        };
+        let mut index = Self::new(last);
+        index.mark_stored(index.recent.counts());
+        Self {
+            stored,
+            ends,
+            ..index
+        }
+    }
+
+    /// Drops the first recent entries, which the files have now.
+    pub fn mark_stored(&mut self, added: Counts) {
+        let recent = &mut self.recent;
+        if let Some(last) = recent.times[..added.times].last() {
+            recent.stored_time = last.timestamp;
+        }
+        recent.offsets = recent.offsets[added.offsets..].to_vec();
+        recent.times = recent.times[added.times..].to_vec();
+        self.stored.offsets += added.offsets;
+        self.stored.times += added.times;
+    }
+
+    /// Whether either index has reached Kafka's limit for the file.
+    pub fn is_full(&self, index_bytes_max: usize) -> bool {
+        let all = Counts {
+            offsets: self.stored.offsets + self.recent.offsets.len(),
+            times: self.stored.times + self.recent.times.len(),
+        };
+        all.is_full(index_bytes_max)
+    }
+
+    /// All entries, given the stored ones.
+    pub fn into_whole(self, mut stored: SegmentIndex) -> SegmentIndex {
+        stored.offsets.extend(&self.recent.offsets);
+        stored.times.extend(&self.recent.times);
+        SegmentIndex {
+            offsets: stored.offsets,
+            times: stored.times,
+            stored_time: TimestampMs::NONE,
+            ..self.recent
+        }
+    }
+
+    /// The index that replaces this one. `scanned` covers the first `scanned_bytes` of a segment of `size_bytes`, and with
+    /// them all stored entries.
+    pub fn rebuilt(&self, mut scanned: SegmentIndex, scanned_bytes: u64, size_bytes: u64) -> Self {
+        if scanned_bytes < size_bytes {
+            let recent = &self.recent;
+            scanned.note_time();
+            let newest = scanned.max_timestamp.map(|(timestamp, _)| timestamp);
+            let (offsets, times) = (recent.offsets.iter(), recent.times.iter());
+            (scanned.offsets).extend(offsets.filter(|it| it.position as u64 >= scanned_bytes));
+            (scanned.times).extend(times.filter(|it| Some(it.timestamp) > newest));
+            let newer = recent.max_timestamp.filter(|it| Some(it.0) > newest);
+            scanned.max_timestamp = newer.or(scanned.max_timestamp);
+            scanned.first_timestamp = recent.first_timestamp;
+            scanned.bytes_since_entry = recent.bytes_since_entry;
+        }
+        Self::new(scanned)
+    }
+}

@@ -1,0 +1,116 @@
+//! Rebuilds a damaged index from the segment's batches, while the log is in use.
+
+use std::rc::Rc;
+
+use super::IndexError;
+use super::saving::Purpose;
+use crate::io::disk::{Disk, local_task};
+use crate::io::local::oneshot;
+use crate::storage::index::SegmentIndex;
+use crate::storage::log::LogInner;
+use crate::storage::log::recovery::indexed;
+use crate::storage::log::scan::Found;
+use crate::storage::log::segment::Segment;
+use crate::storage::names::FileKind;
+use crate::storage::{DerivedState, ReadError};
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// Runs `ask`, and once more after a rebuild if it finds the index damaged. Its argument is false if that rebuild
+    /// failed: the fault may then be a batch's, and `ask` should need as little of the index as it can.
+    pub(in crate::storage::log) async fn repairing<T, F: Future<Output = Result<T, IndexError>>>(
+        self: &Rc<Self>,
+        segment: &Rc<Segment<D::File>>,
+        ask: impl Fn(bool) -> F,
+    ) -> Result<T, ReadError> {
+        let id = segment.index_id();
+        let repaired = match ask(true).await {
+            Ok(answer) => return Ok(answer),
+            Err(IndexError::Read(error)) => return Err(error),
+            Err(IndexError::Damaged(reason)) => self.repair_index(segment, id, reason).await,
+        };
+        match ask(repaired.is_ok()).await {
+            Ok(answer) => Ok(answer),
+            Err(IndexError::Read(error)) => Err(error),
+            Err(IndexError::Damaged(reason)) => {
+                repaired?;
+                Err(self.corrupt(segment, 0, format!("its rebuilt index is wrong: {reason}")))
+            }
+        }
+    }
+
+    /// Resolves when index `id` is replaced. The work goes on if the caller leaves.
+    pub(super) async fn repair_index(
+        self: &Rc<Self>,
+        segment: &Rc<Segment<D::File>>,
+        id: u64,
+        reason: String,
+    ) -> Result<(), ReadError> {
+        let (log, segment) = (Rc::clone(self), Rc::clone(segment));
+        let (sender, repaired) = oneshot();
+        (self.core.spawn)(local_task(async move {
+            let _ = sender.send(log.rebuild_index(&segment, id, &reason).await);
+        }));
+        repaired.await.unwrap_or(Err(ReadError::Closed))
+    }
+
+    async fn rebuild_index(
+        self: &Rc<Self>,
+        segment: &Rc<Segment<D::File>>,
+        id: u64,
+        reason: &str,
+    ) -> Result<(), ReadError> {
+        let turn = segment.index_turn.acquire(1).await;
+        if segment.index_id() != id {
+            return Ok(());
+        }
+        if let Some((position, fault)) = segment.bad_batch.get() {
+            return Err(self.corrupt(segment, *position, fault));
+        }
+        let file = self.dir.join(segment.file_name(FileKind::OffsetIndex));
+        tracing::warn!(file = %file.display(), %reason, "the index cannot be used and is made anew");
+        let scanned_bytes = segment.written_bytes.get();
+        let scanned = self.scan_for_index(segment, scanned_bytes).await?;
+        segment.change_index(&self.core, |index| {
+            *index = index.rebuilt(scanned, scanned_bytes, segment.size_bytes.get());
+        });
+        segment.index_saved_bytes.set(0);
+        segment.greatest_timestamp.set(None);
+        drop(turn);
+        if let Err(error) = self.save_index(segment, Purpose::Recovery).await {
+            tracing::warn!(file = %file.display(), %error, "cannot save a rebuilt index; it stays in memory");
+        }
+        Ok(())
+    }
+
+    async fn scan_for_index(
+        &self,
+        segment: &Segment<D::File>,
+        size_bytes: u64,
+    ) -> Result<SegmentIndex, ReadError> {
+        let interval_bytes = self.state.borrow().config.index_interval_bytes;
+        let end = self.written_end(segment);
+        let open = self.open_for_reading(segment).await?;
+        let mut scanner = open.walk(size_bytes);
+        let mut index = SegmentIndex::new(segment.base);
+        let (mut position, mut next) = (0, segment.base);
+        let fault = loop {
+            self.check_not_doomed(segment)?;
+            self.state.borrow().check_open_for_reads()?;
+            match self.looked_at(segment, scanner.batch_at(position, None).await)? {
+                // The CRC does not cover the base offset.
+                Found::Batch(batch) if batch.base_offset() < next || batch.last_offset() >= end => {
+                    break format!("base offset {} is out of order", batch.base_offset());
+                }
+                Found::Batch(batch) => {
+                    index.note(indexed(&batch, position), interval_bytes);
+                    position += batch.len() as u64;
+                    next = batch.last_offset().next();
+                }
+                Found::End => return Ok(index),
+                Found::Bad(fault) => break fault.to_string(),
+            }
+        };
+        let _ = segment.bad_batch.set((position, fault.clone()));
+        Err(self.corrupt(segment, position, fault))
+    }
+}

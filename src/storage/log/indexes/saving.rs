@@ -1,0 +1,211 @@
+//! Appends a segment's recent index entries to its files, and drops them from memory. The files only ever name
+//! batches that are flushed.
+
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use crate::base::Offset;
+use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
+use crate::storage::DerivedState;
+use crate::storage::aborted::encode_aborted;
+use crate::storage::index::paged::Counts;
+use crate::storage::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::storage::log::segment::Segment;
+use crate::storage::log::{Condition, CoreStorage, LogInner};
+use crate::storage::names::FileKind;
+
+/// Why the entries of a segment that still grows are saved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Only readers need them: a crash may take new files.
+    Memory,
+    Recovery,
+}
+
+/// A save that runs or waits for its turn. Meanwhile the segment's files stay, and the log is not idle.
+struct Saving<D: Disk, S: DerivedState> {
+    log: Rc<LogInner<D, S>>,
+    segment: Rc<Segment<D::File>>,
+}
+
+impl<D: Disk, S: DerivedState> Saving<D, S> {
+    fn begin(log: &Rc<LogInner<D, S>>, segment: &Rc<Segment<D::File>>) -> Self {
+        log.state.borrow_mut().background_tasks += 1;
+        segment.savers.update(|count| count + 1);
+        Self {
+            log: Rc::clone(log),
+            segment: Rc::clone(segment),
+        }
+    }
+
+    async fn run(self, purpose: Purpose) -> io::Result<()> {
+        let Self { log, segment } = &self;
+        let _turn = segment.index_turn.acquire(1).await;
+        let flushed = log.state.borrow().flushed;
+        if segment.base < flushed.segment_base {
+            return log.finish_index(segment, log.written_end(segment)).await;
+        }
+        let (position, offset) = (flushed.position, flushed.offset);
+        match purpose {
+            _ if segment.base > flushed.segment_base || position == 0 => Ok(()),
+            Purpose::Memory => {
+                log.core
+                    .store_entries(&log.dir, segment, position, offset)
+                    .await
+            }
+            Purpose::Recovery => log.write_index(segment, position, offset).await,
+        }
+    }
+}
+
+impl<D: Disk, S: DerivedState> Drop for Saving<D, S> {
+    fn drop(&mut self) {
+        self.segment.savers.update(|count| count - 1);
+        self.log.state.borrow_mut().background_tasks -= 1;
+        self.log.progress_waiters.wake_all();
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// Saves the entries of all flushed batches, unless the files are no longer this log's to change.
+    pub(crate) async fn save_index(
+        self: &Rc<Self>,
+        segment: &Rc<Segment<D::File>>,
+        purpose: Purpose,
+    ) -> io::Result<()> {
+        if !self.may_save(segment) {
+            return Ok(());
+        }
+        Saving::begin(self, segment).run(purpose).await
+    }
+
+    pub(super) fn may_save(&self, segment: &Rc<Segment<D::File>>) -> bool {
+        let state = self.state.borrow();
+        matches!(state.condition, Condition::Open | Condition::Full)
+            && !segment.is_doomed.get()
+            && state
+                .segment(segment.base)
+                .is_some_and(|it| Rc::ptr_eq(it, segment))
+    }
+
+    /// Completes the index files of a segment that the writer has finished.
+    pub(crate) fn save_index_in_background(self: &Rc<Self>, segment: Rc<Segment<D::File>>) {
+        let (saving, log) = (Saving::begin(self, &segment), Rc::clone(self));
+        (self.core.spawn)(local_task(async move {
+            log.save_last_append(&segment).await;
+            if let Err(error) = saving.run(Purpose::Recovery).await {
+                tracing::warn!(dir = %log.dir.display(), base = %segment.base, %error, "the indexes of a segment could not be saved");
+            }
+        }));
+    }
+
+    /// [`write_index`](Self::write_index) for all of a rolled segment. After a failure the entries stay in memory, and the
+    /// time index is removed: startup would take incomplete files for whole.
+    pub(crate) async fn finish_index(
+        &self,
+        segment: &Segment<D::File>,
+        end: Offset,
+    ) -> io::Result<()> {
+        segment.change_index(&self.core, |index| index.recent.note_time());
+        let written = self
+            .write_index(segment, segment.size_bytes.get(), end)
+            .await;
+        if written.is_err() {
+            let path = |kind| self.dir.join(segment.file_name(kind));
+            let mut paths = vec![path(FileKind::TimeIndex)];
+            if segment.index.borrow().stored.offsets == 0 {
+                paths.push(path(FileKind::OffsetIndex));
+            }
+            let _ = self.core.disk.remove_files(paths).await;
+            let _ = self.core.disk.sync_dir(&self.dir).await;
+        }
+        written
+    }
+
+    /// Brings all index files up to a place of the segment. Durable when it resolves. The caller has the segment's
+    /// `index_turn`, or the segment to itself.
+    pub(crate) async fn write_index(
+        &self,
+        segment: &Segment<D::File>,
+        position_end: u64,
+        offset_end: Offset,
+    ) -> io::Result<()> {
+        let core = &self.core;
+        core.store_entries(&self.dir, segment, position_end, offset_end)
+            .await?;
+        let aborted = self.derived.borrow().aborted(segment.base, offset_end);
+        if !aborted.is_empty() {
+            let path = self.dir.join(segment.file_name(FileKind::TransactionIndex));
+            core.disk
+                .write_file(&path, &encode_aborted(&aborted))
+                .await?;
+        }
+        core.disk.sync_dir(&self.dir).await?;
+        segment.index_saved_bytes.set(position_end);
+        Ok(())
+    }
+}
+
+impl<D: Disk> CoreStorage<D> {
+    /// Moves the entries below a place of the segment into the files, and flushes these, but not their folder.
+    pub(crate) async fn store_entries(
+        &self,
+        dir: &Path,
+        segment: &Segment<D::File>,
+        position_end: u64,
+        offset_end: Offset,
+    ) -> io::Result<()> {
+        let (stored, offsets, times) = {
+            let index = segment.index.borrow();
+            let offsets = index.recent.encode_offsets(position_end);
+            (index.stored, offsets, index.recent.encode_times(offset_end))
+        };
+        // Recovery scans from the last offset entry, so the time index must not be behind that.
+        for (kind, position, bytes) in [
+            (FileKind::TimeIndex, stored.times * TIME_ENTRY_BYTES, &times),
+            (
+                FileKind::OffsetIndex,
+                stored.offsets * OFFSET_ENTRY_BYTES,
+                &offsets,
+            ),
+        ] {
+            let path = dir.join(segment.file_name(kind));
+            append(&self.disk, &path, position as u64, bytes).await?;
+        }
+        let added = Counts {
+            offsets: offsets.len() / OFFSET_ENTRY_BYTES,
+            times: times.len() / TIME_ENTRY_BYTES,
+        };
+        segment.change_index(self, |index| index.mark_stored(added));
+        Ok(())
+    }
+}
+
+/// Has the file end with `bytes` at `position`, and flushes it.
+/// A file that was removed or shortened gets zeros before `position`, which readers and recovery take for damage.
+async fn append<D: Disk>(disk: &D, path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
+    if position == 0 {
+        return disk.write_file(path, bytes).await;
+    }
+    let file = disk.open(path, OpenMode::Create).await?;
+    if !bytes.is_empty()
+        && let Err(error) = disk.write_into(path, position, bytes).await
+    {
+        // A disk need not have that call.
+        if error.kind() == io::ErrorKind::Unsupported {
+            let mut whole = disk.read_file(path).await?;
+            whole.resize(position as usize, 0);
+            whole.extend_from_slice(bytes);
+            return disk.write_file(path, &whole).await;
+        }
+        // A full disk may have taken part of an entry.
+        let _ = file.truncate(position).await;
+        return Err(error);
+    }
+    let size_bytes = position + bytes.len() as u64;
+    if file.size().await? != size_bytes {
+        file.truncate(size_bytes).await?;
+    }
+    file.sync_data().await
+}

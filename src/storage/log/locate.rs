@@ -1,0 +1,272 @@
+//! Finds where a range of batches begins and ends in a segment. An index entry counts only once the header at its
+//! position has confirmed it. The header at a range's end is remembered, so a sequential reader needs one per read.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+
+use super::indexes::IndexError;
+use super::scan::{Found, Scanner};
+use super::segment::Segment;
+use super::{BLOCK, LogInner};
+use crate::base::Offset;
+use crate::io::disk::Disk;
+use crate::storage::backlog::segment::OpenFile;
+use crate::storage::index::search::{Hit, Search, Target};
+use crate::storage::{BatchFault, DerivedState, ReadError};
+
+/// Headers that a read looks at to fill up what the index left of its limit.
+const HEADERS_LOOKED_AT_MAX: usize = 64;
+
+/// Ends of ranges that a segment remembers.
+const BOOKMARKS_MAX: usize = 8;
+
+/// An index is short if a batch begins so many bytes, and two intervals, behind its last entry.
+const UNINDEXED_BYTES_MAX: u64 = 64 << 10;
+
+/// A batch whose header was read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Located {
+    pub start: u64,
+    pub end: u64,
+    base_offset: Offset,
+    pub last_offset: Offset,
+}
+
+/// The place between two batches.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Boundary {
+    pub position: u64,
+    /// Above all records before it, and at most the next one's.
+    pub offset: Offset,
+    next: Option<Located>,
+}
+
+impl Boundary {
+    fn behind(batch: Located) -> Self {
+        Self {
+            position: batch.end,
+            offset: batch.last_offset.next(),
+            next: None,
+        }
+    }
+}
+
+/// Where the last reads of a segment ended.
+#[derive(Default)]
+pub(super) struct Bookmarks(RefCell<VecDeque<Boundary>>);
+
+impl Bookmarks {
+    fn get(&self, offset: Offset) -> Option<Boundary> {
+        self.0
+            .borrow()
+            .iter()
+            .find(|it| it.offset == offset)
+            .copied()
+    }
+
+    fn add(&self, boundary: Boundary) {
+        let mut all = self.0.borrow_mut();
+        all.retain(|it| it.offset != boundary.offset);
+        all.truncate(BOOKMARKS_MAX - 1);
+        all.push_front(boundary);
+    }
+}
+
+/// How far a range may go.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reach {
+    pub position_max: u64,
+    /// Beyond this position, further batches are not worth a read.
+    pub enough: u64,
+    pub visible_end: Offset,
+    pub uses_index: bool,
+}
+
+pub(super) struct Locator<'a, D: Disk, S: DerivedState> {
+    log: &'a LogInner<D, S>,
+    segment: &'a Segment<D::File>,
+    scanner: Scanner<'a, D::File>,
+    /// The offset at which the scanner's batches end.
+    written_end: Offset,
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// A scanner for the headers between two index entries.
+    pub(super) fn headers<'a>(
+        &self,
+        open: &'a OpenFile<D::File>,
+        size_bytes: u64,
+    ) -> Scanner<'a, D::File> {
+        match self.state.borrow().config.index_interval_bytes <= 2 * BLOCK {
+            true => open.look(size_bytes).by_block(),
+            false => open.look(size_bytes),
+        }
+    }
+}
+
+impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
+    /// Sees the batches that are written by now.
+    pub fn new(
+        log: &'a LogInner<D, S>,
+        segment: &'a Segment<D::File>,
+        open: &'a OpenFile<D::File>,
+    ) -> Self {
+        let scanner = log.headers(open, segment.written_bytes.get());
+        Self {
+            log,
+            segment,
+            scanner,
+            written_end: log.written_end(segment),
+        }
+    }
+
+    /// The batch that contains `offset`, or the next one.
+    pub async fn find(&mut self, offset: Offset) -> Result<Option<Located>, IndexError> {
+        if offset <= self.segment.base {
+            return Ok(self.batch_at(0).await?);
+        }
+        if let Some(bookmark) = self.segment.bookmarks.get(offset)
+            && let Some(batch) = self.batch_behind(bookmark).await?
+            && batch.base_offset == offset
+        {
+            return Ok(Some(batch));
+        }
+        let search = self.search(Target::Offset(offset)).await?;
+        let mut found = match search.hit {
+            Some(hit) => self.confirm(hit).await?,
+            None => self.batch_at(0).await?,
+        };
+        while let Some(batch) = found
+            && batch.last_offset < offset
+        {
+            self.check_indexed(&search, batch)?;
+            found = self.batch_at(batch.end).await?;
+        }
+        Ok(found)
+    }
+
+    /// The end of the range that begins with `first`, and has at least that.
+    pub async fn end_of_range(
+        &mut self,
+        first: Located,
+        reach: Reach,
+    ) -> Result<Boundary, IndexError> {
+        let mut end = Boundary::behind(first);
+        let may_grow =
+            |end: Boundary| end.position < reach.position_max && end.offset < reach.visible_end;
+        if reach.uses_index && may_grow(end) {
+            end = self.last_indexed(first, reach).await?.unwrap_or(end);
+        }
+        // The index is sparse: fill up with what follows.
+        for _ in 0..HEADERS_LOOKED_AT_MAX {
+            if !may_grow(end) || end.position > reach.enough {
+                break;
+            }
+            end.next = self.batch_behind(end).await?;
+            match end.next {
+                Some(next)
+                    if next.end <= reach.position_max && next.last_offset < reach.visible_end =>
+                {
+                    end = Boundary::behind(next);
+                }
+                _ => break,
+            }
+        }
+        self.segment.bookmarks.add(end);
+        Ok(end)
+    }
+
+    /// The batch at `position`, where one must begin unless the segment ends.
+    pub async fn batch_at(&mut self, position: u64) -> Result<Option<Located>, ReadError> {
+        let header = self.header_at(position).await?;
+        header.map_err(|fault| self.log.corrupt(self.segment, position, fault))
+    }
+
+    /// The start of the last visible batch within reach that has an entry, if that adds to `first`.
+    async fn last_indexed(
+        &mut self,
+        first: Located,
+        reach: Reach,
+    ) -> Result<Option<Boundary>, IndexError> {
+        let mut search = self.search(Target::Position(reach.position_max)).await?;
+        self.check_indexed(&search, first)?;
+        if search
+            .hit
+            .is_some_and(|it| it.last_offset >= reach.visible_end)
+        {
+            search = self
+                .search(Target::Offset(reach.visible_end.plus(-1)))
+                .await?;
+        }
+        let adds = |hit: &Hit| first.end < hit.position && hit.position <= reach.position_max;
+        let Some(hit) = search.hit.filter(adds) else {
+            return Ok(None);
+        };
+        let next = self.confirm(hit).await?;
+        Ok(Some(Boundary {
+            position: hit.position,
+            offset: next.map_or(self.written_end, |next| next.base_offset),
+            next,
+        }))
+    }
+
+    async fn search(&self, target: Target) -> Result<Search, IndexError> {
+        self.log.search_index(self.segment, target).await
+    }
+
+    /// The batch that an entry names; `None` if it is not written yet.
+    async fn confirm(&mut self, hit: Hit) -> Result<Option<Located>, IndexError> {
+        let Hit {
+            last_offset,
+            position,
+        } = hit;
+        match self.header_at(position).await? {
+            Ok(Some(batch)) if batch.last_offset == last_offset => Ok(Some(batch)),
+            Ok(None) if last_offset >= self.written_end => Ok(None),
+            _ => Err(IndexError::Damaged(format!(
+                "offset {last_offset} is not at byte {position}"
+            ))),
+        }
+    }
+
+    fn check_indexed(&self, search: &Search, batch: Located) -> Result<(), IndexError> {
+        let interval_bytes = self.log.state.borrow().config.index_interval_bytes;
+        let indexed = search.hit.map_or(0, |hit| hit.position);
+        let excess_bytes = batch.start.saturating_sub(indexed + UNINDEXED_BYTES_MAX);
+        // With a bad batch there can be no better index.
+        if search.is_last
+            && excess_bytes / 2 > interval_bytes
+            && self.segment.bad_batch.get().is_none()
+        {
+            return Err(IndexError::Damaged(format!(
+                "it ends at byte {indexed} of the segment"
+            )));
+        }
+        Ok(())
+    }
+
+    /// `None` also for a bad header, which is left to the read that needs it.
+    async fn batch_behind(&mut self, boundary: Boundary) -> Result<Option<Located>, ReadError> {
+        match boundary.next {
+            Some(next) => Ok(Some(next)),
+            None => Ok(self.header_at(boundary.position).await?.unwrap_or(None)),
+        }
+    }
+
+    async fn header_at(
+        &mut self,
+        start: u64,
+    ) -> Result<Result<Option<Located>, BatchFault>, ReadError> {
+        let found = self.scanner.header_at(start).await;
+        Ok(match self.log.looked_at(self.segment, found)? {
+            Found::Batch(batch) => Ok(Some(Located {
+                start,
+                end: start + batch.len() as u64,
+                base_offset: batch.base_offset(),
+                last_offset: batch.last_offset(),
+            })),
+            Found::End => Ok(None),
+            Found::Bad(fault) => Err(fault),
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! What the first fetch and the first look-up by time after a restart read from the disk.
+
+use kafka_protocol::messages::ProduceRequest;
+
+use crate::support::batch::Batch;
+use crate::support::{Broker, Settings, calls, lacks_own_process, skip};
+
+const PRODUCE_VERSION: i16 = 9;
+const FETCH_VERSION: i16 = 12;
+const FIRST_MS: i64 = 1_000_000;
+
+/// Bytes that the broker reads during `work`: from the device, and by system calls, which the page cache may serve.
+fn bytes_read(broker: &Broker, work: impl FnOnce()) -> u64 {
+    let so_far = || -> u64 {
+        let text = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
+        let fields = text.lines().filter_map(|line| line.split_once(": "));
+        let reads = fields.filter(|(name, _)| ["read_bytes", "rchar"].contains(name));
+        reads.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
+    };
+    let before = so_far();
+    work();
+    so_far() - before
+}
+
+#[test]
+fn a_fetch_and_a_look_up_by_time_read_pages_instead_of_indexes() {
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    let mut broker = Settings::default()
+        .config("ringmain.scrub.bytes.per.second = 0\n")
+        .start();
+    let mut wire = broker.wire();
+    // Two rolled segments, with 300 KB of indexes each.
+    let configs = [
+        ("index.interval.bytes", "0"),
+        ("segment.ms", "15000"),
+        ("retention.ms", "-1"),
+    ];
+    calls::create_topic_with(&mut wire, "paged", 1, &configs);
+    for first in (0..30_500).step_by(250) {
+        let send = |offset| {
+            let batch = Batch::sized(1, 10).timestamp(FIRST_MS + offset).build();
+            wire.send(
+                PRODUCE_VERSION,
+                &calls::produce_request("paged", 0, -1, batch),
+            )
+        };
+        let ids: Vec<_> = (first..first + 250).map(send).collect();
+        for id in ids {
+            let response = wire.receive::<ProduceRequest>(PRODUCE_VERSION, id);
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        }
+    }
+    broker.restart();
+    let mut wire = broker.wire();
+    assert_eq!(
+        calls::list_offsets(&mut wire, "paged", 0, calls::LATEST).offset,
+        30_500
+    );
+    let fetched = bytes_read(&broker, || {
+        let request = calls::fetch_request("paged", 0, 12_000).with_max_bytes(8 << 10);
+        let response = wire.call(FETCH_VERSION, &request);
+        let batches = calls::batches(&response.responses[0].partitions[0]);
+        assert_eq!(batches[0].base_offset, 12_000);
+    });
+    let searched = bytes_read(&broker, || {
+        let found = calls::list_offsets(&mut wire, "paged", 0, FIRST_MS + 27_000);
+        assert_eq!(found.offset, 27_000);
+    });
+    assert!(
+        fetched.max(searched) <= 128 << 10,
+        "{fetched} and {searched} bytes"
+    );
+}
