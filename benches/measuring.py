@@ -10,6 +10,7 @@ import statistics
 import subprocess
 import sys
 import time
+import urllib.request
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parent.parent
@@ -135,6 +136,9 @@ class Server:
     process: subprocess.Popen
     log: Path
     address: str
+    directory: Path
+    # The address of admin HTTP, which only Ringmain has.
+    admin: str | None = None
 
     @property
     def pid(self) -> int:
@@ -150,8 +154,24 @@ class Server:
         return int(status.split("VmRSS:")[1].split()[0]) * 1024
 
     def disk_bytes_read(self) -> int:
+        return self.io_counter("read_bytes")
+
+    def io_counter(self, name: str) -> int:
         counters = Path(f"/proc/{self.pid}/io").read_text(encoding="ascii")
-        return int(counters.split("\nread_bytes:")[1].split()[0])
+        return int(counters.split(f"\n{name}:")[1].split()[0])
+
+    def metrics(self, label: str = "") -> dict[str, list[float]]:
+        """The values of the series that have `label`, by name without `ringmain_`."""
+        found: dict[str, list[float]] = {}
+        if self.admin:
+            direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            with direct.open(f"http://{self.admin}/metrics", timeout=60) as response:
+                lines = response.read().decode().splitlines()
+            for line in lines:
+                if line.startswith("ringmain_") and label in line:
+                    name, *_, value = line.removeprefix("ringmain_").replace("{", " ").split()
+                    found.setdefault(name, []).append(float(value))
+        return found
 
     def stop(self, how: int = signal.SIGTERM) -> None:
         self.process.send_signal(how)
@@ -161,6 +181,21 @@ class Server:
             self.process.kill()
             self.process.wait()
             raise Failed(f"the broker did not stop within 60 s; see {self.log}") from error
+
+
+class Driven(Server):
+    """A load that answers each line of its input with one line."""
+
+    def __init__(self, command: list[str]):
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    def answer(self, line: str = "") -> str:
+        assert self.process.stdin and self.process.stdout
+        print(line, end="", file=self.process.stdin, flush=True)
+        printed: str = self.process.stdout.readline()
+        if not printed:
+            raise Failed("the load failed; see above")
+        return printed
 
 
 class Broker(Server):

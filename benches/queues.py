@@ -2,7 +2,7 @@
 """Measures share groups on one node, beside a warm Apache Kafka. Needs Go, and Java and Maven for Kafka.
 
 drain      acknowledged records a second and the broker's CPU, while new members drain 8 partitions
-idle       the broker's CPU for members that poll an empty topic
+idle       the broker's CPU for members that poll an empty topic, also with --baseline
 consumers  an ordinary consumer's rate and the broker's CPU, with --binary and with --baseline
 
 The broker runs on one core and the load on another. The members are franz-go's, with Java's defaults of 500
@@ -26,7 +26,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent / "tests" / "interop"))
 sys.dont_write_bytecode = True
 
-from measuring import REPOSITORY, TARGET, Broker, Failed, Machine, Server, progress, run_json, spread  # noqa: E402
+from measuring import REPOSITORY, TARGET, Broker, Driven, Failed, Machine, progress, run_json, spread  # noqa: E402
 from peers import jvm  # noqa: E402
 from peers.systems import KAFKA_JVM, Kafka, System, Tools  # noqa: E402
 
@@ -38,19 +38,6 @@ GROUP_SIZE_MAX = 200
 SETTINGS = {"group.share.min.heartbeat.interval.ms": 1000}
 
 Figures = dict[str, float]
-
-
-class Load(Server):
-    def __init__(self, command: list[str]):
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-
-    def answer(self, line: str = "") -> str:
-        assert self.process.stdin and self.process.stdout
-        print(line, end="", file=self.process.stdin, flush=True)
-        printed: str = self.process.stdout.readline()
-        if not printed:
-            raise Failed("the load failed; see above")
-        return printed
 
 
 class Bench:
@@ -94,7 +81,7 @@ class Bench:
         """One run of the load. Joining and leaving are not measured."""
         server = system.server
         words += f" -bootstrap {server.address} -group run-{next(self.groups)}"
-        load = Load(["taskset", "-c", self.load_core, str(LOAD), *words.split()])
+        load = Driven(["taskset", "-c", self.load_core, str(LOAD), *words.split()])
 
         def clocks() -> list[float]:
             return [server.cpu_seconds(), load.cpu_seconds(), jvm.compiler_seconds(server.pid)]
@@ -163,25 +150,28 @@ class Bench:
                 if "drain" in parts and system.name != "baseline":
                     for members in args.members:
                         self.record(f"{members} draining", system, self.drain(system, members))
-                if "idle" in parts and system.name != "baseline":
+                if "idle" in parts:
                     self.record(f"{args.idle_members} idle", system, self.idle(system))
                 if "consumers" in parts and system.name != "kafka":
                     self.record("an ordinary consumer", system, self.consumer(system))
 
     def print_table(self) -> None:
-        print("| Case | Figure | Ringmain | Kafka or baseline | Ratio |\n|---|---|---|---|---|")
+        print("| Case | Figure | Ringmain | Kafka | Ratio | Baseline | Ratio |\n" + "|---" * 7 + "|")
         for (case, name), values in self.results.items():
-            ours, other = values["ringmain"], values["kafka"] or values["baseline"]
-            divisor = statistics.median(other or [0])
-            ratio = f"{statistics.median(ours) / divisor:.2f}" if divisor else ""
-            print(f"| {case} | {name} | {spread(ours, 1)} | {spread(other, 1) if other else ''} | {ratio} |")
+            ours = values["ringmain"]
+            cells = [case, name, spread(ours, 1)]
+            for other in (values["kafka"], values["baseline"]):
+                divisor = statistics.median(other or [0])
+                ratio = f"{statistics.median(ours) / divisor:.2f}" if divisor else ""
+                cells += [spread(other, 1) if other else "", ratio]
+            print(f"| {' | '.join(cells)} |")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     add = parser.add_argument
     add("--binary", type=Path, default=TARGET / "release" / "ringmain")
-    add("--baseline", type=Path, help="an earlier build, for the part `consumers`")
+    add("--baseline", type=Path, help="an earlier build, for the parts `idle` and `consumers`")
     add("--only", nargs="+", choices=PARTS, default=PARTS)
     add("--no-kafka", action="store_true")
     add("--rounds", type=int, default=3)
@@ -198,7 +188,7 @@ def main() -> None:
         build = ["env", "CGO_ENABLED=0", "go", "build", "-buildvcs=false", "-o", str(LOAD), "./shareload"]
         subprocess.run(build, cwd=REPOSITORY / "tests" / "interop" / "go", check=True)
         names += [] if args.no_kafka else ["kafka"]
-    if args.baseline and "consumers" in args.only:
+    if args.baseline and {"consumers", "idle"} & set(args.only):
         names.append("baseline")
     with contextlib.ExitStack() as stack:
         systems = [stack.enter_context(bench.start(name)) for name in names]

@@ -140,10 +140,7 @@ class Node:
         return {"rate": result["bytes"] / result["seconds"], "p99": result["latency_ms"]["p99"]}
 
     def metric(self, name: str, label: str = "") -> list[float]:
-        with urllib.request.urlopen(f"http://{self.broker.admin}/metrics") as response:
-            lines = response.read().decode().splitlines()
-        own = [line for line in lines if line.replace("{", " ").startswith(f"ringmain_{name} ")]
-        return [float(line.rsplit(" ", 1)[1]) for line in own if label in line]
+        return self.broker.metrics(label).get(name, [])
 
     def fill(self, topic: str, options: str, size: int, local_size: int) -> None:
         self.run(f"topic create {topic} {options}")

@@ -6,14 +6,21 @@ import json
 import os
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from measuring import Failed, Server
-from nodes import CLIENT, DefaultCluster
-from systems import KAFKA_JVM_SHIPPED, Tools
+from nodes import ADMIN, CLIENT, DefaultCluster
+from systems import KAFKA_JVM_SHIPPED, System, Tools
+from tls import Tls
 from waiting import wait_for
+
+# Nodes that were suspended together are not to take each other for dead.
+SUSPENDABLE = dict.fromkeys(
+    ("broker.session.timeout.ms", "replica.lag.time.max.ms", "controller.quorum.fetch.timeout.ms"), 3_600_000
+)
 
 
 def librdkafka(module: str = "") -> Any:
@@ -22,32 +29,45 @@ def librdkafka(module: str = "") -> Any:
 
 
 class Node(Server):
-    def __init__(self, process: subprocess.Popen[bytes]):
-        self.process = process
+    def __init__(self, process: subprocess.Popen[bytes], address: str, admin: str | None):
+        self.process, self.address, self.admin = process, address, admin
 
 
 class Replicated(DefaultCluster):
-    """Replication factor 3, min.insync.replicas=2 and default timeouts."""
+    """Replication factor 3, min.insync.replicas=2 and default timeouts. All share the `pinned` cores."""
 
     name: str
 
-    def __init__(self, tools: Tools, directory: Path):
-        self.tools = tools
+    def __init__(
+        self,
+        tools: Tools,
+        directory: Path,
+        pinned: str | None = None,
+        overrides: Mapping[str, object] | None = None,
+        tls: Tls | None = None,
+    ):
+        self.tools, self.pinned, self.overrides, self.tls = tools, pinned, overrides or {}, tls
+        self.taskset = ["taskset", "-c", pinned] if pinned else []
         super().__init__(str(tools.ringmain), parent=directory)
 
     def settings(self, node: int) -> dict[str, object]:
+        secured = self.tls.cluster_node_settings(f"{self.subnet}.{node}") if self.tls else {}
         # The files of one load are to be gone before the next.
-        return {**super().settings(node), "log.segment.delete.delay.ms": 0}
+        return {**super().settings(node), "log.segment.delete.delay.ms": 0, **secured, **self.overrides}
 
     def controller(self) -> int:
         raise NotImplementedError
 
     def servers(self) -> list[Server]:
-        return [Node(process) for process in self.processes.values()]
+        hosts = {f"{self.subnet}.{node}": process for node, process in self.processes.items()}
+        return [
+            Node(process, f"{host}:{CLIENT}", f"{host}:{ADMIN}" if self.name == "ringmain" else None)
+            for host, process in hosts.items()
+        ]
 
     def client_settings(self) -> dict[str, object]:
         addresses = ",".join(f"{self.subnet}.{node}:{CLIENT}" for node in self.ids)
-        return {"bootstrap.servers": addresses, "log_level": 0}
+        return {"bootstrap.servers": addresses, "log_level": 0, **(self.tls.librdkafka if self.tls else {})}
 
     def admin(self) -> Any:
         return librdkafka(".admin").AdminClient(self.client_settings())
@@ -95,20 +115,29 @@ class Replicated(DefaultCluster):
 
     def cli(self, line: str) -> None:
         command = [self.binary, *line.split(), "--bootstrap", self.bootstrap]
+        command += self.tls.client_options if self.tls else ()
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise Failed(f"{self.name}: {line}: {done.stderr.strip()}")
 
 
 class RingmainCluster(Replicated):
-    """Each node has one shard; the nodes take the cores in turn."""
+    """By default each node has one shard, and the nodes take the cores in turn."""
 
     name = "ringmain"
 
     def command(self, node: int) -> list[str]:
         cores = sorted(os.sched_getaffinity(0))
-        core = cores[(node - 1) % len(cores)]
-        return [self.binary, "serve", "--config", self.path(node, ".toml"), "--cores", str(core)]
+        core = self.pinned or cores[(node - 1) % len(cores)]
+        return [
+            *self.taskset,
+            self.binary,
+            "serve",
+            "--config",
+            self.path(node, ".toml"),
+            "--cores",
+            str(core),
+        ]
 
     def wait_healthy(self) -> None:
         DefaultCluster.wait_healthy(self)
@@ -119,7 +148,7 @@ class RingmainCluster(Replicated):
 
 
 class KafkaCluster(Replicated):
-    """Unpinned, with the JVM options of Kafka's start script and socket buffers that the kernel sizes."""
+    """With the JVM options of Kafka's start script and socket buffers that the kernel sizes."""
 
     name = "kafka"
 
@@ -134,10 +163,26 @@ class KafkaCluster(Replicated):
             config.write_text("".join(f"{key}={it}\n" for key, it in self.settings(node).items()))
             tool = ["kafka.tools.StorageTool", "format", "-t", "cmluZ21haW4tdGVzdHMtMQ", "-c", str(config)]
             subprocess.check_output([*self.tools.java, *tool])
-        return [*self.tools.java, *KAFKA_JVM_SHIPPED, "kafka.Kafka", str(config)]
+        return [*self.taskset, *self.tools.java, *KAFKA_JVM_SHIPPED, "kafka.Kafka", str(config)]
 
     def controller(self) -> int:
         # Kafka's Metadata response names a random broker as the controller.
         files = Path(self.home).glob("node-*/__cluster_metadata-0/quorum-state")
         states = [json.loads(file.read_text()) for file in files]
         return int(max((it["leaderEpoch"], it["leaderId"]) for it in states)[1])
+
+
+@dataclass(kw_only=True)
+class ClusterSystem(System):
+    """A cluster that takes turns with other systems. It needs the settings of `SUSPENDABLE`."""
+
+    cluster: Replicated
+
+    def servers(self) -> list[Server]:
+        return self.cluster.servers()
+
+    @contextlib.contextmanager
+    def awake(self) -> Iterator[None]:
+        with super().awake():
+            self.cluster.wait_healthy()
+            yield

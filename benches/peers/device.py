@@ -1,4 +1,4 @@
-"""The disk under the brokers: its counters, and the most that it can write durably."""
+"""The disk under the brokers: its counters, and the most that it can write durably or read."""
 
 import mmap
 import os
@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from measuring import Machine
+from measuring import Machine, run_json
 
 SECTOR_BYTES = 512
 WRITERS = 8
@@ -27,6 +27,17 @@ def bytes_written(directory: Path) -> int | None:
         if os.makedev(int(fields[0]), int(fields[1])) == device:
             return int(fields[9]) * SECTOR_BYTES
     return None
+
+
+def read_limit(file: Path, file_bytes: int, cores: str) -> dict[str, Any]:
+    """One pass of fio over `file`, which the first call writes: direct, with 16 reads of 1 MiB in flight."""
+    command = ["taskset", "-c", cores, "fio", "--name=limit", f"--filename={file}", f"--size={file_bytes}"]
+    command += ["--ioengine=io_uring", "--direct=1", "--bs=1m", "--iodepth=16", "--output-format=json"]
+    if not file.exists():
+        run_json([*command, "--rw=write", "--end_fsync=1"], "fio")
+    run = run_json([*command, "--rw=read"], "fio")
+    rate = run.pop("result")["jobs"][0]["read"]["bw_bytes"] / 1e6
+    return run | {"megabytes_per_second": rate}
 
 
 class Probe:

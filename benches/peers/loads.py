@@ -37,7 +37,7 @@ class Load:
         result = run_json([*command, "--topic", topic, *words], f"{system.name}: bench {kind}")[
             "result"
         ]
-        run = {key: result[key] for key in GENERATOR_KEYS}
+        run = {key: result[key] for key in (*GENERATOR_KEYS, "bytes")}
         run["cpu_seconds_per_gigabyte"] = result["broker_cpu_seconds_per_gigabyte"]
         run["cpu_seconds_per_million_records"] = result["broker_cpu_seconds_per_million_records"]
         run["client_cpu_seconds_per_gigabyte"] = result["client_cpu_seconds_per_gigabyte"]

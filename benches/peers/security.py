@@ -34,8 +34,8 @@ from clients import Python
 from loads import Load
 from measuring import TARGET, Broker, Failed, Server, build, environment, is_quiet, progress, spread
 from secured.probes import answers_request
-from secured.stores import Authority
 from systems import KAFKA_JVM, Kafka, System, Tools
+from tls import Tls
 
 Run = dict[str, Any]
 Measure = Callable[[System], Run]
@@ -59,17 +59,8 @@ class Comparison:
         self.load = Load(options.load_core)
         self.rows: list[str] = []
         self.notes: list[str] = []
-        self.authority = Authority(directory / "stores")
-        trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.authority.certificate)}
-        # Both brokers name their only client listener PLAINTEXT; the map decides its protocol.
-        self.tls_settings = trust | {
-            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SSL",
-            "ssl.keystore.type": "PEM",
-            "ssl.keystore.location": str(self.authority.issue("broker", "/CN=broker", ["127.0.0.1"])),
-        }
-        config = directory / "client.properties"
-        config.write_text("security.protocol=SSL\n" + "".join(f"{key}={it}\n" for key, it in trust.items()))
-        self.tls_options = ("--command-config", str(config))
+        self.stores = Tls(directory)
+        self.tls_settings, self.tls_options = self.stores.single_node_settings(), self.stores.client_options
 
     @contextlib.contextmanager
     def running(self, name: str, server: Server, has_tls: bool) -> Iterator[System]:
@@ -205,7 +196,7 @@ class Comparison:
         self.notes.append(f"The storm made {rate} handshakes a second; the broker used {share} of its core.")
 
     def idle(self) -> None:
-        context = ssl.create_default_context(cafile=self.authority.certificate)
+        context = ssl.create_default_context(cafile=self.stores.authority.certificate)
 
         def measure(system: System) -> Run:
             host, port = system.server.address.split(":")

@@ -78,6 +78,15 @@ class Tools:
         run_or_fail(lambda: install(folder, HERE / source, words))
         return program
 
+    def java_program(self, source: str, *jvm: str) -> list[str]:
+        """Compiles a class against Kafka's jars, and returns the command that runs it."""
+        *java, jars = self.java
+        name = Path(source).stem
+        folder = self.target / f"{name}-built"
+        words = ["javac", "-proc:none", "-cp", jars, "-d", str(folder), str(HERE / source)]
+        run_or_fail(lambda: install(folder, HERE / source, words))
+        return [*java, f"{jars}:{folder}", *jvm, name]
+
     def chart_python(self) -> Path:
         """The interpreter of a virtual environment that has matplotlib."""
         venv, manifest = self.target / "charts-venv", HERE / "requirements.txt"
@@ -207,14 +216,19 @@ class System:
 
     numbers = itertools.count(1)
 
+    def servers(self) -> list[Server]:
+        return [self.server]
+
     @contextlib.contextmanager
     def awake(self) -> Iterator[None]:
         """The only time at which it runs: an idle JVM takes some hundredths of a core."""
-        self.server.process.send_signal(signal.SIGCONT)
+        for server in self.servers():
+            server.process.send_signal(signal.SIGCONT)
         try:
             yield
         finally:
-            self.server.process.send_signal(signal.SIGSTOP)
+            for server in self.servers():
+                server.process.send_signal(signal.SIGSTOP)
 
     @contextlib.contextmanager
     def topic(self, partitions: int) -> Iterator[str]:
@@ -249,8 +263,12 @@ class System:
     def drop_page_cache(self) -> None:
         """What was written goes to the disk, and out of the kernel's memory."""
         os.sync()
+        self.drop_clean_pages()
+
+    def drop_clean_pages(self) -> None:
         for path in self.server.directory.rglob("*.log"):
-            with open(path, "rb") as file:
+            # A backlog file is removed once it is written back.
+            with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 

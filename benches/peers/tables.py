@@ -10,6 +10,7 @@ CPU = "cpu_seconds_per_gigabyte"
 MEMORY = "resident_bytes"
 OTHERS = ("kafka", "kafka-flush", "floor", "floor-direct")
 PLAIN = "at least once"
+PARTS = ("start", "consume", "clients", "guarantees")
 
 
 @dataclass
@@ -21,7 +22,7 @@ class Runs:
     failures: list[str]
 
     @staticmethod
-    def read(path: Path) -> "Runs":
+    def read(path: Path, parts: tuple[str, ...] | None = None) -> "Runs":
         runs = Runs({}, {}, [])
         for line in path.read_text(encoding="utf-8").splitlines():
             run = json.loads(line)
@@ -29,6 +30,8 @@ class Runs:
                 runs.environment = run["environment"]
             elif "cores" in run:
                 continue  # of the steady state, which results.py reads
+            elif parts and run["part"] not in parts:
+                continue
             elif "failed" in run:
                 runs.failures.append(f"{run['part']}, {run['cell']}: {run['failed']}")
             else:
@@ -37,14 +40,17 @@ class Runs:
         return runs
 
     def values(self, part: str, cell: str, system: str, key: str) -> list[float]:
-        return [
-            value(run, key) for run in self.by_cell.get((part, cell), {}).get(system, {}).values()
-        ]
+        rounds = self.rounds(part, cell, system).values()
+        return [value(run, key) for run in rounds if key.partition(".")[0] in run]
 
-    def ratios(self, part: str, cell: str, other: str, key: str) -> list[float]:
+    def rounds(self, part: str, cell: str, system: str) -> dict[str, dict]:
+        return self.by_cell.get((part, cell), {}).get(system, {})
+
+    def ratios(
+        self, part: str, cell: str, other: str, key: str, system: str = "ringmain", other_cell: str = ""
+    ) -> list[float]:
         """Ours by the other's, round by round."""
-        systems = self.by_cell.get((part, cell), {})
-        ours, theirs = systems.get("ringmain", {}), systems.get(other, {})
+        ours, theirs = self.rounds(part, cell, system), self.rounds(part, other_cell or cell, other)
         both = [(value(ours[at], key), value(theirs[at], key)) for at in ours if at in theirs]
         return [mine / other for mine, other in both if other > 0]
 
@@ -68,11 +74,12 @@ def median(values: list[float]) -> str:
     return short(statistics.median(values)) if values else "-"
 
 
-def middle(values: list[float]) -> str:
+def middle(values: list[float], digits: int | None = None) -> str:
     """The median, with the lowest and the highest of several."""
+    show = short if digits is None else lambda number: f"{number:,.{digits}f}"
     if len(values) < 2:
-        return median(values)
-    return f"{median(values)} ({short(min(values))} to {short(max(values))})"
+        return show(values[0]) if values else "-"
+    return f"{show(statistics.median(values))} ({show(min(values))} to {show(max(values))})"
 
 
 def short(number: float) -> str:
@@ -187,25 +194,28 @@ def losses(runs: Runs) -> str:
     return "; ".join(lost) or "nothing of what was measured"
 
 
-def markdown(path: Path) -> str:
-    runs = Runs.read(path)
+def heading(runs: Runs) -> str:
     machine, every = runs.environment, runs.all()
-    if not every:
-        return "Failed: " + "; ".join(runs.failures) if runs.failures else ""
     rounds = {run["round"] for run in every}
     disturbed = [run for run in every if "steal_share" in run]
     noise = [
         middle([100 * run[key] for run in disturbed])
         for key in ("steal_share", "foreign_cpu_share")
     ]
-    head = (
+    return (
         f"{machine['date'][:10]}, revision {machine['revision']}, Apache Kafka {machine['kafka']}, "
         f"Linux {machine['kernel']}, {machine['cores']} cores of {machine['processor']}. "
         f"Records of 1 KiB. Medians (lowest to highest) of {len(rounds)} rounds. During a run the "
         f"hypervisor took {noise[0]} % of the machine, and other processes {noise[1]} %."
     )
+
+
+def markdown(path: Path) -> str:
+    runs = Runs.read(path, PARTS)
+    if not runs.all():
+        return "Failed: " + "; ".join(runs.failures) if runs.failures else ""
     found = [targets(runs), throughput(runs), guarantees(runs), starts(runs)]
-    blocks = [[head], *(table for table in found if len(table) > 2)]
+    blocks = [[heading(runs)], *(table for table in found if len(table) > 2)]
     blocks.append([f"Where Kafka as it ships is ahead: {losses(runs)}."])
     if runs.failures:
         blocks.append(["Failed: " + "; ".join(runs.failures)])

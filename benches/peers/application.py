@@ -1,0 +1,82 @@
+"""The parts application and session: Java producers at a fixed rate, with consumers at the tail."""
+
+import contextlib
+import os
+
+from java_clients import TOPIC, JavaClients, Shape
+from lineup import SYSTEMS, Lineup, Variant, counted
+from read_tables import APPLICATION, RECORD_CPU, SESSION, session_cell
+from systems import System
+from tls import Tls
+
+PARTITIONS = 96
+CLIENTS = 4
+RATES = [500, 5000]
+# Low enough for a fetch per record. A consumer that falls behind would make a large session look cheap.
+SESSION_RATES = [50]
+WARM_UP_RUN_SECONDS_MAX = 15
+
+
+def ordinary(lineup: Lineup) -> None:
+    options, variants = lineup.options, lineup.variants(SYSTEMS, [1, 8, 32])
+    shapes = [Shape(PARTITIONS, CLIENTS, rate, is_spread=True) for rate in options.rates or RATES]
+    for protocol in dict.fromkeys(options.protocols):
+        tls = Tls(lineup.directory) if protocol == "tls" else None
+        with contextlib.closing(JavaClients(options, lineup.tools, tls)) as clients:
+            for replicas in options.replicas:
+                setup = f"{counted(replicas, 'replica')}, {'TLS' if tls else 'plain'}"
+                cells = {f"{it.rate:,} records/s, {setup}": it for it in shapes}
+                compare(lineup, APPLICATION, clients, variants, replicas, cells)
+
+
+def session(lineup: Lineup) -> None:
+    """All sessions are on one topic, so that they differ in nothing but their size."""
+    options = lineup.options
+    cells = {
+        session_cell(rate, partitions): Shape(partitions, 1, rate, is_spread=False)
+        for rate in options.rates or SESSION_RATES
+        for partitions in options.session_partitions
+    }
+    with contextlib.closing(JavaClients(options, lineup.tools, None)) as clients:
+        compare(lineup, SESSION, clients, lineup.variants(("ringmain", "baseline"), [1, 8]), 1, cells)
+
+
+def compare(
+    lineup: Lineup,
+    part: str,
+    clients: JavaClients,
+    variants: list[Variant],
+    replicas: int,
+    cells: dict[str, Shape],
+) -> None:
+    with contextlib.ExitStack() as stack:
+        systems = []
+        for variant in variants:
+            with lineup.attempt(part, f"{next(iter(cells))}; preparing {variant.name}"):
+                system = stack.enter_context(lineup.running(variant, replicas, clients.tls))
+                prepare(lineup, clients, system, list(cells.values()))
+                systems.append(system)
+        for cell, shape in cells.items():
+            for system in lineup.turns(systems):
+                with lineup.attempt(part, f"{cell}; {system.name}"), system.awake():
+                    run = clients.run(system, shape, lineup.options.seconds)
+                    shown = f"{run[RECORD_CPU]:.0f} µs a record, p99 {run['latency_ms']['p99']:.0f} ms"
+                    lineup.record(part, cell, system, run, shown)
+                # Kafka's dirty pages are not to be written during the next run.
+                os.sync()
+
+
+def prepare(lineup: Lineup, clients: JavaClients, system: System, shapes: list[Shape]) -> None:
+    heaviest = max(shapes, key=lambda it: (it.partitions, it.rate))
+    with system.awake():
+        system.create_topic(TOPIC, heaviest.partitions)
+        system.write_to_each_partition(TOPIC, heaviest.partitions if heaviest.is_spread else 1)
+        if system.name == "kafka":
+            seconds = min(lineup.options.jvm_warm_up / 7, WARM_UP_RUN_SECONDS_MAX)
+            # The JVM discards compiled code that meets a branch it has never seen taken.
+            for shape in set(shapes) - {heaviest}:
+                clients.run(system, shape, seconds)
+            lineup.warm_jvm(system, lambda: clients.run(system, heaviest, seconds), RECORD_CPU)
+        else:
+            clients.run(system, heaviest, lineup.options.lead_in)
+    os.sync()

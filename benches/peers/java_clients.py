@@ -1,0 +1,97 @@
+"""One measured run of `Application.java`: what each record cost the brokers."""
+
+import argparse
+import dataclasses
+import json
+import signal
+from collections import defaultdict
+
+import jvm
+from measuring import Driven, Machine
+from results import Run
+from systems import System, Tools
+from tls import Tls
+
+TOPIC = "application"
+COUNTERS = {"fsyncs": "flushes_total", "messages": "cross_core_messages_total"}
+JVM = ("-Xms2g", "-Xmx2g", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
+
+
+@dataclasses.dataclass(frozen=True)
+class Shape:
+    """`clients` producers send `rate` records a second in all, and as many consumers divide `partitions`."""
+
+    partitions: int
+    clients: int
+    rate: int
+    # Otherwise all records go to partition 0.
+    is_spread: bool
+
+
+class JavaClients:
+    """One JVM for all runs, so that it stays warm. Only a failed run replaces it."""
+
+    def __init__(self, options: argparse.Namespace, tools: Tools, tls: Tls | None):
+        self.lead_in, self.tls = options.lead_in, tls
+        # The optimizing compiler competes with the clients for their core, but only it uses AES instructions.
+        compiler = () if tls else ("-XX:TieredStopAtLevel=1",)
+        self.command = ["taskset", "-c", options.load_core]
+        self.command += tools.java_program("Application.java", *JVM, *compiler)
+        self.command += [str(tls.client_file)] if tls else []
+        self.load: Driven | None = None
+
+    def run(self, system: System, shape: Shape, seconds: float) -> Run:
+        self.load = self.load or Driven(self.command)
+        try:
+            words = (system.server.address, TOPIC, *dataclasses.astuple(shape))
+            self.load.answer(f"open {' '.join(map(str, words))}\n")
+            self.load.answer(f"send {self.lead_in}\n")
+            run = measure(self.load, system, seconds)
+            self.load.answer("close\n")
+        except BaseException:
+            self.close()
+            raise
+        return run | dataclasses.asdict(shape)
+
+    def close(self) -> None:
+        if self.load:
+            self.load.stop(signal.SIGKILL)
+            self.load = None
+
+
+def measure(load: Driven, system: System, seconds: float) -> Run:
+    # A scrape costs CPU time and wakeups, so it stays outside their readings.
+    before = scraped(system) | process_counters(load, system)
+    machine = Machine.read()
+    run: Run = json.loads(load.answer(f"send {seconds}\n"))
+    machine_after = Machine.read()
+    after = process_counters(load, system) | scraped(system)
+    used = {name: it - before[name] for name, it in after.items()}
+    brokers, clients, compiler = used.pop("brokers"), used.pop("clients"), used.pop("compiler")
+    # It is counted in ticks, and a compiler thread that ends takes its time with it.
+    compiler = min(max(compiler, 0), brokers)
+    used |= {"cpu_us": 1e6 * (brokers - compiler), "fetches": run.pop("fetches")}
+    run |= {f"{name}_per_record": it / run["records"] for name, it in used.items()}
+    run |= {"broker_share": brokers / run["seconds"], "client_share": clients / run["seconds"]}
+    run["compiler_share"] = compiler / brokers
+    return run | machine_after.noise_since(machine, brokers + clients)
+
+
+def scraped(system: System) -> dict[str, float]:
+    """Those of `COUNTERS` that the system has."""
+    sums: dict[str, float] = defaultdict(float)
+    for server in system.servers():
+        metrics = server.metrics()
+        for name, metric in COUNTERS.items():
+            if metric in metrics:
+                sums[name] += sum(metrics[metric])
+    return sums
+
+
+def process_counters(load: Driven, system: System) -> dict[str, float]:
+    servers = system.servers()
+    found = {"brokers": sum(it.cpu_seconds() for it in servers), "clients": load.cpu_seconds()}
+    if system.name == "kafka":
+        return found | {"compiler": sum(jvm.compiler_seconds(it.pid) for it in servers)}
+    # Files and sockets are written through io_uring, which leaves the writes to the cores' eventfds.
+    return found | {"compiler": 0, "wakeups": sum(it.io_counter("syscw") for it in servers)}
