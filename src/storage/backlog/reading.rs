@@ -1,11 +1,13 @@
 //! Finds the runs of a span, through a core's cache of open backlog files and their run tables.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+
+use futures_util::future::{FutureExt, LocalBoxFuture, Shared, WeakShared};
 
 use super::segment::{FindRuns, Piece};
 use super::table::{RunTable, Table};
@@ -24,7 +26,12 @@ struct OpenBacklogFile<F: DiskFile> {
     is_used: Cell<bool>,
 }
 
+/// Yields `None` after an error.
+type Load<F> = LocalBoxFuture<'static, Option<Rc<OpenBacklogFile<F>>>>;
+
 pub(super) struct OpenFiles<F: DiskFile> {
+    /// In progress, by file number.
+    loads: RefCell<BTreeMap<u64, WeakShared<Load<F>>>>,
     /// The least recently used first.
     files: RefCell<VecDeque<Rc<OpenBacklogFile<F>>>>,
 }
@@ -32,6 +39,7 @@ pub(super) struct OpenFiles<F: DiskFile> {
 impl<F: DiskFile> Default for OpenFiles<F> {
     fn default() -> Self {
         Self {
+            loads: RefCell::default(),
             files: RefCell::default(),
         }
     }
@@ -140,7 +148,7 @@ type Located<F> = (Rc<F>, Vec<(u64, u64)>);
 
 impl<D: Disk> CoreBacklog<D> {
     async fn locate(
-        &self,
+        self: &Rc<Self>,
         id: MarkerId,
         file: &Arc<BacklogFile>,
         range: Range<u32>,
@@ -161,11 +169,28 @@ impl<D: Disk> CoreBacklog<D> {
                 })?;
                 return Ok((Rc::clone(&open.file), places));
             }
-            open = Some(self.load(node, file).await?);
+            open = match self.shared_load(file).await {
+                None => Some(self.load(node, file).await?),
+                loaded => loaded,
+            };
         }
     }
 
-    /// Takes no lock, because a fetch is not polled while its client reads nothing. Two readers may load the same table.
+    /// The partitions of a fetch need the same table at the same time. Any of them drives its load: a lock would not
+    /// do, because a reader may not be polled while its peer reads nothing.
+    fn shared_load(self: &Rc<Self>, file: &Arc<BacklogFile>) -> Shared<Load<D::File>> {
+        let mut loads = self.open_files.loads.borrow_mut();
+        loads.retain(|_, it| it.upgrade().is_some_and(|it| it.peek().is_none()));
+        if let Some(load) = loads.get(&file.number).and_then(WeakShared::upgrade) {
+            return load;
+        }
+        let (this, own) = (Rc::clone(self), Arc::clone(file));
+        let load = async move { this.load(this.node()?, &own).await.ok() };
+        let load = load.boxed_local().shared();
+        loads.extend(load.downgrade().map(|it| (file.number, it)));
+        load
+    }
+
     async fn load(
         &self,
         node: &Backlog,

@@ -63,7 +63,8 @@ impl PagedIndex {
     /// Of a rolled segment that ends before `end`. `last` has at least the last entry of its time index.
     pub fn in_files(last: SegmentIndex, stored: Counts, end: Offset) -> Self {
         let ends = match last.max_timestamp {
-            Some((_, offset)) if offset.next() == end => Ends::Sound,
+            // Zeros would pass for the entry of a segment with one record.
+            Some((time, offset)) if time.0 > 0 && offset.next() == end => Ends::Sound,
             _ => Ends::Unconfirmed,
         };
         let mut index = Self::new(last);

@@ -27,6 +27,9 @@ use crate::storage::names::FileKind;
 use crate::storage::{DerivedState, ReadError};
 use pages::{IndexFile, PageError};
 
+/// A longer range without index entries is read whole, and not header by header.
+const HEADER_SCAN_BYTES_MAX: u64 = 4 << 20;
+
 pub(super) enum IndexError {
     /// The reason to rebuild the index.
     Damaged(String),
@@ -121,7 +124,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let id = segment.index_id();
         let compared = self.repairing(segment, |_| self.compare_last_batches(segment));
-        // Where the batches cannot be read the index stands, so that a damaged segment still expires.
         if Box::pin(compared).await.is_ok() {
             segment.index.borrow_mut().ends = Ends::Sound;
         }
@@ -136,9 +138,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .search_index(segment, Target::Position(size_bytes))
             .await?;
         let open = self.open_for_reading(segment).await?;
-        let mut scanner = self.headers(&open, size_bytes);
         let mut position = last.hit.map_or(0, |hit| hit.position);
+        let mut scanner = match size_bytes.saturating_sub(position) > HEADER_SCAN_BYTES_MAX {
+            true => open.walk(size_bytes),
+            false => self.headers(&open, size_bytes),
+        };
         loop {
+            self.check_not_doomed(segment)?;
+            self.state.borrow().check_open_for_reads()?;
             match self.looked_at(segment, scanner.header_at(position).await)? {
                 Found::Batch(batch) if batch.max_timestamp() <= greatest => {
                     position += batch.len() as u64

@@ -232,6 +232,10 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
     fn check_indexed(&self, search: &Search, batch: Located) -> Result<(), IndexError> {
         let interval_bytes = self.log.state.borrow().config.index_interval_bytes;
         let indexed = search.hit.map_or(0, |hit| hit.position);
+        // The index may be from a time when the interval was larger.
+        let index = self.segment.index.borrow();
+        let entries = index.stored.offsets + index.recent.counts().offsets;
+        let interval_bytes = interval_bytes.max(indexed / entries.max(1) as u64);
         let excess_bytes = batch.start.saturating_sub(indexed + UNINDEXED_BYTES_MAX);
         // With a bad batch there can be no better index.
         if search.is_last

@@ -390,7 +390,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
             segments.push_back(segment);
         }
-        self.read_index_ends(&with_indexes).await;
+        self.read_index_ends(&with_indexes, spans).await;
         let scanned: Vec<(Offset, u64)> = self
             .folder
             .logs

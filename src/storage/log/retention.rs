@@ -10,6 +10,7 @@ use crate::base::{Offset, TimestampMs};
 use crate::io::disk::{Disk, DiskFile};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
+use crate::storage::index::paged::Ends;
 
 /// How much of a log is kept; `None` is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -148,6 +149,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             Some((greatest, _)) if greatest.0 >= 0 => greatest,
             _ => self.looked_at(segment, self.last_append(segment).await)?,
         };
+        if segment.index.borrow().ends == Ends::Unconfirmed {
+            // The check has failed, so the segment may have newer records than its index knows.
+            return Ok(greatest.max(self.looked_at(segment, self.last_append(segment).await)?));
+        }
         if is_final {
             segment.greatest_timestamp.set(Some(greatest));
         }

@@ -11,6 +11,7 @@ use crate::io::disk::Disk;
 use crate::storage::batch_view::BatchView;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::ReadError;
+use crate::storage::index::paged::{Ends, PagedIndex};
 
 /// What a search through a file reads at a time, in bytes: it doubles from the first to the second.
 const STRETCH_BYTES_MIN: u64 = 8 << 10;
@@ -57,6 +58,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 return Box::pin(again).await;
             }
             let from = from?;
+            let is_untimed =
+                |it: &PagedIndex| it.ends == Ends::Sound && it.recent.max_timestamp().is_none();
+            if timestamp.0 >= 0 && is_untimed(&segment.index.borrow()) {
+                continue;
+            }
             let end = self.segment_end(&segment.base).min(visible_end);
             let find = async |batch: &BatchView<'_>| match batch.max_timestamp() >= timestamp {
                 true => self.record_in(batch, timestamp, find_record).await,

@@ -157,7 +157,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let backlog = &segment.backlog;
             Some((backlog.marker.get().id()?, backlog.spans.borrow().clone()))
         });
-        let spans = Spans::Inherited(spans.collect());
+        let rolled = segments.iter().zip(segments.iter().skip(1));
+        let saved =
+            rolled.filter(|(it, _)| it.index.borrow().recent.counts() == Default::default());
+        let indexes = saved.map(|(it, next)| (it.base..next.base, it.index.borrow().clone()));
+        let spans = Spans::Inherited(spans.collect(), indexes.collect());
         let recovered = recovery::open(Rc::clone(core), setup, spans, now).await;
         let recovered = recovered.map_err(io::Error::other)?;
         for segment in &segments {

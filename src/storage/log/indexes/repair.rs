@@ -6,6 +6,7 @@ use super::IndexError;
 use super::saving::Purpose;
 use crate::io::disk::{Disk, local_task};
 use crate::io::local::oneshot;
+use crate::storage::error::is_unreadable;
 use crate::storage::index::SegmentIndex;
 use crate::storage::log::LogInner;
 use crate::storage::log::recovery::indexed;
@@ -96,7 +97,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let fault = loop {
             self.check_not_doomed(segment)?;
             self.state.borrow().check_open_for_reads()?;
-            match self.looked_at(segment, scanner.batch_at(position, None).await)? {
+            let found = match scanner.batch_at(position, None).await {
+                Err(error) if is_unreadable(&error) => break error.to_string(),
+                found => self.looked_at(segment, found)?,
+            };
+            match found {
                 // The CRC does not cover the base offset.
                 Found::Batch(batch) if batch.base_offset() < next || batch.last_offset() >= end => {
                     break format!("base offset {} is out of order", batch.base_offset());

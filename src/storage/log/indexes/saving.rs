@@ -9,7 +9,7 @@ use crate::base::Offset;
 use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
 use crate::storage::DerivedState;
 use crate::storage::aborted::encode_aborted;
-use crate::storage::index::paged::Counts;
+use crate::storage::index::paged::{Counts, PagedIndex};
 use crate::storage::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::storage::log::segment::Segment;
 use crate::storage::log::{Condition, CoreStorage, LogInner};
@@ -112,6 +112,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .write_index(segment, segment.size_bytes.get(), end)
             .await;
         if written.is_err() {
+            if let Ok(whole) = Box::pin(self.read_whole_index(segment)).await {
+                segment.change_index(&self.core, |it| *it = PagedIndex::new(whole));
+            }
             let path = |kind| self.dir.join(segment.file_name(kind));
             let mut paths = vec![path(FileKind::TimeIndex)];
             if segment.index.borrow().stored.offsets == 0 {

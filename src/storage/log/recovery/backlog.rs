@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::Recovery;
@@ -11,14 +12,18 @@ use crate::storage::backlog::segment::{SegmentBacklog, marker_name};
 use crate::storage::backlog::{MarkerId, Span};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
+use crate::storage::index::paged::PagedIndex;
 use crate::storage::log::segment::Segment;
 use crate::storage::names::FileKind;
 
 /// Where the spans of a marker come from.
 pub(in crate::storage::log) enum Spans {
     Startup,
-    /// Of a log that is opened again after its truncation.
-    Inherited(HashMap<MarkerId, Vec<Span>>),
+    /// Of a log that is opened again after its truncation. Its saved indexes come along, by their segments' offsets.
+    Inherited(
+        HashMap<MarkerId, Vec<Span>>,
+        HashMap<Range<Offset>, PagedIndex>,
+    ),
 }
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
@@ -29,7 +34,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 continue;
             };
             let spans = match (source, self.core.backlog.node()) {
-                (Spans::Inherited(spans), _) => spans.get(&id).cloned().unwrap_or_default(),
+                (Spans::Inherited(spans, _), _) => spans.get(&id).cloned().unwrap_or_default(),
                 (Spans::Startup, Some(node)) => node.found(id),
                 (Spans::Startup, None) => {
                     let reason = "it has records in the backlog, which was not read";
@@ -101,7 +106,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             return;
         };
         let offered = match source {
-            Spans::Inherited(spans) => spans,
+            Spans::Inherited(spans, _) => spans,
             Spans::Startup => {
                 node.note_opened(self.dir);
                 let markers = self.folder.markers.iter();

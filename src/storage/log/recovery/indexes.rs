@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::backlog::Spans;
 use super::{Recovery, Start, indexed};
 use crate::base::Offset;
 use crate::base::limits::INDEX_READS_AT_A_TIME;
@@ -18,10 +19,14 @@ use crate::storage::names::FileKind;
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Learns the greatest timestamps of rolled segments, given with their ends. An index whose files end badly is
     /// rebuilt at its first use.
-    pub(super) async fn read_index_ends(&self, rolled: &[(Rc<Segment<D::File>>, Offset)]) {
+    pub(super) async fn read_index_ends(
+        &self,
+        rolled: &[(Rc<Segment<D::File>>, Offset)],
+        spans: &Spans,
+    ) {
         for some in rolled.chunks(INDEX_READS_AT_A_TIME) {
             let reads = some.iter().map(|(segment, end)| async move {
-                if let Some(index) = self.index_in_files(segment.base, *end).await {
+                if let Some(index) = self.index_in_files(segment.base, *end, spans).await {
                     segment.change_index(self.core, |it| *it = index);
                 }
             });
@@ -29,22 +34,27 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
     }
 
-    async fn index_in_files(&self, base: Offset, end: Offset) -> Option<PagedIndex> {
+    async fn index_in_files(&self, base: Offset, end: Offset, spans: &Spans) -> Option<PagedIndex> {
         let (offset_bytes, time_bytes) = *self.folder.index_bytes.get(&base)?;
         if !offset_bytes.is_multiple_of(OFFSET_ENTRY_BYTES)
             || !time_bytes.is_multiple_of(TIME_ENTRY_BYTES)
         {
             return None;
         }
+        let stored = Counts {
+            offsets: offset_bytes / OFFSET_ENTRY_BYTES,
+            times: time_bytes / TIME_ENTRY_BYTES,
+        };
+        if let Spans::Inherited(_, indexes) = spans
+            && let Some(known) = indexes.get(&(base..end)).filter(|it| it.stored == stored)
+        {
+            return Some(known.clone());
+        }
         // Two entries, so that zeros are out of order.
         let last_two = time_bytes.saturating_sub(2 * TIME_ENTRY_BYTES)..time_bytes;
         let path = self.path(base, FileKind::TimeIndex);
         let times = self.core.read_index(&path, last_two).await.ok()?;
         let last = SegmentIndex::decode(base, &[], &times, 0, end).ok()?;
-        let stored = Counts {
-            offsets: offset_bytes / OFFSET_ENTRY_BYTES,
-            times: time_bytes / TIME_ENTRY_BYTES,
-        };
         Some(PagedIndex::in_files(last, stored, end))
     }
 

@@ -124,6 +124,24 @@ fn a_reader_needs_one_page_and_two_headers_and_then_one_header_for_each_range() 
 }
 
 #[test]
+fn an_index_with_a_larger_interval_than_the_present_one_is_not_rebuilt() {
+    live(BUDGET_BYTES, async |life| {
+        let log = filled(life, 10_000, 0).await;
+        let dense = log.config();
+        log.set_config(LogConfig {
+            index_interval_bytes: 1_000 * BATCH_BYTES,
+            ..dense.clone()
+        });
+        add(&log, 10_001).await;
+        log.set_config(dense);
+        let log = reopened(life, log).await;
+        let read = log.read_records(Offset(9_990), 1, log.log_end_offset(), true);
+        // The 31 blocks behind the last entry. The segment has 313.
+        assert!(blocks_read(life, read).await < 40);
+    });
+}
+
+#[test]
 fn readers_that_evict_each_others_pages_still_read_little() {
     live(0, async |life| {
         let log = reopened(life, filled(life, 3_000, 18_001).await).await;
