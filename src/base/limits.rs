@@ -50,15 +50,15 @@ pub const FILE_READ_BYTES: usize = 512 * 1024;
 pub const FILE_READ_BYTES_SPARING: usize = 64 * 1024;
 
 /// Direct reads that one response has started and not sent: reads of 20 KiB need this depth for the device's rate.
-pub(crate) const READS_PER_REPLY_MAX: usize = 48;
+pub(crate) const READS_PER_REPLY_MAX: usize = 96;
 
 /// Their memory, in bytes, until it is written to the socket; and the same where replies of the core have too
 /// much memory already.
-pub(crate) const READ_AHEAD_BYTES_MAX: usize = 3 * FILE_READ_BYTES;
+pub(crate) const READ_AHEAD_BYTES_MAX: usize = 8 * FILE_READ_BYTES;
 pub(crate) const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
 
 /// Direct reads in flight for all clients of a core, so that writes find room in its ring. Further ones wait.
-pub(crate) const REPLY_READS_PER_CORE_MAX: usize = 96;
+pub(crate) const REPLY_READS_PER_CORE_MAX: usize = 112;
 
 /// A stretch of a segment of at least so many bytes is spliced to the socket; below it a direct read
 /// and a copy cost less than the pipe's system calls.
@@ -73,6 +73,9 @@ pub const PIPE_BYTES: usize = 1 << 20;
 
 /// Pipes of one reply: one is filled while the other drains.
 pub const PIPES_PER_REPLY_MAX: usize = 2;
+
+/// The same for a reply with several ranges, while pipes are plenty: the disk needs this depth for its rate.
+pub(crate) const PIPES_PER_WIDE_REPLY_MAX: usize = 8;
 
 /// Pipes of an executor and of the process. `fs.pipe-user-pages-soft` gives a user 64 MiB for all
 /// pipes of all processes; we take half at most. Beyond it replies are read and copied.
@@ -130,14 +133,23 @@ pub const UNSENT_REPLY_BYTES_PER_CORE_MAX: usize = 256 << 20;
 /// What a fetch brings at most, in bytes, while the core holds too many unsent replies.
 pub const FETCH_BYTES_OVER_LIMIT: usize = 256 << 10;
 
-/// The same where it ends: no request of the core starts, and the connections with unsent replies on which
-/// nothing moved for the longest time are closed, until there is less.
+/// It shrinks to this as the memory for records runs out. Then fetches wait.
+pub(crate) const FETCH_BYTES_SCARCE: usize = 16 << 10;
+
+/// The bounds of what the kernel, and again TLS, may hold of one connection's responses before it can send them.
+pub(crate) const SEND_QUEUE_BYTES_MIN: usize = 32 << 10;
+pub(crate) const SEND_QUEUE_BYTES_MAX: usize = 4 << 20;
+
+/// With so many bytes of unsent replies no request of the core starts, and connections that have stopped reading are
+/// closed. The records of fetches take at most three quarters of it.
 pub const UNSENT_REPLY_BYTES_PER_CORE_END: usize = 2 * UNSENT_REPLY_BYTES_PER_CORE_MAX;
 
 /// Replies of one connection that are ready are sent together until they are so many bytes.
 pub const GATHERED_REPLY_BYTES_MAX: u64 = 64 << 10;
 
 const _: () = assert!(PIPES_PER_PROCESS_MAX * PIPE_BYTES <= (16_384 / 2) * DISK_BLOCK_BYTES);
+// One response on a disk that hangs must leave reads for the other disks.
+const _: () = assert!(READS_PER_REPLY_MAX < REPLY_READS_PER_CORE_MAX);
 const _: () = assert!(PIPES_PER_REPLY_MAX <= PIPES_PER_EXECUTOR_MAX);
 const _: () = assert!(UNSENT_REPLY_BYTES_MAX <= UNSENT_REPLY_BYTES_PER_CORE_MAX);
 const _: () = assert!(SOCKET_READ_BYTES_MIN <= SOCKET_READ_BYTES_MAX);
@@ -189,9 +201,10 @@ pub(crate) const REFUSED_PRODUCERS_PER_CORE_MAX: usize = 65_536;
 /// Beyond it the tracking starts over, and they are sent a moment later.
 pub(crate) const REDIRECTED_CONNECTIONS_MAX: usize = 65_536;
 
-/// Partitions remembered by all fetch sessions of a shard, about 200 bytes each. Beyond it a full
+/// Partitions remembered by all fetch sessions of a shard, about 300 bytes each. Beyond it a full
 /// fetch gets no session, and a session that grows is closed (FETCH_SESSION_ID_NOT_FOUND): both
-/// kinds of clients go on with full fetches.
+/// kinds of clients go on with full fetches. Connections remember up to as many for those; beyond
+/// that, each fetch asks all its owners.
 pub const FETCH_SESSION_PARTITIONS_PER_SHARD_MAX: usize = 100_000;
 
 /// Partitions that a shard opens or closes at the same time: enough to keep the disk busy with
@@ -247,7 +260,7 @@ pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 /// SHARE_SESSION_LIMIT_REACHED.
 pub(crate) const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;
 
-/// Partitions in one share session, with the same error. Each of its fetches looks at all of them, however small it is.
+/// Partitions in one share session, with the same error.
 pub(crate) const SHARE_SESSION_SIZE_MAX: usize = 20_000;
 
 /// Memory for the configs of all groups, in bytes: they stay until they are deleted, with or without

@@ -21,12 +21,11 @@ use super::quotas::{check_filter, refuse_describe};
 use super::reassignments::{alter_response, wanted};
 use super::replicas::{election_response, wanted_elections};
 use super::security_changes::Refusal;
+use crate::base::limits::FETCH_BYTES_OVER_LIMIT;
 use crate::cluster::ControllerErrorKind;
 use crate::cluster::controller::elect_leaders::{ElectionResult, decide};
 use crate::cluster::controller::reassign;
-use crate::net::usage::ConnectionUsage;
-use crate::net::{ConnectionContext, Frame};
-use crate::observability::request_trace::RequestTrace;
+use crate::net::{ConnectionContext, ConnectionUnsent, Frame};
 use crate::protocol::fetch::FetchRequest;
 use crate::protocol::frame::RequestHeader;
 use crate::security::ANONYMOUS;
@@ -47,8 +46,20 @@ pub async fn fetch(
     bytes_max: usize,
 ) -> BrokerOutcome {
     let caller = anonymous(&broker, ApiKey::Fetch);
-    let (trace, usage) = (RequestTrace::default(), ConnectionUsage::default());
-    super::fetch::handle(broker, &caller, header, request, bytes_max, &trace, &usage).await
+    let charge = ConnectionUnsent::new(Rc::clone(broker.shard.unsent())).charge();
+    super::fetch::start(broker, caller, header, request, bytes_max, Rc::new(charge)).await
+}
+
+/// The most records that a request gets, in bytes, a first batch apart; little while the core holds
+/// too many unsent replies.
+#[deprecated(note = "a fetch reserves its memory when it reads")]
+pub fn response_bytes_max(broker: &Broker, request: &FetchRequest, is_core_over: bool) -> usize {
+    let limit = match is_core_over {
+        true => FETCH_BYTES_OVER_LIMIT,
+        false => broker.shard.unsent().full_bytes() / 4,
+    };
+    let caller = anonymous(broker, ApiKey::Fetch);
+    super::fetch::bytes_max(broker, &caller, request.max_bytes).min(limit)
 }
 
 #[deprecated(note = "use `dispatch`, which passes the caller's principal")]

@@ -12,12 +12,12 @@ use kafka_protocol::messages::{ApiKey, BrokerId};
 use super::Broker;
 use super::context::RequestContext;
 use super::errors::ResponseError;
-use super::fetch::Found;
+use super::fetch::Part;
 use crate::base::limits::REDIRECTED_CONNECTIONS_MAX;
 use crate::base::time::monotonic_now;
 use crate::base::{NodeId, TopicId};
 use crate::partition::redirection::{Redirection, successor_at};
-use crate::shard::messages::{PartitionKey, ReadItem};
+use crate::shard::messages::PartitionKey;
 use crate::shard::reads::CountedRead;
 
 /// A connection's state is dropped after one to two times this without a request.
@@ -120,15 +120,11 @@ impl Broker {
 }
 
 /// A leader that is cut off gets no further records, so a consumer at the end of its log should look for another.
-pub(super) fn refuse_cut_off(
-    broker: &Broker,
-    redirection: &mut Redirection,
-    places: &[Result<ReadItem, ResponseError>],
-    found: &mut [Found],
-) {
+pub(super) fn refuse_cut_off(broker: &Broker, redirection: &mut Redirection, parts: &mut [Part]) {
     let mut refuses_at_end = None;
-    for (place, found) in places.iter().zip(found) {
-        let Some(item) = place.ok().filter(|it| broker.shard.is_cut_off(it.key)) else {
+    for part in parts {
+        let item = part.item.filter(|it| broker.shard.is_cut_off(it.key));
+        let Some((item, found)) = item.zip(part.found.as_mut()) else {
             continue;
         };
         let is_refused = match &*found {

@@ -222,24 +222,18 @@ impl BrokerService {
         match FetchRequest::decode(body, header.api_version) {
             Ok(request) => {
                 let (broker, charge) = (Rc::clone(&self.0), Rc::clone(charge));
-                let bytes_max = fetch::response_bytes_max(&broker, &request, charge.is_core_over());
+                let bytes_max = fetch::bytes_max(&broker, &context, request.max_bytes);
                 charge.expect(bytes_max);
-                let task = executor::spawn_local(async move {
-                    let trace = charge.trace();
-                    let fetching = pin!(fetch::handle(
-                        broker,
-                        &context,
-                        header,
-                        request,
-                        bytes_max,
-                        trace,
-                        charge.usage()
-                    ));
-                    let outcome = match &context.meter {
+                let (meter, own) = (context.meter.clone(), Rc::clone(&charge));
+                let fetching = Box::pin(fetch::start(
+                    broker, context, header, request, bytes_max, own,
+                ));
+                let task = executor::spawn_unboxed(async move {
+                    let outcome = match meter {
                         None => fetching.await,
                         Some(meter) => meter.timed(fetching).await,
                     };
-                    trace.ready();
+                    charge.trace().ready();
                     if let Outcome::Reply(reply) = &outcome {
                         // From now on, not only when its turn to be sent has come.
                         charge.settle(reply.memory_bytes());

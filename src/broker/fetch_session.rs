@@ -19,17 +19,21 @@
 //!
 //! Pure: the clock's reading and the random numbers are passed in.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::base::limits::FETCH_SESSION_PARTITIONS_PER_SHARD_MAX;
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
 
 mod cache;
+mod compat;
 #[cfg(test)]
+#[allow(deprecated)]
 mod tests;
 
-use cache::Session;
+pub(super) use cache::Session;
+#[allow(deprecated)]
+pub use compat::{FetchAnswer, FetchContext};
 
 /// The id of "no session".
 pub const NO_SESSION: i32 = 0;
@@ -39,7 +43,7 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 
 /// From this version on, Fetch names topics by their ids.
-const TOPIC_ID_VERSION_MIN: i16 = 13;
+pub(super) const TOPIC_ID_VERSION_MIN: i16 = 13;
 
 /// How long an unused session is safe from being evicted for a new one, and how long a used one
 /// is safe from a larger one (Kafka's `FETCH_SESSION_EVICTION_MS`), in milliseconds.
@@ -95,37 +99,28 @@ pub enum SessionError {
     TopicIdError,
 }
 
-/// A request that was accepted: fetch `partitions` in this order, then call
-/// [`finish`](FetchSessionCache::finish).
+/// A request that was accepted, until it is [closed](FetchSessionCache::close).
 #[derive(Debug)]
-pub struct FetchContext {
-    kind: Kind,
-    pub partitions: Vec<FetchPartition>,
-}
-
-impl FetchContext {
-    /// Whether partitions with nothing to say are left out of the answer.
-    pub fn is_incremental(&self) -> bool {
-        matches!(self.kind, Kind::Incremental { .. })
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Sessionless,
+pub(super) enum OpenFetch {
     Full {
-        privileged: bool,
-        uses_topic_ids: bool,
+        session: Box<Session>,
+        wants_id: bool,
     },
     Incremental {
         session_id: i32,
         /// What the session expects next, unless another request came in between.
         next_epoch: i32,
-        uses_topic_ids: bool,
     },
 }
 
-/// What was found for one partition of the context.
+impl OpenFetch {
+    /// Whether partitions with nothing to say are left out of the response.
+    pub fn is_incremental(&self) -> bool {
+        matches!(self, Self::Incremental { .. })
+    }
+}
+
+/// What was found for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FetchOutcome {
     pub high_watermark: Offset,
@@ -136,15 +131,6 @@ pub struct FetchOutcome {
     pub has_preferred_replica: bool,
     /// The follower must truncate (KIP-595).
     pub has_diverging_epoch: bool,
-}
-
-/// How to answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FetchAnswer {
-    /// The id for the response; 0 for none.
-    pub session_id: i32,
-    /// For each partition of the context, whether the response names it.
-    pub included: Vec<bool>,
 }
 
 /// A partition within a session: by id or by name, never both.
@@ -262,41 +248,37 @@ impl FetchSessionCache {
         Some(ids)
     }
 
-    /// Judges a request and says which partitions to fetch. The session, if there is one, takes
-    /// over the request's offsets at once: whatever is answered, the newest request counts.
-    ///
-    /// # Errors
-    /// The request is refused as a whole.
-    pub fn begin(
+    /// Judges a request. The session, if there is one, takes over the request's offsets at once: whatever is answered,
+    /// the newest request counts. A full request continues from what its connection has `kept` of the last one.
+    pub(super) fn open(
         &mut self,
         request: FetchRequestView,
+        kept: impl FnOnce() -> Option<Box<Session>>,
         now: TimestampMs,
-    ) -> Result<FetchContext, SessionError> {
+    ) -> Result<OpenFetch, SessionError> {
         let uses_topic_ids = request.version >= TOPIC_ID_VERSION_MIN;
-        if request.session_epoch != INITIAL_EPOCH && request.session_epoch != FINAL_EPOCH {
-            return self.begin_incremental(request, uses_topic_ids, now);
+        if ![INITIAL_EPOCH, FINAL_EPOCH].contains(&request.session_epoch)
+            && let Some(open) = self.open_incremental(&request, uses_topic_ids, now)?
+        {
+            return Ok(open);
         }
         self.remove(request.session_id);
-        let kind = if request.session_epoch == FINAL_EPOCH {
-            Kind::Sessionless
-        } else {
-            Kind::Full {
-                privileged: request.from_follower,
-                uses_topic_ids,
-            }
-        };
-        Ok(FetchContext {
-            kind,
-            partitions: without_repeats(request.partitions, uses_topic_ids),
-        })
+        let kept = kept().filter(|it| it.uses_topic_ids == uses_topic_ids);
+        let mut session = kept.unwrap_or_else(|| Box::new(Session::new(uses_topic_ids, now)));
+        session.privileged = request.from_follower;
+        session.replace_all(request.partitions);
+        session.shrink();
+        let wants_id = request.session_epoch == INITIAL_EPOCH;
+        Ok(OpenFetch::Full { session, wants_id })
     }
 
-    fn begin_incremental(
+    /// `None` if the request leaves the session empty, which ends it.
+    fn open_incremental(
         &mut self,
-        request: FetchRequestView,
+        request: &FetchRequestView,
         uses_topic_ids: bool,
         now: TimestampMs,
-    ) -> Result<FetchContext, SessionError> {
+    ) -> Result<Option<OpenFetch>, SessionError> {
         let session_id = request.session_id;
         let session = self
             .sessions
@@ -309,9 +291,10 @@ impl FetchSessionCache {
             return Err(SessionError::TopicIdError);
         }
 
+        session.watch.subscriber().interrupt();
         let size_before = session.len();
         for partition in &request.partitions {
-            session.put(partition);
+            session.put(partition.clone());
         }
         for forgotten in &request.forgotten {
             session.forget(forgotten);
@@ -320,11 +303,7 @@ impl FetchSessionCache {
         self.partitions = self.partitions + size - size_before;
 
         if size == 0 {
-            self.remove(session_id);
-            return Ok(FetchContext {
-                kind: Kind::Sessionless,
-                partitions: without_repeats(request.partitions, uses_topic_ids),
-            });
+            return Ok(None);
         }
         if size > size_before && self.partitions > self.partitions_max {
             self.remove(session_id);
@@ -333,103 +312,55 @@ impl FetchSessionCache {
         session.last_used = now;
         session.cached_size = size;
         session.epoch = next_epoch(session.epoch);
-        Ok(FetchContext {
-            kind: Kind::Incremental {
-                session_id,
-                next_epoch: session.epoch,
-                uses_topic_ids,
-            },
-            partitions: session.requests(),
-        })
+        session.shrink();
+        Ok(Some(OpenFetch::Incremental {
+            session_id,
+            next_epoch: session.epoch,
+        }))
     }
 
-    /// Turns what was found, one outcome for each partition of the context and in its order, into
-    /// the answer; a full request gets its session here. `random` draws numbers for its id.
-    ///
-    /// # Errors
-    /// `InvalidEpoch` when another request used the session in between, `IdNotFound` when it is
-    /// gone.
-    pub fn finish(
-        &mut self,
-        context: FetchContext,
-        outcomes: &[FetchOutcome],
-        now: TimestampMs,
-        random: impl FnMut() -> u32,
-    ) -> Result<FetchAnswer, SessionError> {
-        assert!(
-            outcomes.len() == context.partitions.len(),
-            "one outcome for each partition"
-        );
-        let all = vec![true; outcomes.len()];
-        match context.kind {
-            Kind::Sessionless => Ok(FetchAnswer {
-                session_id: NO_SESSION,
-                included: all,
-            }),
-            Kind::Full {
-                privileged,
-                uses_topic_ids,
-            } => {
-                let mut session = Session::new(privileged, uses_topic_ids, now);
-                for (request, outcome) in context.partitions.iter().zip(outcomes) {
-                    session.put(request);
-                    let key = PartitionKey::of(uses_topic_ids, request);
-                    session.note_full_answer(&key, outcome);
-                }
-                Ok(FetchAnswer {
-                    session_id: self.admit(session, now, random),
-                    included: all,
-                })
-            }
-            Kind::Incremental {
+    /// Fails with `InvalidEpoch` when another request has used the session since, and `IdNotFound` when it is gone.
+    pub(super) fn session_of<'a>(
+        &'a mut self,
+        fetch: &'a mut OpenFetch,
+    ) -> Result<&'a mut Session, SessionError> {
+        match fetch {
+            OpenFetch::Full { session, .. } => Ok(session),
+            OpenFetch::Incremental {
                 session_id,
                 next_epoch,
-                uses_topic_ids,
-            } => {
-                let session = self
-                    .sessions
-                    .get_mut(&session_id)
-                    .ok_or(SessionError::IdNotFound)?;
-                if session.epoch != next_epoch {
-                    return Err(SessionError::InvalidEpoch);
-                }
-                let included = context
-                    .partitions
-                    .iter()
-                    .zip(outcomes)
-                    .map(|(request, outcome)| {
-                        session.answer(&PartitionKey::of(uses_topic_ids, request), outcome)
-                    })
-                    .collect();
-                Ok(FetchAnswer {
-                    session_id,
-                    included,
-                })
-            }
+            } => match self.sessions.get_mut(session_id) {
+                Some(session) if session.epoch == *next_epoch => Ok(session),
+                Some(_) => Err(SessionError::InvalidEpoch),
+                None => Err(SessionError::IdNotFound),
+            },
         }
     }
 
-    /// Gives the session a place and an id, or neither (0).
-    fn admit(
+    /// Returns the id for the response. A full request gets its id here, drawn by `random`; without one, its session
+    /// is returned.
+    pub(super) fn close(
         &mut self,
-        mut session: Session,
+        fetch: OpenFetch,
         now: TimestampMs,
         random: impl FnMut() -> u32,
-    ) -> i32 {
-        let size = session.len();
-        if self.slots == 0 || self.partitions + size > self.partitions_max {
-            return NO_SESSION;
-        }
-        if self.sessions.len() >= self.slots && !self.evict_for(&session, now) {
-            return NO_SESSION;
-        }
-        let Some(id) = self.free_id(random) else {
-            return NO_SESSION;
+    ) -> (i32, Option<Box<Session>>) {
+        let (mut session, wants_id) = match fetch {
+            OpenFetch::Incremental { session_id, .. } => return (session_id, None),
+            OpenFetch::Full { session, wants_id } => (session, wants_id),
         };
-        session.cached_size = size;
+        let size = session.len();
+        let is_admitted = wants_id
+            && self.slots > 0
+            && self.partitions + size <= self.partitions_max
+            && (self.sessions.len() < self.slots || self.evict_for(&session, now));
+        let Some(id) = is_admitted.then(|| self.free_id(random)).flatten() else {
+            return (NO_SESSION, Some(session));
+        };
+        (session.created, session.last_used, session.cached_size) = (now, now, size);
         self.partitions += size;
-        self.sessions.insert(id, session);
-        id
+        self.sessions.insert(id, *session);
+        (id, None)
     }
 
     /// Makes room for a new session by Kafka's rules: the longest unused session goes if it was
@@ -472,6 +403,7 @@ impl FetchSessionCache {
     fn remove(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.partitions -= session.len();
+        session.watch.subscriber().interrupt();
         Some(session)
     }
 
@@ -490,20 +422,4 @@ impl FetchSessionCache {
 /// 0 → 1 → 2 → … → 2^31-1 → 1.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
-}
-
-/// A partition named twice counts once, where it stood first, with what was said last.
-fn without_repeats(partitions: Vec<FetchPartition>, uses_topic_ids: bool) -> Vec<FetchPartition> {
-    let mut places: HashMap<PartitionKey, usize> = HashMap::with_capacity(partitions.len());
-    let mut kept: Vec<FetchPartition> = Vec::with_capacity(partitions.len());
-    for partition in partitions {
-        let place = *places
-            .entry(PartitionKey::of(uses_topic_ids, &partition))
-            .or_insert(kept.len());
-        match kept.get_mut(place) {
-            Some(earlier) => *earlier = partition,
-            None => kept.push(partition),
-        }
-    }
-    kept
 }

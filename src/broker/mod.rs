@@ -49,7 +49,7 @@ mod view;
 
 mod compat;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -82,6 +82,8 @@ pub struct Broker {
     /// Those of the last request.
     rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
+    /// The partitions that this core's connections remember for fetches without a session.
+    kept_partitions: Rc<Cell<usize>>,
     producer_ids: Rc<ProducerIds>,
     early_batches: EarlyBatches,
     redirections: cut_off::Redirections,
@@ -104,6 +106,7 @@ impl Broker {
             link_calls: None,
             listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
+            kept_partitions: Rc::default(),
             producer_ids: Rc::default(),
             early_batches: Default::default(),
             redirections: Default::default(),
@@ -127,6 +130,7 @@ impl Broker {
             authorizer: self.authorizer.clone(),
             rules: RefCell::default(),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
+            kept_partitions: Rc::clone(&self.kept_partitions),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),
             redirections: Default::default(),

@@ -134,7 +134,23 @@ impl BlockPool {
 /// Blocks in huge pages that their owner may write again.
 pub(crate) struct HugeBlocks(PooledBlocks);
 
+thread_local! {
+    /// For the direct reads of responses.
+    static READ_POOL: BlockPool = BlockPool::new(8 << 20);
+}
+
+/// See [`BlockPool::trim`].
+pub(crate) fn trim_read_pool() {
+    READ_POOL.with(BlockPool::trim);
+}
+
 impl HugeBlocks {
+    /// As [`Self::new`], from a pool of its own, and from two blocks on.
+    pub fn for_read(len: usize) -> Option<Self> {
+        let count = Some(len / DISK_BLOCK_BYTES).filter(|it| *it > 1)?;
+        READ_POOL.with(|pool| pool.take(count)).map(Self)
+    }
+
     /// `len` is whole blocks. `None` where the thread's pool has no room.
     pub fn new(len: usize) -> Option<Self> {
         /// The commit groups of both lanes.
@@ -375,7 +391,7 @@ impl Region {
     fn new(bytes_max: usize) -> Option<Arc<Self>> {
         let len = bytes_max.checked_next_multiple_of(HUGE_PAGE_BYTES)?;
         let count = u32::try_from(len / DISK_BLOCK_BYTES).ok()?;
-        // Each takes so many blocks at least and leaves at most one gap behind it.
+        // Each leaves at most one gap behind it. Of smaller ones than this, the region refuses some while it has room.
         let allocations_max = 2 * count / (POOLED_BYTES_MIN / DISK_BLOCK_BYTES) as u32 + 2;
         let mapped_bytes = len.checked_add(HUGE_PAGE_BYTES)?;
         let access = ProtFlags::READ | ProtFlags::WRITE;

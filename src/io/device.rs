@@ -31,6 +31,7 @@ use std::time::{Duration, SystemTime};
 use rustix::io::Errno;
 
 use super::error::errno_of;
+use super::pace::DiskPace;
 use super::real_disk::FreeSpaceThread;
 pub(super) use descriptor::Descriptor;
 use descriptor::OpenDescriptors;
@@ -56,6 +57,7 @@ pub(crate) struct Device {
     descriptors: OpenDescriptors,
     closer: OnceLock<Option<Sender<OwnedFd>>>,
     pub(super) free_space: FreeSpaceThread,
+    pub(super) pace: DiskPace,
 }
 
 impl Device {
@@ -77,6 +79,7 @@ impl Device {
             descriptors: OpenDescriptors::default(),
             closer: OnceLock::new(),
             free_space: FreeSpaceThread::new(),
+            pace: DiskPace::default(),
         })
     }
 

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::executor;
+use super::pace::ReadThrottle;
 use super::splice::SpliceSource;
 use crate::base::TimestampMs;
 
@@ -206,6 +207,10 @@ pub trait DiskFile: 'static {
     fn share(&self) -> io::Result<Self::Shared>;
     /// What the kernel can splice the file from; nothing where it cannot.
     fn splice_source(shared: &Self::Shared) -> Option<SpliceSource>;
+    #[doc(hidden)]
+    fn read_throttle(_shared: &Self::Shared) -> ReadThrottle {
+        ReadThrottle::default()
+    }
     /// The handle, brought to this executor.
     fn from_shared(shared: &Self::Shared) -> io::Result<Self>
     where

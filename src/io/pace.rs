@@ -8,17 +8,22 @@
 //!   it was used for a second without that           5 % more, and 2 % more each time
 //! ```
 //!
-//! Where more is written than read, it is not halved. Without such writes nobody is held up. All cores share
-//! one rate, as they share the device.
+//! Where more is written than read, it is not halved. Without such writes nobody is held up. Each disk has
+//! one rate, which all cores share.
 
-use std::sync::{Mutex, TryLockError};
+use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
+use super::device::Device;
 use super::executor;
 use crate::base::limits::SPLICED_BYTES_MIN;
 
+mod compat;
 #[cfg(test)]
 mod tests;
+
+#[allow(deprecated)]
+pub use compat::{before_read, flushed, written};
 
 /// Writes that took longer than twice the usual time, by so much in sum within a window, mean that the
 /// device is at its limit.
@@ -41,38 +46,69 @@ const RATE_MIN: f64 = 64e6;
 const GROWTH_MIN: f64 = 1.05;
 const GROWTH_STEP: f64 = 0.02;
 
-/// The process's.
-static PACE: Mutex<Option<Pace>> = Mutex::new(None);
+/// That of a node with one disk, which has no [`Device`].
+static ONLY_DISK: DiskPace = DiskPace(Mutex::new(None));
 
-/// Resolves when so many bytes may be read for a reply.
-pub async fn before_read(bytes: usize) {
-    let delay = tell(|pace, now| pace.read(now, bytes)).unwrap_or_default();
-    if !delay.is_zero() {
-        executor::sleep(delay).await;
+/// The throttle of a file's disk.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct ReadThrottle(pub(super) Option<Arc<Device>>);
+
+impl ReadThrottle {
+    pub(crate) async fn before_read(&self, bytes: usize) {
+        DiskPace::of(self.0.as_ref()).before_read(bytes).await;
     }
 }
 
-/// So many bytes were written, flushed or not.
-pub fn written(bytes: usize) {
-    tell(|pace, now| pace.written(now, bytes));
-}
-
-/// A write of so many bytes took so long with its flush.
-pub fn flushed(bytes: usize, took: Duration) {
-    if bytes <= SMALL_WRITE_BYTES_MAX {
-        tell(|pace, now| pace.flushed(now, took));
+impl PartialEq for ReadThrottle {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
     }
 }
 
-/// No core waits for another one: where that has the lock, one event is not counted.
-fn tell<T>(event: impl FnOnce(&mut Pace, Instant) -> T) -> Option<T> {
-    let mut pace = match PACE.try_lock() {
-        Ok(pace) => pace,
-        Err(TryLockError::Poisoned(pace)) => pace.into_inner(),
-        Err(TryLockError::WouldBlock) => return None,
-    };
-    let now = Instant::now();
-    Some(event(pace.get_or_insert_with(|| Pace::new(now)), now))
+#[derive(Debug, Default)]
+pub(super) struct DiskPace(Mutex<Option<Pace>>);
+
+impl DiskPace {
+    pub fn of(device: Option<&Arc<Device>>) -> &Self {
+        device.map_or(&ONLY_DISK, |it| &it.pace)
+    }
+
+    /// Resolves when so many bytes may be read for a reply.
+    pub async fn before_read(&self, bytes: usize) {
+        let delay = self.tell(|pace, now| pace.read(now, bytes));
+        if let Some(delay) = delay.filter(|it| !it.is_zero()) {
+            executor::sleep(delay).await;
+        }
+    }
+
+    /// Whether small durable writes compete with the reads.
+    pub fn is_throttling(&self) -> bool {
+        self.tell(|pace, now| pace.is_throttling(now)) != Some(false)
+    }
+
+    /// So many bytes were written, flushed or not.
+    pub fn written(&self, bytes: usize) {
+        self.tell(|pace, now| pace.written(now, bytes));
+    }
+
+    /// A write of so many bytes took so long with its flush.
+    pub fn flushed(&self, bytes: usize, took: Duration) {
+        if bytes <= SMALL_WRITE_BYTES_MAX {
+            self.tell(|pace, now| pace.flushed(now, took));
+        }
+    }
+
+    /// No core waits for another one: where that has the lock, one event is not counted.
+    fn tell<T>(&self, event: impl FnOnce(&mut Pace, Instant) -> T) -> Option<T> {
+        let mut pace = match self.0.try_lock() {
+            Ok(pace) => pace,
+            Err(TryLockError::Poisoned(pace)) => pace.into_inner(),
+            Err(TryLockError::WouldBlock) => return None,
+        };
+        let now = Instant::now();
+        Some(event(pace.get_or_insert_with(|| Pace::new(now)), now))
+    }
 }
 
 #[derive(Debug)]
@@ -133,10 +169,14 @@ impl Pace {
         }
     }
 
+    fn is_throttling(&self, now: Instant) -> bool {
+        self.last_flush.is_some_and(|last| now <= last + WINDOW)
+    }
+
     fn read(&mut self, now: Instant, bytes: usize) -> Duration {
         self.look_back(now);
         self.window.read_bytes += bytes;
-        if self.last_flush.is_none_or(|last| now > last + WINDOW) {
+        if !self.is_throttling(now) {
             return Duration::ZERO;
         }
         let begin = self.read_until.max(now);

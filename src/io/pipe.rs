@@ -62,6 +62,13 @@ impl Pipe {
         idle.or_else(Self::open)
     }
 
+    /// Whether half of this executor's pipes are free, and a quarter of the process's.
+    pub(super) fn are_plenty() -> bool {
+        let idle = IDLE.with_borrow(Vec::len);
+        PIPES_OF_EXECUTOR.get() - idle < PIPES_PER_EXECUTOR_MAX / 2
+            && PIPES_OF_PROCESS.load(Ordering::Relaxed) - idle < PIPES_PER_PROCESS_MAX / 4 * 3
+    }
+
     fn open() -> Option<Self> {
         let share = Share::take()?;
         // Where the pipe is full, a splice in the ring is to wait and not to fail.

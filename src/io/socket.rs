@@ -161,6 +161,9 @@ pub struct Socket {
     is_shut_down: Cell<bool>,
     /// Bytes that had come and were not read when somebody last looked.
     unread: Cell<u64>,
+    send_queue_bytes: Cell<usize>,
+    /// While the writer waits for room: the bytes in the kernel's queue at the last look, and since when.
+    blocked: Cell<Option<(Option<libc::c_int>, Instant)>>,
 }
 
 impl Socket {
@@ -227,6 +230,8 @@ impl Socket {
             expects_more: Cell::new(false),
             is_shut_down: Cell::new(false),
             unread: Cell::new(0),
+            send_queue_bytes: Cell::new(usize::MAX),
+            blocked: Cell::new(None),
         })
     }
 
@@ -297,16 +302,50 @@ impl Socket {
     pub(crate) fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
         self.expects_more.set(bytes > 1);
         let bytes = bytes.saturating_sub(buffered).max(1);
-        if self.low_water.replace(bytes) == bytes {
-            return;
+        if self.low_water.replace(bytes) != bytes {
+            self.advise(libc::SOL_SOCKET, libc::SO_RCVLOWAT, bytes);
         }
+    }
+
+    /// Limits what the kernel takes and cannot send yet. Bytes in flight do not count, so a long link keeps its throughput.
+    pub(crate) fn limit_send_queue(&self, bytes: usize) {
+        if self.send_queue_bytes.replace(bytes) != bytes {
+            self.advise(libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes);
+        }
+    }
+
+    pub(crate) fn send_queue_bytes(&self) -> usize {
+        self.send_queue_bytes.get()
+    }
+
+    /// For how long these calls have seen the peer take no byte of a waiting write. `None` if no write waits.
+    pub(crate) fn stalled_for(&self) -> Option<Duration> {
+        let (known, since) = self.blocked.get()?;
+        let queued = self.queued_bytes();
+        if known == Some(queued) {
+            return Some(since.elapsed());
+        }
+        self.blocked.set(Some((Some(queued), Instant::now())));
+        Some(Duration::ZERO)
+    }
+
+    /// What was written, and the peer has not acknowledged.
+    pub(crate) fn queued_bytes(&self) -> libc::c_int {
+        let mut queued: libc::c_int = 0;
+        // SAFETY: the kernel writes one integer (SIOCOUTQ in tcp(7)).
+        unsafe { libc::ioctl(self.descriptor.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
+        queued
+    }
+
+    /// Sets an option without which the socket still works.
+    fn advise(&self, level: libc::c_int, option: libc::c_int, bytes: usize) {
         let value = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        // SAFETY: the kernel reads `value` and no more. Where it refuses, the reader is woken more often.
+        // SAFETY: the kernel reads `value` and no more.
         unsafe {
             libc::setsockopt(
                 self.descriptor.as_raw_fd(),
-                libc::SOL_SOCKET,
-                libc::SO_RCVLOWAT,
+                level,
+                option,
                 (&raw const value).cast(),
                 size_of_val(&value) as libc::socklen_t,
             )
@@ -331,7 +370,10 @@ impl Socket {
     /// Resolves when the socket's queue has room again, after a write that found none.
     pub async fn wait_for_room(&self) -> io::Result<()> {
         self.watch.note_full();
-        poll_fn(|context| self.watch.poll_writable(context)).await
+        self.blocked.set(Some((None, self.moved_at.get())));
+        let result = poll_fn(|context| self.watch.poll_writable(context)).await;
+        self.blocked.set(None);
+        result
     }
 
     /// Writes all pieces, gathered into as few system calls as the kernel takes. Resolves when the

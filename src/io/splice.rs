@@ -21,45 +21,32 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
-use std::sync::Arc;
 
-use super::device::{self, Descriptor, Device, Kind, Ticket};
+use rustix::fs::Advice;
+
+use super::device::{self, Kind, Ticket};
 use super::executor::{self, Task};
 use super::local::Semaphore;
-use super::pace;
+use super::pace::DiskPace;
 use super::pipe::Pipe;
 use super::ring::{self, Ring};
 use super::socket::Socket;
 use crate::base::limits::{
-    DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX, SPLICED_AT_ONCE_BYTES_MAX,
+    DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX, PIPES_PER_WIDE_REPLY_MAX,
+    SPLICED_AT_ONCE_BYTES_MAX,
 };
 
 mod eviction;
 mod shared_pages;
+mod source;
 #[cfg(test)]
 mod tests;
 
-/// A file's descriptor that reads through the page cache.
-#[derive(Debug, Clone)]
-pub struct SpliceSource(Arc<Descriptor>);
+pub use source::SpliceSource;
 
-impl SpliceSource {
-    pub fn new(descriptor: OwnedFd) -> Self {
-        Self::on(descriptor, None)
-    }
-
-    pub(super) fn on(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
-        Self(Descriptor::new(descriptor, device))
-    }
-}
-
-impl AsFd for SpliceSource {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
+/// A reader's first range ends with so much that the kernel does not read ahead of: the reader may not go on.
+const READ_AHEAD_MARGIN_BYTES: u64 = 1 << 20;
 
 /// Bytes of a file that fit a pipe.
 #[derive(Debug, Clone)]
@@ -67,6 +54,9 @@ struct Part {
     source: SpliceSource,
     position: u64,
     len: usize,
+    advice: Advice,
+    /// The parts of one range take turns: the kernel reads ahead only where it is asked in order.
+    range: Rc<Semaphore>,
 }
 
 /// A pipe with so many bytes of a part in it.
@@ -76,21 +66,10 @@ type Filled = io::Result<(Pipe, usize)>;
 /// moment of the first one's turn, beyond its end too.
 ///
 /// Dropped in the middle, it closes the pipes that are not empty.
+#[derive(Default)]
 pub struct Splicer {
     planned: VecDeque<Part>,
     filling: VecDeque<(Part, Task<Filled>)>,
-    /// Parts are begun one after the other: the kernel reads ahead where it is asked in order.
-    reads: Semaphore,
-}
-
-impl Default for Splicer {
-    fn default() -> Self {
-        Self {
-            planned: VecDeque::new(),
-            filling: VecDeque::new(),
-            reads: Semaphore::new(1),
-        }
-    }
 }
 
 impl Splicer {
@@ -98,6 +77,9 @@ impl Splicer {
     pub fn plan(&mut self, source: &SpliceSource, position: u64, len: u64) {
         let block = DISK_BLOCK_BYTES as u64;
         let end = position.saturating_add(len);
+        let is_sequential = source.note_range(position..end);
+        let pace = DiskPace::of(source.descriptor.device.as_ref());
+        let range = Rc::new(Semaphore::new(1));
         let mut position = position;
         while position < end {
             // A pipe holds pages: a part that begins within one has less room.
@@ -107,6 +89,14 @@ impl Splicer {
                 source: source.clone(),
                 position,
                 len: len as usize,
+                advice: match is_sequential {
+                    // The throttle cannot spread what the kernel reads ahead, which this doubles.
+                    true if !pace.is_throttling() => Advice::Sequential,
+                    true => Advice::Normal,
+                    false if end - position - len >= READ_AHEAD_MARGIN_BYTES => Advice::Normal,
+                    false => Advice::Random,
+                },
+                range: Rc::clone(&range),
             });
             position += len;
         }
@@ -140,19 +130,30 @@ impl Splicer {
 
     /// Starts reading what is planned as far as there are pipes.
     fn read_ahead(&mut self, ring: &Rc<Ring>) {
-        while self.filling.len() < PIPES_PER_REPLY_MAX
-            && !self.planned.is_empty()
+        while self.planned.front().is_some_and(|it| self.may_start(it))
             && let Some(pipe) = Pipe::take()
             && let Some(part) = self.planned.pop_front()
         {
-            let (ring, reads, first) = (Rc::clone(ring), self.reads.clone(), part.clone());
+            let (ring, first) = (Rc::clone(ring), part.clone());
             let filling = async move {
-                let _turn = reads.acquire(1).await;
+                let _turn = first.range.acquire(1).await;
                 fill(ring, first, pipe).await
             };
             self.filling
                 .push_back((part, executor::spawn_local(filling)));
         }
+    }
+
+    /// Ranges are read side by side, with the pipes that other replies can spare.
+    fn may_start(&self, part: &Part) -> bool {
+        let of_range = self
+            .filling
+            .iter()
+            .filter(|it| Rc::ptr_eq(&it.0.range, &part.range));
+        self.filling.len() < PIPES_PER_REPLY_MAX
+            || (self.filling.len() < PIPES_PER_WIDE_REPLY_MAX
+                && of_range.count() < PIPES_PER_REPLY_MAX
+                && Pipe::are_plenty())
     }
 
     /// Takes the next `len` bytes out of the plan.
@@ -193,14 +194,17 @@ async fn send_part(
 
 /// Brings a part of a file, or its beginning, into the empty pipe. Returns how many bytes.
 async fn fill(ring: Rc<Ring>, part: Part, pipe: Pipe) -> Filled {
-    pace::before_read(part.len).await;
+    DiskPace::of(part.source.descriptor.device.as_ref())
+        .before_read(part.len)
+        .await;
     let len = u32::try_from(part.len).unwrap_or(u32::MAX);
     let splice = async |ticket: Ticket| {
+        part.source.set_read_ahead(part.advice);
         let source = ticket.with(part.source.clone());
         ring.splice(source, Some(part.position), pipe.writer(), len)
             .await
     };
-    let moved = device::submit(part.source.0.device.as_ref(), Kind::Reply, splice).await?;
+    let moved = device::submit(part.source.descriptor.device.as_ref(), Kind::Reply, splice).await?;
     if moved == 0 {
         return Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,

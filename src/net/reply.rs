@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
 use crate::base::limits::{
-    COPIED_PEER_PIECE_BYTES_MAX, COPIED_PIECE_BYTES_MAX, SPLICED_BYTES_MIN,
+    COPIED_PEER_PIECE_BYTES_MAX, COPIED_PIECE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, SPLICED_BYTES_MIN,
     SPLICED_SCATTERED_BYTES_MIN,
 };
 use crate::io::disk::{DiskFile, Extent};
@@ -75,6 +75,9 @@ pub(crate) async fn send_over<F: DiskFile>(
     reply: Reply<F::Shared>,
     charge: &ReplyCharge,
 ) -> io::Result<SentBytes> {
+    if reply.len() > SEND_QUEUE_BYTES_MIN as u64 {
+        transport.limit_send_queue(charge.send_queue_bytes());
+    }
     send_pieces::<F>(transport, reply.pieces, charge, COPIED_PIECE_BYTES_MAX).await
 }
 
@@ -106,31 +109,37 @@ async fn send_pieces<F: DiskFile>(
         spliced: 0,
         read: in_files.map(Extent::len).sum(),
     };
-    let mut next = 0;
-    if sent_bytes.read > 0
-        && let Some(socket) = transport.splice_target()
-    {
-        let spliced = choose_spliced::<F>(&pieces);
-        let mut splicer = Splicer::default();
-        for (at, source) in &spliced {
-            if let Extent::File { position, len, .. } = pieces[*at] {
-                splicer.plan(source, position, len);
-            }
-        }
-        for (at, _) in spliced {
-            write_pieces::<F>(transport, &pieces[next..at], charge, copied_bytes_max).await?;
-            if let Extent::File { position, len, .. } = &mut pieces[at] {
-                let sent = splicer.send(socket, *len).await?;
-                sent_bytes.spliced += sent;
-                sent_bytes.read -= sent;
-                // What got no pipe is written with the pieces that follow.
-                *position += sent;
-                *len -= sent;
-            }
-            next = at;
+    let socket = transport.splice_target().filter(|_| sent_bytes.read > 0);
+    let (mut splicer, mut spliced) = (Splicer::default(), Vec::new());
+    for (at, source) in socket.map_or_else(Vec::new, |_| choose_spliced::<F>(&pieces)) {
+        if let Extent::File { position, len, .. } = pieces[at] {
+            splicer.plan(&source, position, len);
+            spliced.push((
+                at,
+                std::mem::replace(&mut pieces[at], Extent::Memory(Bytes::new())),
+            ));
         }
     }
-    write_pieces::<F>(transport, &pieces[next..], charge, copied_bytes_max).await?;
+    // Both kinds of reads go on while the other kind is sent.
+    let (mut reads, mut next) = (ReadAhead::<F>::new(&pieces, charge), 0);
+    for (at, mut piece) in spliced {
+        write_pieces(transport, &pieces[next..at], &mut reads, copied_bytes_max).await?;
+        if let (Some(socket), Extent::File { position, len, .. }) = (socket, &mut piece) {
+            let sent = splicer.send(socket, *len).await?;
+            sent_bytes.spliced += sent;
+            sent_bytes.read -= sent;
+            *position += sent;
+            *len -= sent;
+        }
+        // What got no pipe.
+        if !piece.is_empty() {
+            let (rest, charge) = ([piece], charge.sibling());
+            let mut reads = ReadAhead::<F>::new(&rest, &charge);
+            write_pieces(transport, &rest, &mut reads, copied_bytes_max).await?;
+        }
+        next = at;
+    }
+    write_pieces(transport, &pieces[next..], &mut reads, copied_bytes_max).await?;
     Ok(sent_bytes)
 }
 
@@ -159,15 +168,15 @@ fn choose_spliced<F: DiskFile>(pieces: &[Extent<F::Shared>]) -> Vec<(usize, Spli
     chosen
 }
 
-/// Sends pieces with gathered writes, reading the file ranges among them ahead of the socket.
+/// Sends pieces with gathered writes. Their file ranges are the next ones of `reads`.
 async fn write_pieces<F: DiskFile>(
     transport: &Transport,
     pieces: &[Extent<F::Shared>],
-    charge: &ReplyCharge,
+    reads: &mut ReadAhead<'_, F>,
     copied_bytes_max: usize,
 ) -> io::Result<()> {
-    let mut reads = ReadAhead::<F>::new(pieces, charge);
     let mut gathered = Gathered::default();
+    let queue_bytes = transport.socket().send_queue_bytes();
     reads.start_reads().await?;
     for piece in pieces {
         let mut left = piece.len();
@@ -186,14 +195,16 @@ async fn write_pieces<F: DiskFile>(
                     gathered.push(Slice::Read(bytes));
                 }
             }
-            if gathered.is_full() || reads.needs_release() {
+            if gathered.is_full(queue_bytes) || reads.needs_release() {
                 gathered.flush(transport).await?;
                 reads.release_taken();
                 reads.start_reads().await?;
             }
         }
     }
-    gathered.flush(transport).await
+    gathered.flush(transport).await?;
+    reads.release_taken();
+    reads.start_reads().await
 }
 
 /// One buffer of a gathered write. `B` is what a read brings.
@@ -248,8 +259,8 @@ impl<'a, B: Deref<Target = [u8]>> Gathered<'a, B> {
         self.slices.push(slice);
     }
 
-    fn is_full(&self) -> bool {
-        self.bytes >= Self::BYTES_MAX || self.slices.len() >= Self::SLICES_MAX
+    fn is_full(&self, queue_bytes: usize) -> bool {
+        self.bytes >= Self::BYTES_MAX.min(queue_bytes) || self.slices.len() >= Self::SLICES_MAX
     }
 
     fn seal_copied(&mut self) {

@@ -217,6 +217,11 @@ impl TlsStream {
         Ok(is_open)
     }
 
+    pub fn limit_send_queue(&self, bytes: usize) {
+        let connection = &mut self.session.borrow_mut().connection;
+        connection.set_buffer_limit(Some(bytes.min(CHUNK_BYTES_MAX)));
+    }
+
     pub async fn write_all_gathered(&self, socket: &Socket, pieces: &[&[u8]]) -> io::Result<()> {
         let mut slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
         let mut rest = &mut slices[..];

@@ -87,6 +87,14 @@ impl Transport {
         }
     }
 
+    /// As [`Socket::limit_send_queue`], and likewise for what TLS has encrypted ahead.
+    pub fn limit_send_queue(&self, bytes: usize) {
+        self.socket.limit_send_queue(bytes);
+        if let Some(tls) = &self.tls {
+            tls.limit_send_queue(bytes);
+        }
+    }
+
     /// As [`Socket::write_all_gathered`].
     pub async fn write_all_gathered(&self, pieces: &[&[u8]]) -> io::Result<()> {
         match &self.tls {

@@ -1,20 +1,23 @@
 //! What replies keep in memory until they are sent: counted per connection and per core, so that
 //! peers that ask much and read little hold a bounded part of the memory.
 //!
-//! Records of a reply may be the tail cache's or a log's pending memory: from the moment of the
-//! read they live as long as the reply.
+//! The records of fetches are [reserved](records) before they are read. All else is counted when it is there.
 
-use std::cell::Cell;
+mod records;
+
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::usage::ConnectionUsage;
 use crate::base::limits::{
-    REPLY_READS_PER_CORE_MAX, UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END,
-    UNSENT_REPLY_BYTES_PER_CORE_MAX,
+    REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, UNSENT_REPLY_BYTES_MAX,
+    UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
 use crate::io::local::{Notified, Notify, Semaphore};
 use crate::observability::request_trace::{ConnectionTrace, RequestTrace};
+pub(crate) use records::RecordMemory;
+use records::Records;
 
 /// The unsent replies of a core.
 #[derive(Debug)]
@@ -24,6 +27,9 @@ pub struct CoreUnsent {
     /// Rings when [`is_over`](Self::is_over) or [`is_full`](Self::is_full) changes.
     fullness_changed: Notify,
     reads: Semaphore,
+    records: Records,
+    /// Each connection that is sending large responses holds a clone.
+    bulk_senders: Rc<()>,
 }
 
 impl Default for CoreUnsent {
@@ -40,6 +46,8 @@ impl CoreUnsent {
             held_bytes: Cell::new(0),
             fullness_changed: Notify::new(),
             reads: Semaphore::new(REPLY_READS_PER_CORE_MAX),
+            records: Records::default(),
+            bulk_senders: Rc::default(),
         }
     }
 
@@ -60,7 +68,23 @@ impl CoreUnsent {
 
     /// No request may start: somebody has to go.
     pub fn is_full(&self) -> bool {
-        self.held_bytes.get() >= self.full_bytes()
+        // A single batch may be larger than all of the limit.
+        let excess = self.records.bytes.get().saturating_sub(self.records_end());
+        self.held_bytes.get() - excess >= self.full_bytes()
+    }
+
+    /// Replaces `before` bytes by `after`, also in a `subtotal`.
+    fn resize(&self, before: usize, after: usize, subtotal: Option<&Cell<usize>>) {
+        let fullness = (self.is_over(), self.is_full());
+        for total in subtotal.into_iter().chain([&self.held_bytes]) {
+            total.update(|it| (it - before).saturating_add(after));
+        }
+        if fullness != (self.is_over(), self.is_full()) {
+            self.fullness_changed.notify_all();
+        }
+        if after < before && self.has_waiting_fetches() {
+            self.records.released.notify_all();
+        }
     }
 
     /// Rings when the core holds too much, or is full, and when it is so no longer.
@@ -82,6 +106,9 @@ pub struct ConnectionUnsent {
     muted_until: Cell<Option<Instant>>,
     trace: Rc<ConnectionTrace>,
     usage: ConnectionUsage,
+    bulk_sender: RefCell<Option<Rc<()>>>,
+    /// The part of `held_bytes` that no fetch has reserved.
+    unreserved_bytes: Cell<usize>,
 }
 
 impl ConnectionUnsent {
@@ -94,6 +121,8 @@ impl ConnectionUnsent {
             muted_until: Cell::new(None),
             trace: Rc::default(),
             usage: ConnectionUsage::default(),
+            bulk_sender: RefCell::new(None),
+            unreserved_bytes: Cell::new(0),
         })
     }
 
@@ -102,12 +131,23 @@ impl ConnectionUnsent {
         self.held_bytes.get()
     }
 
+    pub(crate) fn unreserved_bytes(&self) -> usize {
+        self.unreserved_bytes.get()
+    }
+
+    /// Gives up its part of the [send queues](ReplyCharge::send_queue_bytes) if it has one, and all is sent.
+    pub(crate) fn release_send_queue(&self, is_socket_empty: impl FnOnce() -> bool) {
+        let mut own = self.bulk_sender.borrow_mut();
+        own.take_if(|_| self.held_bytes() == 0 && is_socket_empty());
+    }
+
     /// A charge for the reply to one request; of nothing, for now.
     pub fn charge(self: &Rc<Self>) -> ReplyCharge {
         ReplyCharge {
             connection: Rc::clone(self),
             trace: RequestTrace::new(Rc::clone(&self.trace)),
             is_last: Cell::new(false),
+            records: RefCell::new(None),
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
         }
@@ -131,7 +171,7 @@ impl ConnectionUnsent {
     }
 
     /// Whether a reply is [expected](ReplyCharge::expect), as that of a parked fetch is.
-    pub(super) fn expects_reply(&self) -> bool {
+    pub(crate) fn expects_reply(&self) -> bool {
         self.expected_bytes.get() > 0
     }
 
@@ -164,6 +204,8 @@ pub struct ReplyCharge {
     connection: Rc<ConnectionUnsent>,
     trace: RequestTrace,
     is_last: Cell<bool>,
+    /// The part of `held_bytes` that the core has counted already.
+    records: RefCell<Option<Box<RecordMemory>>>,
     held_bytes: Cell<usize>,
     expected_bytes: Cell<usize>,
 }
@@ -189,6 +231,35 @@ impl ReplyCharge {
     /// The reply is there, with so many bytes in memory.
     pub fn settle(&self, bytes: usize) {
         self.set(bytes, 0);
+    }
+
+    /// Keeps the memory of the reply's records until it is sent. Must come before [`Self::settle`].
+    pub(crate) fn hold_records(&self, memory: Option<RecordMemory>) {
+        debug_assert_eq!(self.held_bytes.get(), 0);
+        self.records.replace(memory.map(Box::new));
+    }
+
+    /// Another charge of the same connection.
+    pub(super) fn sibling(&self) -> Self {
+        self.connection.charge()
+    }
+
+    /// The memory that one more response of the core may take.
+    pub(super) fn allowance(&self) -> usize {
+        self.connection.core.allowance()
+    }
+
+    /// How much of a large response may wait in each buffer on the way to the peer. No budget counts those, and the
+    /// kernel's would take megabytes for each client that does not read.
+    pub(super) fn send_queue_bytes(&self) -> usize {
+        let core = &self.connection.core;
+        let mut own = self.connection.bulk_sender.borrow_mut();
+        let senders = own.get_or_insert_with(|| Rc::clone(&core.bulk_senders));
+        let bytes = core.bytes_max / 4 / Rc::strong_count(senders);
+        // A power of two, so that it seldom changes.
+        1 << bytes
+            .clamp(SEND_QUEUE_BYTES_MIN, SEND_QUEUE_BYTES_MAX)
+            .ilog2()
     }
 
     /// Starts no further request of the connection for so long. Responses are still sent (KIP-219).
@@ -222,14 +293,11 @@ impl ReplyCharge {
         if (held_before, expected_before) == (held_bytes, expected_bytes) {
             return;
         }
-        let fullness = || (connection.core.is_over(), connection.core.is_full());
-        let fullness_before = fullness();
-        for total in [&connection.held_bytes, &connection.core.held_bytes] {
-            total.set((total.get() - held_before).saturating_add(held_bytes));
-        }
-        if fullness() != fullness_before {
-            connection.core.fullness_changed.notify_all();
-        }
+        (connection.held_bytes).update(|it| (it - held_before).saturating_add(held_bytes));
+        let counted = self.records.borrow().as_ref().map_or(0, |it| it.bytes());
+        let [before, after] = [held_before, held_bytes].map(|it| it.saturating_sub(counted));
+        (connection.unreserved_bytes).update(|it| (it - before).saturating_add(after));
+        connection.core.resize(before, after, None);
         let expected = &connection.expected_bytes;
         expected.set((expected.get() - expected_before).saturating_add(expected_bytes));
         connection.changed.notify_all();

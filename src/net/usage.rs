@@ -12,6 +12,8 @@ pub(crate) struct ConnectionUsage {
     bytes_by_owner: RefCell<Vec<u64>>,
     /// The ids of the fetch sessions that the connection has used on this core.
     pub fetch_sessions: RefCell<Vec<i32>>,
+    /// What the service remembers of the last fetch without a session.
+    pub last_fetch: RefCell<Option<Box<dyn Any>>>,
     /// Set once the connection has opened a share session. Dropping it ends those sessions.
     pub share_sessions: OnceCell<Box<dyn Any>>,
 }

@@ -73,6 +73,10 @@ pub struct ShardMetrics {
     pub(super) mailbox_depth: Count,
     pub(super) mailbox_depth_sum: Count,
     pub(super) parked_fetches: Count,
+    pub(super) cross_core_messages: Count,
+    pub(super) fetch_partition_reads: Count,
+    pub(super) fetch_located_bytes: Count,
+    pub(super) unsent_response_bytes: Count,
     pub(super) producer_state_bytes: Count,
     pub(super) producers_refused: Count,
     pub(super) producers_evicted: Count,
@@ -140,6 +144,10 @@ impl ShardMetrics {
             mailbox_depth: Count::default(),
             mailbox_depth_sum: Count::default(),
             parked_fetches: Count::default(),
+            cross_core_messages: Count::default(),
+            fetch_partition_reads: Count::default(),
+            fetch_located_bytes: Count::default(),
+            unsent_response_bytes: Count::default(),
             producer_state_bytes: Count::default(),
             producers_refused: Count::default(),
             producers_evicted: Count::default(),
@@ -352,6 +360,20 @@ impl ShardMetrics {
     /// Fetches that wait for data.
     pub fn set_parked_fetches(&self, fetches: u64) {
         self.parked_fetches.set(fetches);
+    }
+
+    /// Counted by the receiver.
+    pub(crate) fn count_cross_core_message(&self) {
+        self.cross_core_messages.add(1);
+    }
+
+    pub(crate) fn count_fetch_reads(&self, partitions: u64, bytes: u64) {
+        self.fetch_partition_reads.add(partitions);
+        self.fetch_located_bytes.add(bytes);
+    }
+
+    pub(crate) fn set_unsent_response_bytes(&self, bytes: u64) {
+        self.unsent_response_bytes.set(bytes);
     }
 
     pub(crate) fn count_repairs(&self, repairs: u64) {

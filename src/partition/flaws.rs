@@ -58,6 +58,10 @@ pub(crate) enum Flaw {
     LeadBelowTierEnd,
     /// A follower that begins at an object boundary knows no producers.
     NoTieredProducers,
+    /// Consumers do not hear that records were deleted.
+    LogStartNotNotified,
+    /// Consumers do not hear of a new role, a move or the end of a replica.
+    RoleNotNotified,
 }
 
 thread_local! {

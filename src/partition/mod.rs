@@ -18,6 +18,7 @@ macro_rules! flaw {
 }
 
 pub(crate) mod admission;
+pub(crate) mod consumers;
 pub(crate) mod coordinators;
 pub(crate) mod cut_off;
 pub mod epochs;

@@ -130,6 +130,25 @@ pub struct PartitionRead<S> {
 pub(crate) struct CountedRead<S> {
     pub read: PartitionRead<S>,
     pub records: u64,
+    /// The records are on their way from the object store.
+    pub is_loading: bool,
+}
+
+impl<S> CountedRead<S> {
+    pub fn empty(info: ReadInfo, isolation: Isolation, has_more: bool) -> Self {
+        let read = PartitionRead {
+            extents: Vec::new(),
+            bytes: 0,
+            has_more,
+            info,
+            aborted: (isolation == Isolation::Committed).then(Vec::new),
+        };
+        Self {
+            read,
+            records: 0,
+            is_loading: false,
+        }
+    }
 }
 
 type SharedFile<D> = <<D as Disk>::File as DiskFile>::Shared;
@@ -401,15 +420,12 @@ impl<D: Disk> Partition<D> {
     ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
         let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
-        if range.from >= range.until {
-            let read = PartitionRead {
-                extents: Vec::new(),
-                bytes: 0,
-                has_more: false,
+        if range.from >= range.until || (bytes_max == 0 && !at_least_one) {
+            return Ok(CountedRead::empty(
                 info,
-                aborted: lists_aborted.then(Vec::new),
-            };
-            return Ok(CountedRead { read, records: 0 });
+                isolation,
+                range.from < range.until,
+            ));
         }
         let found = self
             .log
@@ -435,7 +451,11 @@ impl<D: Disk> Partition<D> {
             aborted,
         };
         let records = u64::try_from(until.0.saturating_sub(range.from.0)).unwrap_or(0);
-        Ok(CountedRead { read, records })
+        Ok(CountedRead {
+            read,
+            records,
+            is_loading: false,
+        })
     }
 
     /// Reads committed batches from `offset` on into memory, as [`Partition::read`] finds them; nothing
@@ -529,6 +549,9 @@ impl<D: Disk> Partition<D> {
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         let start = self.state.borrow_mut().move_log_start(before)?;
         self.log.advance_log_start(start);
+        if !flaw!(LogStartNotNotified) {
+            self.notify_consumers();
+        }
         Ok(start)
     }
 
@@ -649,6 +672,7 @@ impl<D: Disk> Partition<D> {
     /// # Errors
     /// The device failed; what is left goes at the next start.
     pub async fn retire(&self) -> std::io::Result<PathBuf> {
+        self.notify_consumers();
         let _lock = self.lock_edits().await;
         self.resign();
         self.log.retire().await

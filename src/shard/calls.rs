@@ -284,7 +284,13 @@ impl Shard {
         shard: ShardId,
         job: impl FnOnce(&Rc<Shard>) + Send + 'static,
     ) -> Result<(), Stopping> {
-        let job = Job::Run(Box::new(job));
+        let from = self.id();
+        let job = Job::Run(Box::new(move |shard| {
+            if shard.id() != from {
+                shard.metrics().count_cross_core_message();
+            }
+            job(shard);
+        }));
         self.router().address(shard).send_job(job)
     }
 }
@@ -350,6 +356,9 @@ impl Shard {
     }
 
     fn run_job(self: &Rc<Self>, job: Job) {
+        if !matches!(job, Job::Run(_)) {
+            self.metrics().count_cross_core_message();
+        }
         match job {
             Job::Call { from, id, start } => {
                 let (reply, shard) = (start(self), Rc::clone(self));

@@ -22,7 +22,6 @@ use super::messages::{
 };
 use super::offsets::{DeleteRecords, EndOfEpochs, Inspect, ListOffsets};
 use super::partitions::{Found, Partitions};
-use super::reads::{Read, Unwatch};
 use super::runtime::{Shards, ShardsSetup};
 use crate::base::{Offset, ShardId};
 use crate::cluster::placement;
@@ -246,6 +245,29 @@ pub struct ReadCall {
     pub watcher: Option<Watcher>,
 }
 
+fn start_read(
+    shard: &Rc<Shard>,
+    call: ReadCall,
+) -> Pending<Vec<Result<PartitionRead, PartitionError>>> {
+    if let Some(watcher) = call.watcher {
+        let keys = call.partitions.iter().map(|it| it.key);
+        shard.partitions().watch(watcher, keys);
+    }
+    let shard = Rc::clone(shard);
+    Box::pin(async move {
+        let (mut replies, mut read_bytes) = (Vec::new(), 0);
+        for item in &call.partitions {
+            let bytes_max = (call.bytes_max.saturating_sub(read_bytes)).min(item.bytes_max);
+            let reading = shard.read_replica(item, bytes_max, read_bytes == 0, false);
+            let reply = shard.partitions().unless_stalled(item.key, reading).await;
+            let reply = reply.flatten().map(|it| it.read);
+            read_bytes += reply.as_ref().map_or(0, |it| it.bytes as usize);
+            replies.push(reply);
+        }
+        replies
+    })
+}
+
 /// A call that was started: what must happen in the order of the calls has happened.
 #[deprecated(note = "the broker uses typed calls")]
 pub struct StartedCall(Pending<Result<CallReply, Stopping>>);
@@ -334,18 +356,10 @@ impl Shard {
                 transactional_id,
                 items,
             } => produce(Some(transactional_id), items),
-            Call::Read(read) => {
-                let call = Read {
-                    bytes_max: read.bytes_max,
-                    watcher: read.watcher,
-                    is_debugging: false,
-                };
-                Started::new(call.start(shard, read.partitions), |replies| {
-                    Reply::Read(replies.into_iter().map(|it| Ok(it?.read)).collect())
-                })
-            }
+            Call::Read(read) => Started::new(start_read(shard, read), Reply::Read),
             Call::Unwatch { watch, keys } => {
-                Started::new(Unwatch(watch).start(shard, keys), |_| Reply::Unwatch)
+                shard.partitions().unwatch(watch, &keys);
+                Started::new(Box::pin(ready(())), |()| Reply::Unwatch)
             }
             Call::ListOffsets(it) => Started::new(ListOffsets.start(shard, it), Reply::ListOffsets),
             Call::EndOfEpochs(it) => Started::new(EndOfEpochs.start(shard, it), Reply::EndOfEpochs),

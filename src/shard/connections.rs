@@ -5,6 +5,7 @@ mod console;
 mod moving;
 mod sasl;
 mod session;
+mod stalled;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -232,45 +233,6 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             for (_, stuck) in open.extract_if(.., |_, connection| is_stuck(connection)) {
                 info!(peer = %stuck.socket.peer(), "closing a connection that does not go on with its request: others need the memory");
                 stuck.socket.shutdown();
-            }
-        }
-    }
-
-    /// Keeps unsent replies below what makes the core full.
-    pub async fn bound_unsent(self: Rc<Self>) {
-        /// What the closed ones held is free within a few turns of the executor.
-        const PAUSE: Duration = Duration::from_millis(10);
-        let unsent = Rc::clone(self.shard.unsent());
-        loop {
-            let changed = unsent.fullness_changed();
-            if unsent.is_full() {
-                self.close_worst_readers(unsent.full_bytes() / 8);
-                futures_lite::future::or(changed, executor::sleep(PAUSE)).await;
-            } else {
-                changed.await;
-            }
-        }
-    }
-
-    /// Closes connections that hold unsent replies of so many bytes together, those on which nothing
-    /// moved for the longest time first.
-    fn close_worst_readers(&self, bytes: usize) {
-        let mut open = self.open.borrow_mut();
-        let mut readers: Vec<(Instant, u64)> = open
-            .iter()
-            .filter(|(_, connection)| connection.unsent.held_bytes() > 0)
-            .map(|(id, connection)| (connection.socket.moved_at(), *id))
-            .collect();
-        readers.sort_unstable();
-        let mut freed_bytes = 0;
-        for (_, id) in readers {
-            if freed_bytes >= bytes {
-                break;
-            }
-            if let Some(connection) = open.remove(&id) {
-                freed_bytes += connection.unsent.held_bytes();
-                connection.socket.shutdown();
-                info!(peer = %connection.socket.peer(), "closing a connection that does not read its replies: they take too much memory");
             }
         }
     }

@@ -19,6 +19,10 @@ use crate::partition::replica::remote_reads::ReadRequest;
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 impl Shard {
+    pub(super) fn hears_leader(&self, leader: NodeId) -> bool {
+        self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
+    }
+
     /// Reads from this node's replica, whether it leads or follows.
     pub(super) async fn read_replica(
         &self,
@@ -28,7 +32,7 @@ impl Shard {
         is_debugging: bool,
     ) -> Result<CountedRead, PartitionError> {
         let partition = self.partitions().get(item.key)?;
-        let is_heard = |leader| self.peers().leader_contacts.is_within(leader, SILENCE_MAX);
+        let is_heard = |leader| self.hears_leader(leader);
         let (epoch, isolation) = (item.leader_epoch, item.isolation);
         let read_local = async |offset| {
             if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))

@@ -1,7 +1,7 @@
 //! The channels to a shard: the queue of its [calls](super::calls), control messages ([`Request`]), and
 //! notifications ([`Answer`]).
 //!
-//! A fetch may be parked for long, and a coordinator may keep a member waiting for minutes. So their calls end at
+//! A coordinator may keep a member waiting for minutes. So its calls end at
 //! once and hold no permit, and a notification follows. Notifications need no bound: each has one who waits for it.
 
 use std::cell::{Cell, RefCell};
@@ -113,8 +113,8 @@ pub struct Router {
     pub(super) calls: Calls,
     parked: RefCell<HashMap<WatchId, Rc<Gate>>>,
     next_watch: Cell<u64>,
-    /// Those of `parked` that are no fetches.
-    listener_count: Cell<usize>,
+    /// Each fetch that waits for a change has a clone.
+    waiting_fetches: Rc<()>,
     /// Who waits for a coordinator. It may take a whole rebalance, which no call may last.
     expecting: RefCell<HashMap<u64, OneshotSender<Reply>>>,
     next_caller: Cell<u64>,
@@ -130,7 +130,7 @@ impl Router {
             routes: Rc::new(Routes::new(shard_count)),
             parked: RefCell::default(),
             next_watch: Cell::new(0),
-            listener_count: Cell::new(0),
+            waiting_fetches: Rc::default(),
             expecting: RefCell::default(),
             next_caller: Cell::new(0),
         }
@@ -205,18 +205,12 @@ impl Router {
     }
 
     pub fn parked_count(&self) -> usize {
-        self.parked.borrow().len() - self.listener_count.get()
+        self.parked.borrow().len() + Rc::strong_count(&self.waiting_fetches) - 1
     }
 
-    /// [`Self::park`] for a task that is no fetch.
-    pub(super) fn listen(&self) -> (WatchId, Rc<Gate>) {
-        self.listener_count.update(|it| it + 1);
-        self.park()
-    }
-
-    pub(super) fn stop_listening(&self, watch: WatchId) {
-        self.listener_count.update(|it| it - 1);
-        self.unpark(watch);
+    /// Adds one to [`Self::parked_count`] until the result is dropped.
+    pub(super) fn count_as_parked(&self) -> Rc<()> {
+        Rc::clone(&self.waiting_fetches)
     }
 
     pub fn wake(&self, watch: WatchId) {

@@ -1,5 +1,6 @@
-//! The partitions that this shard owns, and who waits for them.
+//! The partitions that this shard owns.
 
+mod compat;
 mod dropping;
 mod failure;
 mod high_watermarks;
@@ -16,7 +17,7 @@ mod store;
 mod tiered;
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use futures_lite::future::zip;
 use tracing::{error, info};
 
 use super::mailbox::Router;
-use super::messages::{Answer, PartitionKey, ShardDisk, Watcher};
+use super::messages::{PartitionKey, ShardDisk};
 use super::startup::StoreSetup;
 use crate::base::{LeaderEpoch, TimestampMs};
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
@@ -90,7 +91,7 @@ struct Inner {
     /// Replicas that had records, and no folder at startup.
     lost: RefCell<Vec<PartitionKey>>,
     tiered: TieredKeys,
-    watchers: Watchers,
+    watchers: compat::Watchers,
 }
 
 /// What is kept free of appends beside the size of the commit logs, in bytes: checkpoints, metadata,
@@ -99,8 +100,6 @@ pub const OTHER_RESERVE_BYTES: u64 = 16 << 20;
 
 /// A replica that is to be opened.
 type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
-
-type Watchers = Rc<RefCell<HashMap<PartitionKey, Vec<Watcher>>>>;
 
 impl Partitions {
     /// Nothing is open yet. `generation` is this run's, greater than any before.
@@ -153,7 +152,7 @@ impl Partitions {
             incarnation: Cell::new(None),
             lost: RefCell::default(),
             tiered: TieredKeys::default(),
-            watchers: Watchers::default(),
+            watchers: compat::Watchers::default(),
         }))
     }
 
@@ -180,6 +179,12 @@ impl Partitions {
                 Some(reason) => PartitionError::Offline { reason },
                 None => PartitionError::NotLeader,
             }),
+        }
+    }
+
+    pub(super) fn notify_consumers(&self, key: PartitionKey) {
+        if let Some(Slot::Online(partition)) = self.slot(key) {
+            partition.notify_consumers();
         }
     }
 
@@ -421,12 +426,7 @@ impl Partitions {
         moves: u16,
     ) -> PartitionSetup {
         let broker = self.config();
-        let listener = CommitListener {
-            key,
-            watchers: Rc::clone(&self.0.watchers),
-            router: Rc::clone(&self.0.router),
-            metrics: Arc::clone(&self.0.metrics),
-        };
+        let metrics = Arc::clone(&self.0.metrics);
         let image = topic.partition(key.partition);
         PartitionSetup {
             dir: store.path.join(format!("{}-{}", topic.name, key.partition)),
@@ -436,7 +436,7 @@ impl Partitions {
             config,
             checkpoint: None,
             logged: Vec::new(),
-            on_commit: Box::new(move || listener.wake_all()),
+            on_commit: Box::new(move || metrics.count_commit()),
             on_failed: store.on_failed(),
             now: TimestampMs::now(),
         }
@@ -528,39 +528,6 @@ impl Partitions {
         }
     }
 
-    // --- waiting for data --------------------------------------------------------------------
-
-    /// Registers a parked fetch: the next commit to one of the partitions wakes it. Those that are not here
-    /// have another owner, or none.
-    pub fn watch(&self, watcher: Watcher, keys: impl Iterator<Item = PartitionKey>) {
-        let mut watchers = self.0.watchers.borrow_mut();
-        for key in keys.filter(|key| self.slot(*key).is_some()) {
-            let waiting = watchers.entry(key).or_default();
-            if !waiting.contains(&watcher) {
-                waiting.push(watcher);
-            }
-        }
-    }
-
-    pub fn unwatch(&self, watcher: Watcher, keys: &[PartitionKey]) {
-        let mut watchers = self.0.watchers.borrow_mut();
-        for key in keys {
-            if let Some(waiting) = watchers.get_mut(key) {
-                waiting.retain(|other| *other != watcher);
-                if waiting.is_empty() {
-                    watchers.remove(key);
-                }
-            }
-        }
-    }
-
-    pub(super) fn wake_all(&self, key: PartitionKey) {
-        let waiting = self.0.watchers.borrow_mut().remove(&key);
-        for watcher in waiting.unwrap_or_default() {
-            wake(&self.0.router, watcher);
-        }
-    }
-
     // --- upkeep ------------------------------------------------------------------------------
 
     /// Makes a checkpoint of all partitions durable. The work is spread: other tasks run between
@@ -584,6 +551,7 @@ impl Partitions {
     fn tick_shared(&self, now: TimestampMs) {
         let metrics = &self.0.metrics;
         metrics.set_parked_fetches(self.0.router.parked_count() as u64);
+        crate::io::blocks::trim_read_pool();
         self.check_producer_budget(now);
         let mut usage = CommitLogUsage::default();
         for commit_log in self
@@ -659,39 +627,5 @@ impl Partitions {
             }
         };
         zip(stores, shared).await;
-    }
-}
-
-/// Wakes the parked fetches of one partition.
-struct CommitListener {
-    key: PartitionKey,
-    watchers: Watchers,
-    router: Rc<Router>,
-    metrics: Arc<ShardMetrics>,
-}
-
-impl CommitListener {
-    fn wake_all(&self) {
-        self.metrics.count_commit();
-        let waiting = {
-            let mut watchers = self.watchers.borrow_mut();
-            if watchers.is_empty() {
-                return;
-            }
-            watchers.remove(&self.key)
-        };
-        for watcher in waiting.unwrap_or_default() {
-            wake(&self.router, watcher);
-        }
-    }
-}
-
-pub(super) fn wake(router: &Router, watcher: Watcher) {
-    if watcher.shard == router.shard() {
-        router.wake(watcher.id);
-    } else {
-        router
-            .address(watcher.shard)
-            .answer(Answer::Wake(watcher.id));
     }
 }

@@ -1,97 +1,199 @@
 //! The reads of consumers, on the cores that own the partitions.
 
 use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::poll_once;
 
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
-use super::messages::{PartitionKey, ReadItem, SharedFile, Watcher};
-use crate::io::executor;
+use super::messages::{PartitionKey, ReadItem, SharedFile};
+use crate::io::executor::{self, TimedOut};
+use crate::io::local::join_all;
+use crate::io::ring::across_threads;
 use crate::partition::PartitionError;
+use crate::partition::consumers::limits::is_worth_reading;
+use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
 
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
+type ReadResult = Result<CountedRead, PartitionError>;
 
-/// Less room than the response's limit divided by this is not worth a look into further files: the
-/// client comes back for those partitions anyway, and asks for them first then.
-const ROOM_WORTH_A_READ_DIVISOR: usize = 8;
+/// Partitions of one call whose batches are looked up on the disk at the same time.
+const LOOKUPS_AT_A_TIME: usize = 32;
+/// After so many lookups have found only a batch above their limit, the call reads no further partition.
+const EMPTY_LOOKUPS_MAX: usize = 8;
 
-/// Reads partitions in order within a budget.
+/// Reads partitions in order, within the sum of their grants.
 #[derive(Clone, Copy)]
 pub(crate) struct Read {
-    /// For each owner. The first batch found is returned even if it is larger (KIP-74).
-    pub bytes_max: usize,
-    /// Is woken by the next commit to one of the partitions, until [`Unwatch`].
-    pub watcher: Option<Watcher>,
     /// Any replica serves it, in sync or not.
     pub is_debugging: bool,
+    /// If set, the replies have no records. They tell how many bytes there are, until so many are found.
+    pub measures_up_to: Option<u64>,
+}
+
+#[derive(Clone)]
+pub(crate) struct GrantedRead {
+    pub item: ReadItem,
+    pub granted_bytes: usize,
+    /// Its first batch is returned even if it exceeds the limits (KIP-74).
+    pub at_least_one: bool,
+    /// For the partition's first change after the read has begun.
+    pub notifier: Notifier,
 }
 
 impl PartitionCall for Read {
     const LANE: Lane = Lane::Read;
-    type Item = ReadItem;
-    type Reply = Result<CountedRead, PartitionError>;
+    type Item = GrantedRead;
+    type Reply = ReadResult;
 
-    fn key(item: &ReadItem) -> PartitionKey {
-        item.key
+    fn key(read: &GrantedRead) -> PartitionKey {
+        read.item.key
     }
 
-    fn start(self, shard: &Rc<Shard>, items: Vec<ReadItem>) -> Replies<Self::Reply> {
-        // Before the first wait: whoever asked may go during the read, and `Unwatch` comes then.
-        if let Some(watcher) = self.watcher {
-            shard
-                .partitions()
-                .watch(watcher, items.iter().map(|item| item.key));
-        }
+    fn start(self, shard: &Rc<Shard>, reads: Vec<GrantedRead>) -> Replies<ReadResult> {
         let shard = Rc::clone(shard);
-        Box::pin(async move {
-            let (mut room, mut is_first) = (self.bytes_max, true);
-            let mut replies = Vec::with_capacity(items.len());
-            for item in &items {
-                let is_full = !is_first && room < self.bytes_max / ROOM_WORTH_A_READ_DIVISOR;
-                let bytes_max = if is_full { 0 } else { item.bytes_max.min(room) };
-                let read = shard.read_replica(item, bytes_max, is_first, self.is_debugging);
-                let reply = shard.partitions().unless_stalled(item.key, read).await;
-                let reply = reply.and_then(|it| it);
-                match (&reply, self.watcher) {
-                    (Ok(CountedRead { read, .. }), _) => {
-                        is_first &= read.bytes == 0;
-                        room =
-                            room.saturating_sub(usize::try_from(read.bytes).unwrap_or(usize::MAX));
-                    }
-                    // A commit there does not repair what cannot be read.
-                    (Err(PartitionError::Storage(_)), Some(watcher)) => {
-                        shard.partitions().unwatch(watcher, &[item.key]);
-                    }
-                    (Err(_), _) => {}
-                }
-                replies.push(reply);
-                executor::yield_if_needed().await;
-            }
-            replies
-        })
+        match self.measures_up_to {
+            None => Box::pin(async move { self.read_all(&shard, reads).await }),
+            Some(bytes) => Box::pin(async move { self.measure_all(&shard, reads, bytes).await }),
+        }
     }
 
-    fn stopping() -> Self::Reply {
+    fn stopping() -> ReadResult {
         Err(PartitionError::Stopping)
     }
 }
 
-/// Ends a parked fetch's registration. It shares the lane of [`Read`], so it cannot overtake one.
-#[derive(Clone, Copy)]
-pub(crate) struct Unwatch(pub Watcher);
+fn bytes_of(result: &ReadResult) -> usize {
+    result.as_ref().map_or(0, |it| it.read.bytes as usize)
+}
 
-impl PartitionCall for Unwatch {
-    const LANE: Lane = Lane::Read;
-    type Item = PartitionKey;
-    type Reply = ();
-
-    fn key(key: &PartitionKey) -> PartitionKey {
-        *key
+impl Read {
+    /// A read that waits for the disk keeps its part of the room, and the next one starts beside it.
+    async fn read_all(self, shard: &Shard, reads: Vec<GrantedRead>) -> Vec<ReadResult> {
+        let limit: usize = reads.iter().map(|it| it.granted_bytes).sum();
+        let first_grant = reads
+            .first()
+            .filter(|it| it.at_least_one)
+            .map_or(0, |it| it.granted_bytes);
+        let (mut read_bytes, mut empty_lookups) = (0, 0);
+        let mut replies: Vec<ReadResult> = Vec::with_capacity(reads.len());
+        let mut reads = reads.into_iter().peekable();
+        // The future is large, so reads from memory reuse one allocation.
+        let mut spare = None;
+        while reads.peek().is_some() {
+            let (mut lookups, mut kept_bytes) = (Vec::new(), 0);
+            while lookups.len() < LOOKUPS_AT_A_TIME {
+                // Until the first partition has records, its grant is kept for it or for its successor.
+                let empty_first = replies.first().filter(|it| bytes_of(it) == 0);
+                let withheld_bytes = empty_first.map_or(0, |_| first_grant);
+                let room = limit.saturating_sub(read_bytes + kept_bytes + withheld_bytes);
+                // Behind one that waits for the object store, a limit of one byte starts the others' loads too.
+                let room_min = usize::from(
+                    matches!(empty_first, Some(Ok(it)) if it.is_loading) && empty_lookups == 0,
+                );
+                let may_start = |it: &GrantedRead| lookups.is_empty() || it.item.bytes_max <= room;
+                let Some(read) = reads.next_if(may_start) else {
+                    break;
+                };
+                let is_read = is_worth_reading(read.item.bytes_max, room, limit)
+                    && empty_lookups < EMPTY_LOOKUPS_MAX;
+                let bytes_max = read
+                    .item
+                    .bytes_max
+                    .min(if is_read { room } else { room_min });
+                let is_first = read.at_least_one;
+                let future = self.read(shard, read, bytes_max);
+                let mut reading = match spare.take() {
+                    None => Box::pin(future),
+                    Some(mut boxed) => {
+                        std::pin::Pin::set(&mut boxed, future);
+                        boxed
+                    }
+                };
+                if let Some(reply) = poll_once(&mut reading).await {
+                    read_bytes += bytes_of(&reply);
+                    replies.push(reply);
+                    spare = Some(reading);
+                } else {
+                    kept_bytes += if is_first { 0 } else { bytes_max };
+                    let index = replies.len();
+                    lookups.push(async move { (index, reading.await) });
+                    replies.push(Self::stopping());
+                }
+                executor::yield_if_needed().await;
+            }
+            for (index, reply) in join_all(lookups.into_iter()).await {
+                read_bytes += bytes_of(&reply);
+                empty_lookups += usize::from(reply.as_ref().is_ok_and(|it| it.read.bytes == 0));
+                replies[index] = reply;
+            }
+        }
+        (shard.metrics()).count_fetch_reads(replies.len() as u64, read_bytes as u64);
+        replies
     }
 
-    fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<()> {
-        shard.partitions().unwatch(self.0, &keys);
-        Box::pin(std::future::ready(vec![(); keys.len()]))
+    async fn measure_all(
+        self,
+        shard: &Shard,
+        reads: Vec<GrantedRead>,
+        mut missing_bytes: u64,
+    ) -> Vec<ReadResult> {
+        let mut replies = Vec::with_capacity(reads.len());
+        for read in reads {
+            let mut item = read.item;
+            let mut reply = self.read(shard, read, 0).await;
+            if let Ok(found) = &mut reply
+                && found.read.has_more
+                && missing_bytes > 0
+            {
+                item.bytes_max = item.bytes_max.min(missing_bytes as usize);
+                let bytes = shard.measure_replica(&item, self.is_debugging).await;
+                found.read.bytes = bytes.unwrap_or(missing_bytes);
+                missing_bytes = missing_bytes.saturating_sub(found.read.bytes);
+            }
+            replies.push(reply);
+            executor::yield_if_needed().await;
+        }
+        shard.metrics().count_fetch_reads(replies.len() as u64, 0);
+        replies
     }
 
-    fn stopping() {}
+    async fn read(self, shard: &Shard, read: GrantedRead, bytes_max: usize) -> ReadResult {
+        let (item, partitions) = (&read.item, shard.partitions());
+        partitions.get(item.key)?.subscribe(read.notifier);
+        let reading = shard.read_replica(item, bytes_max, read.at_least_one, self.is_debugging);
+        (partitions.unless_stalled(item.key, std::pin::pin!(reading))).await?
+    }
+}
+
+impl Shard {
+    /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
+    /// or the read has an error to report.
+    pub(super) async fn measure_replica(&self, item: &ReadItem, is_debugging: bool) -> Option<u64> {
+        let partition = self.partitions().get(item.key).ok()?;
+        let offsets = item.offset..partition.visible_end(item.isolation);
+        if let Some(bytes) = partition.log().cached_bytes(offsets) {
+            return Some(bytes).filter(|it| *it <= item.bytes_max as u64);
+        }
+        let reading = Box::pin(self.read_replica(item, item.bytes_max, false, is_debugging));
+        let found = self.partitions().unless_stalled(item.key, reading).await;
+        let read = found.ok()?.ok()?.read;
+        (!read.has_more).then_some(read.bytes)
+    }
+
+    /// Parks a fetch until one of its partitions has changed.
+    pub(crate) async fn wait_for_changes(
+        &self,
+        subscriber: &Subscriber,
+        timeout: Duration,
+        key_of: impl FnOnce(Slot) -> Option<PartitionKey>,
+    ) -> Result<(), TimedOut> {
+        let _parked = self.router().count_as_parked();
+        let woken_by = executor::timeout(timeout, across_threads(subscriber.changed())).await?;
+        if (woken_by.and_then(key_of)).is_some_and(|it| self.owner_of(it) != self.id()) {
+            self.metrics().count_cross_core_message();
+        }
+        Ok(())
+    }
 }

@@ -449,7 +449,7 @@ impl ShardSeed {
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();
         let service = Rc::clone(&listeners.first().ok_or("a shard has no listener")?.1);
-        let answers = executor::spawn_local(take_answers(router, self.inbox.answers));
+        let answers = executor::spawn_local(take_answers(Rc::clone(&shard), self.inbox.answers));
         let watched = Rc::clone(&shard);
         let watching = executor::spawn_local(async move {
             let unload = || watched.host_coordinators(&watched.image());
@@ -476,12 +476,12 @@ impl ShardSeed {
     }
 }
 
-async fn take_answers(router: Rc<Router>, answers: flume::Receiver<Answer>) {
-    while let Ok(answer) = across_threads(answers.recv_async()).await {
-        router.accept(answer);
-        // Whatever came in the meantime, without going to sleep between.
-        while let Ok(answer) = answers.try_recv() {
-            router.accept(answer);
+async fn take_answers(shard: Rc<Shard>, answers: flume::Receiver<Answer>) {
+    while let Ok(first) = across_threads(answers.recv_async()).await {
+        // Also whatever came in the meantime, without going to sleep between.
+        for answer in std::iter::once(first).chain(answers.try_iter()) {
+            shard.metrics().count_cross_core_message();
+            shard.router().accept(answer);
         }
         executor::yield_if_needed().await;
     }

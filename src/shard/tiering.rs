@@ -113,7 +113,7 @@ impl Host for ShardHost {
     }
 
     fn wake_fetches(&self, key: PartitionKey) {
-        self.partitions.wake_all(key);
+        self.partitions.notify_consumers(key);
     }
 }
 

@@ -7,6 +7,7 @@ mod support;
 mod clients;
 
 mod consumers;
+mod cross_core;
 mod hosts;
 mod librdkafka;
 mod moves;

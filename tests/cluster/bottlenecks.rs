@@ -1,6 +1,7 @@
 //! Each verdict of `ringmain bench all`, on a set-up that is made for it. Every limit is far below the
 //! machine's. `.ci/long bottlenecks` runs them.
 
+#[allow(dead_code)]
 #[path = "../support/cgroup.rs"]
 mod cgroup;
 

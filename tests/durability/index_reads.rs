@@ -73,3 +73,34 @@ fn a_fetch_and_a_look_up_by_time_read_pages_instead_of_indexes() {
         "{fetched} and {searched} bytes"
     );
 }
+
+#[test]
+fn consumers_that_resume_together_read_what_they_get() {
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    let config = "ringmain.scrub.bytes.per.second = 0\nringmain.backlog.bytes = 0\n";
+    let mut broker = Settings::default().config(config).start();
+    let mut wire = broker.wire();
+    calls::create_topic(&mut wire, "cold", 3);
+    let batch = Batch::sized(1, 200_000).build();
+    for number in 0..120 {
+        calls::produce_ok(&mut wire, "cold", number % 3, batch.clone());
+    }
+    broker.restart();
+    let read = bytes_read(&broker, || {
+        let wires = [0, 1, 2].map(|partition| {
+            let request = calls::fetch_request("cold", partition, i64::from(partition) * 10);
+            let mut wire = broker.wire();
+            wire.send(FETCH_VERSION, &request.with_max_bytes(1 << 20));
+            wire
+        });
+        for mut wire in wires {
+            assert_eq!(wire.read_frame().unwrap().len() / batch.len(), 5);
+        }
+    });
+    assert!(
+        read <= 3 * (5 * batch.len() as u64 + (256 << 10)),
+        "{read} bytes"
+    );
+}

@@ -6,6 +6,10 @@ mod support;
 #[path = "../support/clients.rs"]
 mod clients;
 
+#[allow(dead_code)]
+#[path = "../support/cgroup.rs"]
+mod cgroup;
+
 mod codecs;
 mod cold_reads;
 mod compacted_reads;
@@ -14,6 +18,8 @@ mod connection_moves;
 mod consumer_groups;
 mod coordinator_stop;
 mod deprecated_calls;
+mod fetch_costs;
+mod fetch_memory;
 mod fetch_rules;
 mod group_configs;
 mod groups;

@@ -782,3 +782,17 @@ fn stored_state_of_the_first_format_is_loaded() {
     let values: Vec<String> = letters.iter().flat_map(|it| it.values()).collect();
     assert_eq!(values, ["rejected", "exhausted"]);
 }
+
+#[test]
+fn a_first_batch_above_max_bytes_is_delivered_once() {
+    let queue = Queue::start("", &[]);
+    let request = fetch_request((GROUP, "one", 0), queue.topic, 0).with_max_bytes(1);
+    let response = queue
+        .broker
+        .wire()
+        .call(1, &request.with_max_wait_ms(600_000));
+    assert_eq!(
+        acquired(&response.responses[0].partitions[0]),
+        [0, 1, 2, 3].map(|it| (it, 1))
+    );
+}

@@ -14,7 +14,7 @@ use crate::support::certificates::Authority;
 use crate::support::wire::{Outcome, Wire, encode_request};
 use crate::support::{Broker, Settings, eventually, temp_dir, wait_until};
 
-fn settings(authority: &Authority, more: &str) -> Settings {
+pub fn settings(authority: &Authority, more: &str) -> Settings {
     Settings::default().config(&format!(
         "listeners = 'SSL://127.0.0.1:0'
         ssl.keystore.type = 'PEM'

@@ -1,4 +1,4 @@
-//! A control group of version 1 or 2 that limits the CPU or a disk for the commands that join it. Only
+//! A control group of version 1 or 2 that limits the CPU, the memory or a disk for the commands that join it. Only
 //! root may make one.
 
 use std::fs;
@@ -22,6 +22,11 @@ impl Cgroup {
             ("cpu.cfs_quota_us", quota.to_string()),
         ];
         Self::new("cpu", &v1, ("cpu.max", format!("{quota} 20000")))
+    }
+
+    pub fn with_memory(bytes: u64) -> Option<Self> {
+        let v1 = [("memory.limit_in_bytes", bytes.to_string())];
+        Self::new("memory", &v1, ("memory.max", bytes.to_string()))
     }
 
     /// Limits the device that is mounted at `dir`, in bytes and in writes a second.

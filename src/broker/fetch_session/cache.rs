@@ -1,27 +1,38 @@
-//! One session and its partitions.
+//! One session and its partitions. A client without a session has one too, which its connection keeps.
+
+use slab::Slab;
 
 use super::*;
+use crate::broker::errors::ResponseError;
+use crate::broker::fetch::resolution::{Resolution, Target};
+use crate::partition::consumers::subscriptions::Slot;
+use crate::partition::consumers::watch_set::WatchSet;
 
 #[derive(Debug)]
-pub(super) struct Session {
-    pub privileged: bool,
-    pub uses_topic_ids: bool,
-    pub created: TimestampMs,
-    pub last_used: TimestampMs,
+pub(in crate::broker) struct Session {
+    pub(super) privileged: bool,
+    pub(super) uses_topic_ids: bool,
+    pub(super) created: TimestampMs,
+    pub(super) last_used: TimestampMs,
     /// The epoch that the next incremental request must carry.
-    pub epoch: i32,
+    pub(super) epoch: i32,
     /// The number of partitions at the last use: what evictions compare.
-    pub cached_size: usize,
-    /// In the order in which they are fetched.
-    partitions: BTreeMap<u64, CachedPartition>,
-    places: HashMap<PartitionKey, u64>,
-    next_place: u64,
+    pub(super) cached_size: usize,
+    pub partitions: Slab<CachedPartition>,
+    pub watch: WatchSet,
+    /// What the partitions' targets were derived from.
+    pub resolution: Option<Resolution>,
+    slots: HashMap<PartitionKey, Slot>,
+    next_turn: u64,
 }
 
 /// A partition as the client last asked for it and last heard of it.
 #[derive(Debug)]
-struct CachedPartition {
-    request: FetchPartition,
+pub(in crate::broker) struct CachedPartition {
+    pub request: FetchPartition,
+    pub target: Result<Target, ResponseError>,
+    /// Partitions are fetched in this order.
+    pub turn: u64,
     /// As last told to the client; -1 for never, or after an error.
     high_watermark: Offset,
     log_start_offset: Offset,
@@ -50,17 +61,19 @@ impl CachedPartition {
 }
 
 impl Session {
-    pub fn new(privileged: bool, uses_topic_ids: bool, now: TimestampMs) -> Self {
+    pub(super) fn new(uses_topic_ids: bool, now: TimestampMs) -> Self {
         Self {
-            privileged,
+            privileged: false,
             uses_topic_ids,
             created: now,
             last_used: now,
             epoch: next_epoch(INITIAL_EPOCH),
             cached_size: 0,
-            partitions: BTreeMap::new(),
-            places: HashMap::new(),
-            next_place: 0,
+            partitions: Slab::new(),
+            watch: WatchSet::default(),
+            resolution: None,
+            slots: HashMap::new(),
+            next_turn: 0,
         }
     }
 
@@ -68,74 +81,99 @@ impl Session {
         self.partitions.len()
     }
 
-    /// The partitions to fetch, in order.
-    pub fn requests(&self) -> Vec<FetchPartition> {
-        self.partitions
-            .values()
-            .map(|cached| cached.request.clone())
-            .collect()
+    /// All partitions, in the order in which they are fetched.
+    pub fn in_order(&self) -> Vec<Slot> {
+        let mut slots: Vec<Slot> = self.partitions.iter().map(|(slot, _)| slot).collect();
+        slots.sort_by_key(|slot| self.partitions[*slot].turn);
+        slots
     }
 
     /// Adds the partition at the end, or takes over what is asked of it now.
-    pub fn put(&mut self, request: &FetchPartition) {
-        let key = PartitionKey::of(self.uses_topic_ids, request);
-        let known = self.places.get(&key).copied();
-        if let Some(cached) = known.and_then(|place| self.partitions.get_mut(&place)) {
-            cached.request = request.clone();
-            return;
+    pub(super) fn put(&mut self, request: FetchPartition) -> Slot {
+        let key = PartitionKey::of(self.uses_topic_ids, &request);
+        if let Some(&slot) = self.slots.get(&key) {
+            if self.partitions[slot].request != request {
+                self.partitions[slot].request = request;
+                self.watch.make_due(slot);
+            }
+            return slot;
         }
-        let cached = CachedPartition {
-            request: request.clone(),
+        let slot = self.partitions.insert(CachedPartition {
+            request,
+            target: Err(ResponseError::UnknownTopicOrPartition),
+            turn: 0,
             high_watermark: Offset::UNKNOWN,
             log_start_offset: Offset::UNKNOWN,
-        };
-        self.append(key, cached);
+        });
+        self.slots.insert(key, slot);
+        self.watch.reset(slot);
+        self.move_to_end(slot);
+        slot
     }
 
-    pub fn forget(&mut self, forgotten: &ForgottenPartition) {
+    /// Takes the partitions of a full request. One that is named twice stands where it stood first, with what was said
+    /// last.
+    pub(super) fn replace_all(&mut self, requests: Vec<FetchPartition>) {
+        let first_turn = self.next_turn;
+        (self.partitions).reserve_exact(requests.len().saturating_sub(self.len()));
+        for request in requests {
+            let slot = self.put(request);
+            if self.partitions[slot].turn < first_turn {
+                self.move_to_end(slot);
+            }
+        }
+        self.slots.retain(|_, slot| {
+            let is_named = self.partitions[*slot].turn >= first_turn;
+            if !is_named {
+                self.partitions.remove(*slot);
+                self.watch.remove(*slot);
+            }
+            is_named
+        });
+    }
+
+    pub(super) fn forget(&mut self, forgotten: &ForgottenPartition) {
         let key = PartitionKey::new(
             self.uses_topic_ids,
             forgotten.topic.as_ref(),
             forgotten.topic_id,
             forgotten.partition,
         );
-        if let Some(place) = self.places.remove(&key) {
-            self.partitions.remove(&place);
+        if let Some(slot) = self.slots.remove(&key) {
+            self.partitions.remove(slot);
+            self.watch.remove(slot);
         }
     }
 
-    /// Remembers what a full answer tells.
-    pub fn note_full_answer(&mut self, key: &PartitionKey, outcome: &FetchOutcome) {
-        let place = self.places.get(key).copied();
-        if let Some(cached) = place.and_then(|place| self.partitions.get_mut(&place)) {
-            cached.note(outcome);
+    /// Frees the memory of a session that was much larger, since the limits count only its present partitions.
+    pub(super) fn shrink(&mut self) {
+        if self.partitions.capacity() <= 4 * self.len().max(64) {
+            return;
+        }
+        let former = std::mem::take(&mut self.partitions);
+        (self.slots, self.watch) = Default::default();
+        for (_, cached) in former {
+            let key = PartitionKey::of(self.uses_topic_ids, &cached.request);
+            let slot = self.partitions.insert(cached);
+            self.slots.insert(key, slot);
+            self.watch.reset(slot);
         }
     }
 
-    /// Whether an incremental answer names the partition; remembers what it tells. One that gets
-    /// records goes to the end of the order, so that the response's size limit strikes another
-    /// one next time.
-    pub fn answer(&mut self, key: &PartitionKey, outcome: &FetchOutcome) -> bool {
-        let Some(place) = self.places.get(key).copied() else {
-            return false;
-        };
-        let Some(cached) = self.partitions.get_mut(&place) else {
-            return false;
-        };
-        let included = cached.must_respond(outcome);
+    /// Whether the response names the partition; remembers what it tells. One that gets records in an incremental
+    /// response goes to the end of the order, so that the size limit strikes another one next time.
+    pub fn answer(&mut self, slot: Slot, outcome: &FetchOutcome, is_incremental: bool) -> bool {
+        let cached = &mut self.partitions[slot];
+        let is_included = !is_incremental || cached.must_respond(outcome);
         cached.note(outcome);
-        if outcome.has_records
-            && let Some(cached) = self.partitions.remove(&place)
-        {
-            self.append(key.clone(), cached);
+        if is_incremental && outcome.has_records {
+            self.move_to_end(slot);
         }
-        included
+        is_included
     }
 
-    fn append(&mut self, key: PartitionKey, cached: CachedPartition) {
-        let place = self.next_place;
-        self.next_place += 1;
-        self.places.insert(key, place);
-        self.partitions.insert(place, cached);
+    fn move_to_end(&mut self, slot: Slot) {
+        self.partitions[slot].turn = self.next_turn;
+        self.next_turn += 1;
     }
 }

@@ -4,15 +4,14 @@
 //!   session --> acknowledgements are applied --> records are acquired, or waited for --> response
 //!                          `------------------ their commit ---------------------------^
 //! ```
-//! A fetch that waits for `MinBytes` holds no locks: it measures until there is enough, and only then acquires.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::acquiring::Fetch;
 use super::{Refusal, check_member_id, check_served, invalid};
-use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_RESPONSE_BYTES_MAX, GROUP_TEXT_BYTES_MAX};
+use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::time::monotonic_now;
 use crate::broker::context::RequestContext;
 use crate::broker::dispatch::{BrokerOutcome, BrokerStarted};
@@ -22,10 +21,8 @@ use crate::broker::{Broker, key_of};
 use crate::coordinator::Text;
 use crate::io::disk::Extent;
 use crate::io::executor;
-use crate::io::local::Gate;
 use crate::net::{Outcome, Reply, ReplyCharge, Started};
 use crate::partition::share::sessions::{Session, SessionRequest};
-use crate::partition::share::window::Demand;
 use crate::protocol::fetch::TopicRef;
 use crate::protocol::frame::RequestHeader;
 use crate::protocol::share::{
@@ -34,17 +31,14 @@ use crate::protocol::share::{
 };
 use crate::security::acl::Operation::Read;
 use crate::security::acl::ResourceType::{Group, Topic};
-use crate::shard::Shard;
-use crate::shard::messages::{PartitionKey, Watcher};
+use crate::shard::messages::PartitionKey;
 use crate::shard::share::ShareError;
-use crate::shard::share::calls::{Acknowledge, Acquire, StopWaiting};
+use crate::shard::share::calls::Acknowledge;
 
 /// How long a fetch waits at least for records that exist, while their state is being loaded or confirmed.
-const PENDING_WAIT: Duration = Duration::from_secs(1);
+pub(super) const PENDING_WAIT: Duration = Duration::from_secs(1);
 
-const DEADLINE_STEP_MAX: Duration = Duration::from_millis(25);
-
-type Partitions = BTreeMap<PartitionKey, PartitionResponse>;
+pub(super) type Partitions = BTreeMap<PartitionKey, PartitionResponse>;
 
 /// Resolves when the acknowledgements are on their way, so they count even if the client leaves.
 pub(in crate::broker) async fn start(
@@ -84,6 +78,7 @@ pub(in crate::broker) async fn start(
             }));
         }
     };
+    let image_version = broker.image().version();
     let (mut partitions, mut batches) = (Partitions::new(), BTreeMap::<_, Vec<_>>::new());
     for (topic_id, partition, own) in request.partitions {
         let key = PartitionKey {
@@ -125,8 +120,11 @@ pub(in crate::broker) async fn start(
                 context: &context,
                 charge: &charge,
                 limits,
+                image_version,
+                session: &session,
+                memory_deadline: Default::default(),
             };
-            fetch.run(&group, &session, &mut partitions).await;
+            fetch.run(&group, &mut partitions).await;
             // The records count while they wait for the acknowledgements' commit.
             let records = partitions.values().flat_map(|it| &it.records);
             charge.settle(records.map(|it| it.len()).sum());
@@ -252,7 +250,7 @@ fn begin(
     Ok((group, session))
 }
 
-fn check_partition(
+pub(super) fn check_partition(
     broker: &Broker,
     context: &RequestContext,
     key: PartitionKey,
@@ -271,15 +269,8 @@ fn check_partition(
     })
 }
 
-fn wait_of(limits: FetchLimits) -> Duration {
+pub(super) fn wait_of(limits: FetchLimits) -> Duration {
     Duration::from_millis(limits.wait_ms_max.try_into().unwrap_or(0))
-}
-
-/// At most a twentieth of `wait` early, on a grid. Idle members then time out together, in one wakeup of the core.
-fn shared_deadline(began: Duration, wait: Duration) -> Duration {
-    let (deadline, step) = (began + wait, (wait / 20).min(DEADLINE_STEP_MAX));
-    let excess = deadline.as_nanos().checked_rem(step.as_nanos());
-    deadline - Duration::from_nanos(excess.unwrap_or(0) as u64)
 }
 
 fn status((error, message): Refusal) -> Status {
@@ -289,7 +280,7 @@ fn status((error, message): Refusal) -> Status {
     }
 }
 
-fn failure(error: ShareError) -> Status {
+pub(super) fn failure(error: ShareError) -> Status {
     status((share_code(&error), error.to_string()))
 }
 
@@ -309,243 +300,4 @@ fn respond(
     Outcome::Reply(Reply {
         pieces: pieces.collect(),
     })
-}
-
-struct Fetch<'a> {
-    broker: &'a Broker,
-    context: &'a RequestContext,
-    charge: &'a ReplyCharge,
-    limits: FetchLimits,
-}
-
-/// What asking the partitions once has found.
-struct Pass {
-    /// There are records or an error, or the call is satisfied.
-    is_due: bool,
-    is_pending: bool,
-    /// Extends [`PENDING_WAIT`]. The lease that a fetch has asked for would be too old for the next one.
-    lease_wait: Duration,
-    /// The leading partitions that had nothing, and the next one if it had records. They go to the back.
-    served_count: usize,
-}
-
-impl Fetch<'_> {
-    /// Acquires until there are records or an error, or the time is over.
-    async fn run(&self, group: &Text, session: &Session, partitions: &mut Partitions) {
-        let wait = wait_of(self.limits);
-        self.charge.trace().allow_wait(wait + PENDING_WAIT);
-        let mut keys = session.partitions.to_vec();
-        keys.retain(|key| {
-            let checked = check_partition(self.broker, self.context, *key);
-            checked
-                .map_err(|status| partitions.entry(*key).or_default().fetch = status)
-                .is_ok()
-        });
-        // Over its quota, a client gets no records: they would stay locked while it pauses.
-        if keys.is_empty()
-            || self
-                .context
-                .meter
-                .as_ref()
-                .is_some_and(|it| !it.admit_fetched(0))
-        {
-            return;
-        }
-        let first = session.rotation.load(Ordering::Relaxed) % keys.len();
-        keys.rotate_left(first);
-        let mut parked = Parked::new(&self.broker.shard, group);
-        let (began, mut asked_at) = (monotonic_now(), monotonic_now());
-        let waits_until = shared_deadline(began, wait);
-        let mut pending_until = began + PENDING_WAIT;
-        let bytes_min = usize::try_from(self.limits.bytes_min).unwrap_or(0);
-        let mut bytes_min =
-            Some(bytes_min.min(self.bytes_max())).filter(|it| *it > 1 && !wait.is_zero());
-        loop {
-            parked.gate.close();
-            let call = Acquire {
-                group: group.clone(),
-                demand: Demand {
-                    holder: session.holder,
-                    records_max: self.limits.records_max.into(),
-                    is_exact: self.limits.acquire_mode == 1,
-                    has_records: false,
-                },
-                bytes_min,
-                bytes_max: self.bytes_max(),
-                is_held_up: false,
-                watcher: parked.watcher,
-                asked_at,
-                session_grown_at: session.grown_at,
-                session_end: session.end.clone(),
-            };
-            let pass = self.acquire(call, &keys, &mut parked, partitions).await;
-            let is_pending = pass.is_pending && bytes_min.is_none();
-            let deadline = match is_pending {
-                true => (pending_until + pass.lease_wait).max(waits_until),
-                false => waits_until,
-            };
-            let left = deadline.saturating_sub(monotonic_now());
-            // Only one member is woken when a write is committed, and only if there are records.
-            let pause = if is_pending {
-                left.min(PENDING_WAIT / 20)
-            } else {
-                left
-            };
-            let is_over = pass.is_due
-                || left.is_zero()
-                || (executor::timeout(pause, parked.gate.pass()).await.is_err() && !is_pending);
-            // The wait for `MinBytes` ends with a pass that takes what there is.
-            if is_over && bytes_min.take().is_none() {
-                session
-                    .rotation
-                    .store(first + pass.served_count, Ordering::Relaxed);
-                return;
-            }
-            if is_over {
-                // The lease may have ended during that wait.
-                pending_until = monotonic_now() + PENDING_WAIT;
-            }
-            if !is_pending {
-                asked_at = monotonic_now();
-            }
-        }
-    }
-
-    fn bytes_max(&self) -> usize {
-        let limit = match self.charge.is_core_over() {
-            true => FETCH_BYTES_OVER_LIMIT,
-            false => FETCH_RESPONSE_BYTES_MAX.min(self.broker.shard.unsent().full_bytes() / 4),
-        };
-        let quota = self
-            .context
-            .meter
-            .as_ref()
-            .map_or(usize::MAX, |it| it.fetch_bytes_max());
-        let asked = usize::try_from(self.limits.bytes_max).unwrap_or(0);
-        asked
-            .min(self.broker.config().fetch_max_bytes)
-            .min(limit)
-            .min(quota)
-    }
-
-    /// Asks one owner after the other, since they share the limits and nothing that is acquired may be left out.
-    async fn acquire(
-        &self,
-        mut call: Acquire,
-        keys: &[PartitionKey],
-        parked: &mut Parked,
-        partitions: &mut Partitions,
-    ) -> Pass {
-        let shard = self.broker.shard();
-        let (mut rest, mut is_done, mut is_pending) = (keys.to_vec(), false, false);
-        let (mut empty, mut lease_wait) = (Vec::new(), Duration::ZERO);
-        while let Some(owner) = rest
-            .first()
-            .map(|it| shard.owner_of(*it))
-            .filter(|_| !call.is_satisfied() && !call.is_held_up)
-        {
-            let keys: Vec<_> = rest
-                .extract_if(.., |it| shard.owner_of(*it) == owner)
-                .collect();
-            // Until the reply, in case this future is dropped.
-            parked.asked.clone_from(&keys);
-            let holds = shard.router().routes().holds();
-            let replies = shard.fan_out(call.clone(), keys.clone()).await.await;
-            parked.asked.clear();
-            for (key, reply) in keys.into_iter().zip(replies) {
-                if reply.as_ref().ok().is_none_or(|it| it.is_watched) {
-                    empty.push(key);
-                }
-                match reply {
-                    Ok(acquired) => {
-                        call.deduct(&acquired);
-                        is_pending |= acquired.is_pending;
-                        lease_wait = lease_wait.max(acquired.lease_wait);
-                        parked.keys.extend(acquired.is_watched.then_some(key));
-                        if !acquired.ranges.is_empty() {
-                            shard.partitions().count_traffic(key, |traffic| {
-                                traffic.out_bytes += acquired.bytes() as u64;
-                                traffic.out_records += acquired.count() as u64;
-                            });
-                            let response = partitions.entry(key).or_default();
-                            (response.records, response.acquired) =
-                                (acquired.records, acquired.ranges);
-                            (response.fetch, is_done) = (Status::default(), true);
-                        }
-                    }
-                    // It may have moved to another core.
-                    Err(_) if shard.router().routes().holds() != holds => is_pending = true,
-                    Err(error) => {
-                        // A partition that is offline stays so, and its members would ask again at once.
-                        is_done |= share_code(&error) != ResponseError::KafkaStorageError;
-                        partitions.entry(key).or_default().fetch = failure(error);
-                    }
-                }
-            }
-        }
-        empty.sort_unstable();
-        let leading = keys
-            .iter()
-            .take_while(|it| empty.binary_search(it).is_ok())
-            .count();
-        let next = keys.get(leading).and_then(|it| partitions.get(it));
-        Pass {
-            is_due: is_done || call.is_satisfied(),
-            is_pending,
-            lease_wait,
-            served_count: leading + usize::from(next.is_some_and(|it| !it.acquired.is_empty())),
-        }
-    }
-}
-
-/// A member that may wait for records. It leaves all queues when it is dropped.
-struct Parked {
-    shard: Rc<Shard>,
-    group: Text,
-    watcher: Watcher,
-    gate: Rc<Gate>,
-    keys: BTreeSet<PartitionKey>,
-    asked: Vec<PartitionKey>,
-}
-
-impl Parked {
-    fn new(shard: &Rc<Shard>, group: &Text) -> Self {
-        let (id, gate) = shard.router().park();
-        Self {
-            shard: Rc::clone(shard),
-            group: group.clone(),
-            watcher: Watcher {
-                shard: shard.id(),
-                id,
-            },
-            gate,
-            keys: BTreeSet::new(),
-            asked: Vec::new(),
-        }
-    }
-}
-
-impl Drop for Parked {
-    fn drop(&mut self) {
-        self.shard.router().unpark(self.watcher.id);
-        let keys: Vec<_> = self.keys.iter().chain(&self.asked).copied().collect();
-        StopWaiting(self.group.clone(), self.watcher).send(&self.shard, keys);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn close_deadlines_coincide_and_none_is_late() {
-        let ms = Duration::from_millis;
-        let deadline = |began, wait| shared_deadline(ms(began), ms(wait));
-        assert_eq!(
-            [1001, 1024, 1025].map(|it| deadline(it, 500)),
-            [1500, 1500, 1525].map(ms)
-        );
-        assert_eq!(deadline(1001, 60_000), ms(61_000));
-        assert_eq!(deadline(1001, 0), ms(1001));
-    }
 }

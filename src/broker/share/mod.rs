@@ -1,8 +1,10 @@
 //! Share groups (KIP-932): [`members`] and [`offsets`] ask the group's coordinator, and [`fetch`] the partitions' leaders.
 
+mod acquiring;
 pub(super) mod fetch;
 pub(super) mod members;
 pub(super) mod offsets;
+mod watching;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code};

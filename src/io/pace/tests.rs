@@ -116,3 +116,17 @@ fn neither_one_pause_nor_a_slow_disk_is_the_readers_fault() {
         assert!(pace.bytes_per_second >= before, "{usual_ms} ms");
     }
 }
+
+#[test]
+fn flushes_throttle_only_the_reads_of_their_own_disk() {
+    let disks = [(); 2].map(|()| Device::new(Duration::from_secs(30)));
+    let [busy, other] = disks.each_ref().map(|it| DiskPace::of(Some(it)));
+    busy.flushed(4096, Duration::from_millis(1));
+    let second_read_waits = |pace: &mut Pace, now| {
+        let now = pace.last_flush.unwrap_or(now);
+        pace.read(now, 1 << 20);
+        !pace.read(now, 1 << 20).is_zero()
+    };
+    assert_eq!(busy.tell(second_read_waits), Some(true));
+    assert_eq!(other.tell(second_read_waits), Some(false));
+}

@@ -22,7 +22,7 @@ use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::io::blocks::HugeBlocks;
 use crate::io::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
 use crate::io::disk::{DiskFile, OpenMode};
-use crate::io::pace;
+use crate::io::pace::{DiskPace, ReadThrottle};
 use crate::io::ring::{self, StableBytes, StableBytesMut};
 use crate::io::splice::SpliceSource;
 
@@ -57,6 +57,29 @@ impl RealFile {
         Ok(Self { file, read_kind })
     }
 
+    async fn write_pieces(
+        &self,
+        descriptor: impl AsFd + 'static,
+        pieces: Vec<Bytes>,
+        position: u64,
+    ) -> io::Result<()> {
+        let wanted = pieces.iter().map(Bytes::len).sum();
+        let ring = ring::current()?;
+        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
+        self.check_written(written?, wanted, position)
+    }
+
+    fn check_written(&self, written: usize, wanted: usize, position: u64) -> io::Result<()> {
+        DiskPace::of(self.device()).written(written);
+        if written == wanted {
+            return Ok(());
+        }
+        Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            format!("the device took {written} of {wanted} bytes at {position}"),
+        ))
+    }
+
     /// Keeps the file open while the kernel uses it.
     fn descriptor(&self) -> Arc<Descriptor> {
         Arc::clone(&self.file.descriptor)
@@ -88,28 +111,6 @@ fn write_pieces_now(descriptor: impl AsFd, pieces: &[Bytes], position: u64) -> i
     Ok(rustix::io::pwritev(descriptor, &slices, position)?)
 }
 
-async fn write_pieces(
-    descriptor: impl AsFd + 'static,
-    pieces: Vec<Bytes>,
-    position: u64,
-) -> io::Result<()> {
-    let wanted = pieces.iter().map(Bytes::len).sum();
-    let ring = ring::current()?;
-    let (written, _) = ring.writev_at(descriptor, pieces, position).await;
-    check_written(written?, wanted, position)
-}
-
-fn check_written(written: usize, wanted: usize, position: u64) -> io::Result<()> {
-    pace::written(written);
-    if written == wanted {
-        return Ok(());
-    }
-    Err(io::Error::new(
-        io::ErrorKind::StorageFull,
-        format!("the device took {written} of {wanted} bytes at {position}"),
-    ))
-}
-
 /// Memory for one direct write or read.
 #[derive(Debug)]
 pub struct RealBuffer(Memory);
@@ -117,7 +118,7 @@ pub struct RealBuffer(Memory);
 #[derive(Debug)]
 enum Memory {
     Runtime(DmaBuffer),
-    /// A write from small pages has a segment for each, which halves the rate of some disks.
+    /// I/O with small pages has a segment for each, which halves the rate of some disks.
     Huge(HugeBlocks),
 }
 
@@ -195,7 +196,7 @@ impl DiskFile for RealFile {
             ring.write_at(descriptor, buffer, position).await.0
         };
         let written = submit(self.device(), Kind::Write, write).await?;
-        check_written(written, wanted, position)
+        self.check_written(written, wanted, position)
     }
 
     async fn write_durably_at(
@@ -211,8 +212,8 @@ impl DiskFile for RealFile {
                 .write_durably_at(descriptor, buffer, len, position)
                 .await;
             let took = started.elapsed();
-            pace::flushed(len, took);
-            check_written(written?, len, position)?;
+            DiskPace::of(self.device()).flushed(len, took);
+            self.check_written(written?, len, position)?;
             Ok(took)
         };
         submit(self.device(), Kind::Write, write).await
@@ -220,7 +221,8 @@ impl DiskFile for RealFile {
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
         let write = async |ticket: Ticket| {
-            write_pieces(ticket.with(self.descriptor()), pieces, position).await
+            self.write_pieces(ticket.with(self.descriptor()), pieces, position)
+                .await
         };
         submit(self.device(), Kind::Write, write).await
     }
@@ -230,20 +232,23 @@ impl DiskFile for RealFile {
             return self.write_pieces_at(pieces, position).await;
         };
         if self.device().is_none() {
-            return write_pieces(descriptor, pieces, position).await;
+            return self.write_pieces(descriptor, pieces, position).await;
         }
         // The ring's workers run such writes in turn if their inodes have the same hash, whichever disks they are on.
         let wanted = pieces.iter().map(Bytes::len).sum();
         let write = move || write_pieces_now(descriptor, &pieces, position);
         let written = blocking(self.device(), Kind::Append, write).await?;
-        check_written(written, wanted, position)
+        self.check_written(written, wanted, position)
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
         let block = DISK_BLOCK_BYTES as u64;
         let first = position - position % block;
         let skip = (position - first) as usize;
-        let buffer = self.allocate((skip + len).next_multiple_of(DISK_BLOCK_BYTES));
+        let size = (skip + len).next_multiple_of(DISK_BLOCK_BYTES);
+        let huge = (self.read_kind == Kind::Reply).then(|| HugeBlocks::for_read(size));
+        let buffer =
+            (huge.flatten()).map_or_else(|| self.allocate(size), |it| RealBuffer(Memory::Huge(it)));
         let read = async |ticket: Ticket| {
             let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
             let (read, blocks) = ring.read_at(descriptor, buffer, first).await;
@@ -294,6 +299,10 @@ impl DiskFile for RealFile {
 
     fn splice_source(shared: &RealShared) -> Option<SpliceSource> {
         shared.0.cached()
+    }
+
+    fn read_throttle(shared: &RealShared) -> ReadThrottle {
+        ReadThrottle(shared.0.descriptor.device.clone())
     }
 
     fn from_shared(shared: &RealShared) -> io::Result<Self> {

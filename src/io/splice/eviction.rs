@@ -70,7 +70,7 @@ fn run(reports: &Receiver<Report>) {
             .chain(reports.try_iter())
             .take(REPORTS_MAX)
         {
-            let descriptor = &report.source.0;
+            let descriptor = &report.source.descriptor;
             let link = format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd());
             if let Ok(path) = std::fs::read_link(link) {
                 let file = Arc::downgrade(descriptor);

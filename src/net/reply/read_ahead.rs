@@ -9,16 +9,16 @@ use std::collections::VecDeque;
 use std::io;
 
 use crate::base::limits::{
-    DISK_BLOCK_BYTES, FILE_READ_BYTES, FILE_READ_BYTES_SPARING, READ_AHEAD_BYTES_MAX,
-    READ_AHEAD_BYTES_SPARING, READS_PER_REPLY_MAX,
+    DISK_BLOCK_BYTES, FILE_READ_BYTES, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_SPARING,
+    READS_PER_REPLY_MAX,
 };
 use crate::io::disk::{DiskFile, Extent};
 use crate::io::executor::{self, Task};
-use crate::io::pace;
+use crate::io::pace::ReadThrottle;
 use crate::net::unsent::ReplyCharge;
 
 /// Buffers are written out when they hold this much, while the rest of the window is being read.
-const TAKEN_BYTES_MAX: usize = READ_AHEAD_BYTES_MAX / 4;
+const TAKEN_BYTES_MAX: usize = FILE_READ_BYTES / 4 * 3;
 
 /// Reads the file ranges among some pieces. Dropping it cancels the reads and ends their charge.
 pub(super) struct ReadAhead<'a, F: DiskFile> {
@@ -27,8 +27,8 @@ pub(super) struct ReadAhead<'a, F: DiskFile> {
     pieces: &'a [Extent<F::Shared>],
     skip: u64,
     unstarted_bytes: u64,
-    /// What the throttle has allowed beyond the started reads.
-    granted_bytes: usize,
+    /// What each disk's throttle has allowed beyond the started reads.
+    granted_bytes: Vec<(ReadThrottle, usize)>,
     /// With the sizes of their buffers. They are tasks, so that a read gives its place in the ring back even while
     /// the response waits for a slow client.
     started: VecDeque<(Task<io::Result<F::Bytes>>, usize)>,
@@ -45,7 +45,7 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
             pieces,
             skip: 0,
             unstarted_bytes: in_files.map(Extent::len).sum(),
-            granted_bytes: 0,
+            granted_bytes: Vec::new(),
             started: VecDeque::new(),
             held_bytes: 0,
             taken_bytes: 0,
@@ -70,36 +70,49 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
                 }
             };
             // Thousands of slow readers may do this at a time.
-            let (read_bytes_max, window_bytes) = match self.charge.is_core_over() {
-                false => (FILE_READ_BYTES, READ_AHEAD_BYTES_MAX),
-                true => (FILE_READ_BYTES_SPARING, READ_AHEAD_BYTES_SPARING),
-            };
+            let window_bytes = self
+                .charge
+                .allowance()
+                .min(match self.charge.is_core_over() {
+                    false => READ_AHEAD_BYTES_MAX,
+                    true => READ_AHEAD_BYTES_SPARING,
+                });
+            let read_bytes_max = (window_bytes / 2)
+                .next_multiple_of(DISK_BLOCK_BYTES)
+                .min(FILE_READ_BYTES);
             let head = (position % DISK_BLOCK_BYTES as u64) as usize;
             let len = left.min((read_bytes_max - head) as u64) as usize;
             let buffer_bytes = (head + len).next_multiple_of(DISK_BLOCK_BYTES);
             if self.held_bytes + buffer_bytes > window_bytes {
                 break;
             }
-            if self.granted_bytes < len {
-                // For several reads at once, because the throttle lets small ones pass.
-                let wanted = self.unstarted_bytes - self.granted_bytes as u64;
-                let wanted = wanted.min(FILE_READ_BYTES as u64) as usize;
-                pace::before_read(wanted).await;
-                self.granted_bytes += wanted;
-            }
+            // Before the wait, during which others choose their windows.
+            self.held_bytes += buffer_bytes;
+            self.charge.settle(self.held_bytes);
+            self.pass_throttle(F::read_throttle(file), len).await;
             let (file, permits) = (F::from_shared(file)?, self.charge.read_permits());
             let read = executor::spawn_local(async move {
                 let _permit = permits.acquire(1).await;
                 read_exact(&file, position, len).await
             });
             self.started.push_back((read, buffer_bytes));
-            self.granted_bytes -= len;
             self.unstarted_bytes -= len as u64;
             self.skip += len as u64;
-            self.held_bytes += buffer_bytes;
-            self.charge.settle(self.held_bytes);
         }
         Ok(())
+    }
+
+    async fn pass_throttle(&mut self, throttle: ReadThrottle, len: usize) {
+        let known = self.granted_bytes.iter().position(|it| it.0 == throttle);
+        let mut granted = known.map_or(0, |at| self.granted_bytes.swap_remove(at).1);
+        if granted < len {
+            // For several reads at once, because the throttle lets small ones pass.
+            let wanted =
+                (self.unstarted_bytes - granted as u64).min(FILE_READ_BYTES as u64) as usize;
+            throttle.before_read(wanted).await;
+            granted += wanted;
+        }
+        self.granted_bytes.push((throttle, granted - len));
     }
 
     /// The next bytes, all of one piece. They stay charged until [`release_taken`](Self::release_taken).

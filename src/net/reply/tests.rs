@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use super::*;
-use crate::base::limits::{READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_SPARING, READS_PER_REPLY_MAX};
+use crate::base::limits::{FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_MAX, READS_PER_REPLY_MAX};
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::executor::tests::{on_an_executor, wait_until};
 use crate::io::executor::{spawn_local, yield_now};
@@ -173,10 +173,7 @@ fn reads_of_runs_are_in_flight_together() {
 fn a_client_that_does_not_read_holds_one_window_and_no_place_in_the_ring() {
     on_an_executor(|dir| async move {
         let pieces = scattered(&open(&dir, "runs").await, 1000, 50 * KIB);
-        for (core_bytes_max, window) in [
-            (1 << 30, READ_AHEAD_BYTES_MAX),
-            (1, READ_AHEAD_BYTES_SPARING),
-        ] {
+        for (core_bytes_max, window) in [(1 << 30, READ_AHEAD_BYTES_MAX), (1, FETCH_BYTES_SCARCE)] {
             let (transport, client) = connect().await;
             let connection = ConnectionUnsent::new(Rc::new(CoreUnsent::new(core_bytes_max)));
             let (pieces, charge) = (pieces.clone(), connection.charge());

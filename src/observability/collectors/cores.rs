@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 36] = [
+const COUNTERS: [(&str, &str, Read); 39] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -155,6 +155,21 @@ const COUNTERS: [(&str, &str, Read); 36] = [
         |m| m.producers_evicted.get(),
     ),
     (
+        "cross_core_messages",
+        "Calls, replies and notifications that the core has received from other cores",
+        |m| m.cross_core_messages.get(),
+    ),
+    (
+        "fetch_partition_reads",
+        "Times that a fetch has asked the core about one of its partitions",
+        |m| m.fetch_partition_reads.get(),
+    ),
+    (
+        "fetch_located_bytes",
+        "Bytes of records that the core has found for fetches, whether or not their responses had room",
+        |m| m.fetch_located_bytes.get(),
+    ),
+    (
         "mailbox_depth_sum",
         "Messages of other cores that waited at each heartbeat, summed up",
         |m| m.mailbox_depth_sum.get(),
@@ -189,7 +204,7 @@ const COUNTERS: [(&str, &str, Read); 36] = [
     ),
 ];
 
-const GAUGES: [(&str, &str, Read); 12] = [
+const GAUGES: [(&str, &str, Read); 13] = [
     (
         "connections",
         "Connections that are open",
@@ -207,6 +222,11 @@ const GAUGES: [(&str, &str, Read); 12] = [
         "ring_operations_waiting",
         "Operations that wait because the kernel has as many as the ring allows",
         |m| m.executor.operations_waiting.get(),
+    ),
+    (
+        "unsent_response_bytes",
+        "Memory of responses that clients have not read yet, and of fetches that are reading",
+        |m| m.unsent_response_bytes.get(),
     ),
     ("parked_fetches", "Fetches that wait for data", |m| {
         m.parked_fetches.get()

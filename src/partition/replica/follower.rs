@@ -138,10 +138,14 @@ impl<D: Disk> Partition<D> {
         });
         if !matches!(response.outcome, FetchOutcome::Matched { .. }) {
             self.with_following(|following| following.matched_high_watermark = None);
+            self.notify_consumers();
         }
         let applied = self.apply_outcome(response.outcome, batches, now).await;
         self.with_following(|it| {
-            it.matched_high_watermark = it.watermarks.map(|it| it.high_watermark)
+            it.matched_high_watermark = it.watermarks.map(|it| it.high_watermark);
+            if it.matched_high_watermark.is_none() {
+                self.notify_consumers();
+            }
         });
         applied
     }

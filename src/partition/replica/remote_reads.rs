@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CountedRead, Partition, PartitionRead, ReadInfo, SharedFile};
+use super::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::image::tiers::TierState;
 use crate::io::disk::{Disk, Extent};
@@ -87,7 +87,8 @@ impl<D: Disk> Partition<D> {
     ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, PartitionError> {
         let place = self.with_tiered(|it| Arc::clone(&it.place));
         let place = place.ok_or(PartitionError::NotLeader)?;
-        let found = match request.bytes_max > 0 || request.at_least_one {
+        let wants_records = request.bytes_max > 0 || request.at_least_one;
+        let found = match wants_records {
             true => self.find_range(cache, &place, request.offset),
             false => Ok(Break(None)),
         };
@@ -99,20 +100,17 @@ impl<D: Disk> Partition<D> {
         };
         let (state, from) = (self.state.borrow(), request.offset);
         let lists_aborted = request.isolation == Isolation::Committed;
-        let mut read = PartitionRead {
-            extents: Vec::new(),
-            bytes: 0,
-            has_more: true,
-            info: ReadInfo {
-                high_watermark: state.high_watermark(),
-                last_stable_offset: state.last_stable_offset(),
-                log_start_offset: state.earliest_offset(),
-            },
-            aborted: lists_aborted.then(Vec::new),
+        let info = ReadInfo {
+            high_watermark: state.high_watermark(),
+            last_stable_offset: state.last_stable_offset(),
+            log_start_offset: state.earliest_offset(),
         };
+        let mut found = CountedRead::empty(info, request.isolation, true);
         let Some(hit) = hit else {
-            return Ok(Break(CountedRead { read, records: 0 }));
+            found.is_loading = wants_records;
+            return Ok(Break(found));
         };
+        let read = &mut found.read;
         let visible = (from, state.visible_end(request.isolation));
         let (bytes, end) = (hit.batches).select(visible, request.bytes_max, request.at_least_one);
         if !bytes.is_empty() {
@@ -126,8 +124,8 @@ impl<D: Disk> Partition<D> {
         if end >= hit.range.end {
             cache.release(&place, &hit.object, &hit.range);
         }
-        let records = end.0.abs_diff(from.0);
-        Ok(Break(CountedRead { read, records }))
+        found.records = end.0.abs_diff(from.0);
+        Ok(Break(found))
     }
 
     /// While the image's manifest is being loaded, the one before it. That hides a failure only if it has `needed`.

@@ -15,6 +15,7 @@ use crate::cluster::{MetadataImage, PartitionImage};
 use crate::io::disk::Disk;
 use crate::io::local::{Permit, Semaphore};
 use crate::partition::PartitionError;
+use crate::partition::consumers::subscriptions::{Notifier, Subscriptions};
 use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
@@ -31,6 +32,7 @@ pub(super) struct Replication {
     pub waiters: Waiters,
     /// Each is woken once: on a leader by an append, on a follower by a flush, on both by a new role.
     watchers: RefCell<Vec<Waker>>,
+    consumers: Subscriptions,
     /// Held while a follower changes the log and while the replica moves. The role does not change meanwhile.
     pub edit_lock: Semaphore,
     pub has_moved: Cell<bool>,
@@ -83,6 +85,7 @@ impl Replication {
             state: RefCell::new(state),
             waiters: Waiters::default(),
             watchers: RefCell::default(),
+            consumers: Subscriptions::default(),
             edit_lock: Semaphore::new(1),
             has_moved: Cell::new(false),
             announces_commits: Cell::new(false),
@@ -95,6 +98,7 @@ impl Replication {
     pub fn committed(&self, high_watermark: Option<Offset>) {
         if let Some(high_watermark) = high_watermark {
             self.waiters.wake_through(high_watermark.0);
+            self.consumers.notify_all();
             (self.on_commit)();
             if self.announces_commits.get() {
                 self.wake_watchers();
@@ -109,6 +113,9 @@ impl Replication {
     pub fn wake_all(&self) {
         self.waiters.wake_all();
         self.wake_watchers();
+        if !flaw!(RoleNotNotified) {
+            self.consumers.notify_all();
+        }
     }
 }
 
@@ -298,6 +305,7 @@ impl<D: Disk> Partition<D> {
         );
         if former != is_cut_off {
             self.replication.waiters.wake_all();
+            self.notify_consumers();
         }
         former != is_cut_off
     }
@@ -328,6 +336,16 @@ impl<D: Disk> Partition<D> {
         (replication.role, replication.tiered) = (Role::None, None);
         drop(replication);
         self.replication.wake_all();
+    }
+
+    /// Notifies a consumer once, as soon as a read could have another result than now.
+    pub(crate) fn subscribe(&self, notifier: Notifier) {
+        self.replication.consumers.add(notifier);
+    }
+
+    /// Must follow every change to the offsets that consumers see, or to whether this replica serves them.
+    pub(crate) fn notify_consumers(&self) {
+        self.replication.consumers.notify_all();
     }
 
     /// Wakes `watcher` once, when a leader has something new to send or a follower something to report.

@@ -105,5 +105,6 @@ impl<D: Disk> Partition<D> {
         self.state
             .borrow_mut()
             .truncated(range, kept_below.min(range.end), open);
+        self.notify_consumers();
     }
 }

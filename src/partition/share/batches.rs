@@ -67,6 +67,12 @@ impl Batches {
         &self.spans[first..end.min(self.spans.len())]
     }
 
+    /// The size of the batch that a read at `from` begins with.
+    pub fn first_bytes(&self, from: Offset) -> usize {
+        let (first, start) = self.find(from);
+        self.ends.get(first).map_or(0, |end| end - start)
+    }
+
     /// The index and position of the batch with `offset`, or of the next one.
     fn find(&self, offset: Offset) -> (usize, usize) {
         let index = self.spans.partition_point(|it| it.offsets.end <= offset);

@@ -2,13 +2,15 @@
 //! several cores. It ends with the connection that opened it.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::window::Holder;
 use crate::base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSION_SIZE_MAX};
 use crate::coordinator::Text;
+use crate::partition::consumers::watch_set::WatchSet;
 use crate::protocol::share::{CLOSES_SESSION, OPENS_SESSION};
 use crate::storage::log_manager::PartitionKey;
 
@@ -31,7 +33,16 @@ pub(crate) struct Session {
     pub end: SessionEnd,
     /// Where among the partitions the next fetch begins, so that none is starved.
     pub rotation: Arc<AtomicUsize>,
+    /// For these `partitions`. A fetch takes it out while it runs.
+    pub watch: Arc<Mutex<Option<SessionWatch>>>,
     connection: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SessionWatch {
+    pub set: WatchSet,
+    /// The image version, principal and address for which all partitions were last authorized.
+    pub checked_for: Option<(i64, Box<str>, IpAddr)>,
 }
 
 /// Is set before a session's locks are released, so that a fetch that is still in progress takes no new ones.
@@ -99,6 +110,7 @@ impl Sessions {
                 // Members begin at different partitions.
                 rotation: Arc::new(AtomicUsize::new(self.by_member.len())),
                 partitions: Arc::default(),
+                watch: Arc::default(),
                 grown_at: now,
                 connection: request.connection,
             },
@@ -122,6 +134,7 @@ impl Sessions {
                 all.remove(key);
             }
             session.partitions = all.into_iter().copied().collect();
+            session.watch = Arc::default();
         }
         let partition_count = self.partition_count - former_count + session.partitions.len();
         if partition_count > SHARE_SESSION_PARTITIONS_MAX

@@ -15,6 +15,7 @@ use super::fetching::Connections;
 use super::invariants::Observed;
 use super::scheduler::Process;
 use super::tiering::SimHost;
+use super::waiting::WaitingConsumers;
 use super::world::{World, partition_in};
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId};
 use crate::cluster::MetadataImage;
@@ -64,6 +65,7 @@ pub struct Broker {
     pub coordinators: Coordinators,
     pub connections: Connections,
     pub routing: Routing,
+    pub waiting: RefCell<WaitingConsumers>,
     pub tiering: OnceCell<Rc<Tiering<SimHost>>>,
     pub follower_contacts: RefCell<Contacts>,
     pub cores: RefCell<Vec<Core>>,
@@ -136,6 +138,7 @@ impl Broker {
             coordinators: Coordinators::new(broker),
             connections: Connections::default(),
             routing: Routing::default(),
+            waiting: RefCell::default(),
             tiering: OnceCell::new(),
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
             cores: RefCell::default(),

@@ -6,7 +6,7 @@
 //! | [`scheduler`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, messages and machines |
 //! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
-//! | [`records`], [`history`], [`ledger`], [`invariants`], [`audit`] | what was written, committed and promised, and the checks against it |
+//! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`audit`] | what was written, committed and promised, and the checks against it |
 //! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`mirroring`] | the tests |
 //!
 //! Deliberately absent: `shard`, which is tied to real I/O. Tests with real processes cover it.
@@ -49,4 +49,5 @@ mod tiering;
 mod trace;
 mod transacting;
 mod upkeep;
+mod waiting;
 mod world;

@@ -34,6 +34,7 @@ const EXPECTED_EVENTS: &[&str] = &[
     "coordinator log rewritten",
     "stale marker refused",
     "follower read",
+    "consumer waits for a marker",
     "read from the backlog",
     "write-back",
     "DeleteRecords",
@@ -205,6 +206,8 @@ fn random_runs_catch_broken_rules() {
         (Flaw::NoDivergenceCheck, "replicas disagree"),
         (Flaw::RoleFromSavedImage, "an epoch has two leaders"),
         (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
+        (Flaw::LogStartNotNotified, "a wakeup is lost"),
+        (Flaw::RoleNotNotified, "a wakeup is lost"),
     ];
     for (flaw, violation) in rows {
         let catches = |seed: &u64| {

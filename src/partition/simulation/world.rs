@@ -155,6 +155,7 @@ impl World {
             };
             broker.schedule_flushes();
             self.observe(&broker);
+            broker.waiting.borrow_mut().check(&broker);
             if broker.has_exited.get() || broker.disks.iter().any(SimDisk::has_crashed) {
                 self.stop_node(broker.node, self.any_stop());
             }

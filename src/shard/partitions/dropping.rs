@@ -66,11 +66,8 @@ impl Partitions {
         let (mut tasks, mut slots) = (Vec::new(), Vec::new());
         for &key in keys {
             tasks.extend(store.logs.forget_departed(key).map(executor::spawn_local));
-            if let Some(slot) = store.logs.remove(key) {
-                // Parked fetches learn that the partition is gone by reading it again.
-                self.wake_all(key);
-                slots.push((key, slot));
-            }
+            self.notify_consumers(key);
+            slots.extend(store.logs.remove(key).map(|slot| (key, slot)));
         }
         if tasks.is_empty() && slots.is_empty() {
             return None;

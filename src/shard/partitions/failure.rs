@@ -85,7 +85,6 @@ impl Partitions {
                 if !self.0.failed.borrow().contains_key(&key) {
                     self.0.metrics.partition_not_offline(&folder);
                 }
-                self.wake_all(key);
                 is_news = true;
             }
         }

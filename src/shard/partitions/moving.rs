@@ -41,7 +41,6 @@ impl Partitions {
         let parts = partition.take_apart().await;
         let parts = parts.map_err(|error| error.to_string())?;
         store.logs.depart(key);
-        self.wake_all(key);
         Ok(Departed {
             key,
             topic,
@@ -52,8 +51,8 @@ impl Partitions {
 
     /// Takes out a partition that has moved to another disk.
     pub(in crate::shard) fn vacate(&self, store: &Store, key: PartitionKey) {
+        self.notify_consumers(key);
         store.logs.remove(key);
-        self.wake_all(key);
     }
 
     /// `former` is the log that has moved, if it has. Its old disk still has its entries. Should its new disk fail, the

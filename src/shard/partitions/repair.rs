@@ -126,7 +126,6 @@ impl Partitions {
             self.open_all(vec![(key, Arc::clone(topic), config)], &mut [])
                 .await;
             self.assign_roles([key]).await;
-            self.wake_all(key);
         }
     }
 }

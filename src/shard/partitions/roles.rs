@@ -140,10 +140,6 @@ impl Partitions {
                 .postponed
                 .is_behind
                 .update(|it| it || has_changed.is_none());
-            if has_changed == Some(true) {
-                // Parked consumers learn of the new leader by reading again.
-                self.wake_all(key);
-            }
             executor::yield_if_needed().await;
         }
     }

@@ -49,6 +49,9 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             cut_off += usize::from(partition.is_cut_off());
             isr_changes.extend(partition.tick(&image, lag_max, monotonic_now()));
             if let Some(leader) = partition.leader().filter(|_| !partition.is_leader()) {
+                if !shard.hears_leader(leader) {
+                    partition.notify_consumers();
+                }
                 // A leader that has restarted gets a new connection at once.
                 let id = (leader, live_epoch(&image, leader));
                 let start = || {

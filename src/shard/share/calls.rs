@@ -14,13 +14,13 @@ use crate::config::share::ShareConfig;
 use crate::coordinator::Text;
 use crate::io::executor;
 use crate::partition::PartitionError;
+use crate::partition::consumers::subscriptions::Notifier;
 use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspect};
 use crate::protocol::share::{Acknowledgement, AcquiredRange};
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
-use crate::shard::messages::{PartitionKey, Watcher};
-use crate::shard::partitions::wake;
+use crate::shard::messages::PartitionKey;
 
 /// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
 const READS_MAX: usize = 8;
@@ -38,10 +38,10 @@ pub(crate) struct Acquire {
     pub bytes_min: Option<usize>,
     /// The response's first batch may exceed it.
     pub bytes_max: usize,
+    /// The memory that the response has. Not even a first batch may exceed it.
+    pub reserved_bytes: usize,
     /// A partition keeps its turn, so the later ones are not asked.
     pub is_held_up: bool,
-    /// Is woken when a partition that had nothing for it may have, until [`StopWaiting`].
-    pub watcher: Watcher,
     /// When the request arrived, or was last woken by new records.
     pub asked_at: Duration,
     /// The group may have been reset just before.
@@ -57,12 +57,16 @@ pub(crate) struct Acquired {
     pub measured_bytes: usize,
     /// There may be records as soon as the coordinator or the object store has answered.
     pub is_pending: bool,
-    /// It has records, and only waits for its lease.
+    /// The size of a first batch that exceeds [`Acquire::reserved_bytes`].
+    pub needed_bytes: usize,
+    /// It has records, and only waits for its lease or for memory.
     pub keeps_turn: bool,
     /// How long its lease is expected to take, if it waits for that.
     pub lease_wait: Duration,
-    /// The watcher is registered.
+    /// It gave no records, and will notify the member.
     pub is_watched: bool,
+    /// It has nothing more, and need not be asked again until it notifies the member.
+    pub is_quiet: bool,
     /// Its next records are [suspects](is_suspect). Either they end the response, or they wait for one that is empty.
     pub has_suspects: bool,
 }
@@ -79,22 +83,22 @@ impl Acquired {
 
 impl PartitionCall for Acquire {
     const LANE: Lane = Lane::Read;
-    type Item = PartitionKey;
+    type Item = (PartitionKey, Notifier);
     type Reply = Result<Acquired, ShareError>;
 
-    fn key(key: &PartitionKey) -> PartitionKey {
-        *key
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.0
     }
 
-    fn start(mut self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
+    fn start(mut self, shard: &Rc<Shard>, keys: Vec<Self::Item>) -> Replies<Self::Reply> {
         let shard = Rc::clone(shard);
         Box::pin(async move {
             let config = shard.share_config(&self.group);
             let mut replies = Vec::with_capacity(keys.len());
-            for key in keys {
+            for (key, notifier) in keys {
                 let reply = match self.is_satisfied() || self.is_held_up {
                     true => Ok(Acquired::default()),
-                    false => self.acquire(&shard, key, &config).await,
+                    false => self.acquire(&shard, key, notifier, &config).await,
                 };
                 reply.iter().for_each(|it| self.deduct(it));
                 replies.push(reply);
@@ -134,6 +138,7 @@ impl Acquire {
         &self,
         shard: &Rc<Shard>,
         key: PartitionKey,
+        notifier: Notifier,
         config: &ShareConfig,
     ) -> Result<Acquired, ShareError> {
         let leader_epoch = shard.writable(key, false)?.leader_epoch();
@@ -152,10 +157,22 @@ impl Acquire {
         hosted.used_at.set(monotonic_now());
         let mut acquired = Acquired::default();
         let outcome = self
-            .acquire_from(shard, &hosted, config, &mut acquired)
+            .acquire_from(shard, &hosted, &notifier, config, &mut acquired)
             .await;
+        acquired.is_quiet = outcome.is_ok()
+            && !acquired.is_pending
+            && !acquired.is_watched
+            && hosted.with(shard, |_| ()).is_some()
+            && !hosted.has_records(shard);
+        if acquired.is_quiet {
+            hosted.watch(shard);
+            hosted.waiting.add(notifier);
+            acquired.is_watched = acquired.ranges.is_empty();
+            return Ok(acquired);
+        }
         // Whatever has failed since, records that are locked must be delivered.
         if !acquired.ranges.is_empty() || acquired.is_watched {
+            hosted.wake_next(shard);
             return Ok(acquired);
         }
         outcome?;
@@ -165,18 +182,13 @@ impl Acquire {
         }
         match hosted.end.borrow().clone() {
             // It was reset, and the next call loads it again.
-            Some(ShareError::Acknowledge(_)) => wake(shard.router(), self.watcher),
-            Some(error) => return Err(error),
-            None => {}
-        }
-        // The `StopWaiting` of a closed connection may have passed already, and its entry would swallow a wakeup.
-        if !self.session_end.has_come() {
-            let mut waiting = hosted.waiting.borrow_mut();
-            if !waiting.contains(&self.watcher) {
-                waiting.push_back(self.watcher);
+            Some(ShareError::Acknowledge(_)) => {
+                notifier.notify();
             }
-            acquired.is_watched = true;
+            Some(error) => return Err(error),
+            None => hosted.waiting.add(notifier),
         }
+        acquired.is_watched = true;
         Ok(acquired)
     }
 
@@ -184,6 +196,7 @@ impl Acquire {
         &self,
         shard: &Shard,
         hosted: &Hosted,
+        notifier: &Notifier,
         config: &ShareConfig,
         acquired: &mut Acquired,
     ) -> Result<(), ShareError> {
@@ -239,13 +252,10 @@ impl Acquire {
             }
             if let Some(enough) = self.bytes_min {
                 // The queue would wake it for the records that are there, so it waits for commits.
-                shard
-                    .partitions()
-                    .watch(self.watcher, [hosted.key].into_iter());
+                replica.subscribe(notifier.clone());
                 acquired.is_watched = true;
                 acquired.measured_bytes =
                     Box::pin(hosted.measure(shard, from, isolation(config), enough)).await;
-                hosted.wake_next(shard);
                 return Ok(());
             }
             if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now())) != Some(true)
@@ -278,6 +288,11 @@ impl Acquire {
                 acquired.is_pending = found.has_more;
                 return Ok(());
             }
+            let first_bytes = found.batches.first_bytes(from);
+            if first_bytes > self.reserved_bytes {
+                (acquired.needed_bytes, acquired.keeps_turn) = (first_bytes, true);
+                return Ok(());
+            }
             let ranges = hosted.with(shard, |it| {
                 let start = it.window.start();
                 let ranges = it
@@ -306,42 +321,17 @@ impl Acquire {
                 return Ok(());
             }
         }
-        wake(shard.router(), self.watcher);
+        notifier.clone().notify();
         acquired.is_pending = true;
         Ok(())
     }
 }
 
-/// Ends a member's wait. It may have been woken for records that it leaves to the next.
+/// A member was notified of records, and leaves them to the next.
 #[derive(Clone)]
-pub(crate) struct StopWaiting(pub Text, pub Watcher);
+pub(crate) struct PassOn(pub Text);
 
-impl StopWaiting {
-    /// Needs a task only for the partitions of other cores.
-    pub fn send(self, shard: &Rc<Shard>, mut keys: Vec<PartitionKey>) {
-        let others: Vec<_> = keys
-            .extract_if(.., |it| shard.owner_of(*it) != shard.id())
-            .collect();
-        self.apply(shard, &keys);
-        if !others.is_empty() {
-            let shard = Rc::clone(shard);
-            executor::spawn_local(async move { drop(shard.fan_out(self, others).await) }).detach();
-        }
-    }
-
-    fn apply(&self, shard: &Shard, keys: &[PartitionKey]) {
-        shard.partitions().unwatch(self.1, keys);
-        for hosted in keys
-            .iter()
-            .filter_map(|it| shard.shares().get(&self.0, *it))
-        {
-            hosted.waiting.borrow_mut().retain(|it| *it != self.1);
-            hosted.wake_next(shard);
-        }
-    }
-}
-
-impl PartitionCall for StopWaiting {
+impl PartitionCall for PassOn {
     const LANE: Lane = Lane::Read;
     type Item = PartitionKey;
     type Reply = ();
@@ -351,7 +341,10 @@ impl PartitionCall for StopWaiting {
     }
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<()> {
-        self.apply(shard, &keys);
+        let hosted = keys
+            .iter()
+            .filter_map(|it| shard.shares().get(&self.0, *it));
+        hosted.for_each(|it| it.wake_next(shard));
         replies_now(keys.iter().map(drop))
     }
 

@@ -1,7 +1,6 @@
 //! One share-partition and its task, which loads and stores it, expires its locks and wakes its members.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +16,16 @@ use crate::coordinator::Text;
 use crate::coordinator::memory::Charge;
 use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
 use crate::io::executor;
-use crate::io::local::{Gate, Notify, Semaphore};
+use crate::io::local::{Notify, Semaphore};
 use crate::observability::share::{Counts, GroupCounters};
+use crate::partition::consumers::subscriptions::{Subscriber, Subscription, Subscriptions};
 use crate::partition::replica::remote_reads::OffsetRequest;
 use crate::partition::share::lease::Leased;
 use crate::partition::share::window::AcknowledgeError;
 use crate::partition::state::Isolation;
 use crate::partition::{Partition, PartitionError};
 use crate::shard::core::Shard;
-use crate::shard::messages::{PartitionKey, ShardDisk, Watcher};
-use crate::shard::partitions::wake;
+use crate::shard::messages::{PartitionKey, ShardDisk};
 
 /// What a share-partition and its task are charged to the coordinators' budget, beside their runs.
 pub(super) const HOSTED_BYTES: usize = 4 << 10;
@@ -34,7 +33,7 @@ pub(super) const HOSTED_BYTES: usize = 4 << 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often leadership and the log start are looked at without a request.
 const TICK: Duration = Duration::from_secs(1);
-/// One that no member has asked for so long is unloaded.
+/// One that no member waits for is unloaded so long after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 pub(super) type Replica = Rc<Partition<ShardDisk>>;
@@ -56,13 +55,13 @@ pub(super) struct Hosted {
     /// How long the last committed write took.
     pub write_time: Cell<Duration>,
     /// Members that found nothing, the longest waiting first.
-    pub waiting: RefCell<VecDeque<Watcher>>,
+    pub waiting: Subscriptions,
     /// A write was committed, or it has ended.
     pub committed: Notify,
     write_requested: Notify,
-    /// Opens on a commit to the partition, once [`Self::watch`] has asked for that.
-    gate: Rc<Gate>,
-    watcher: Watcher,
+    /// Hears of the partition's next change, once [`Self::watch`] has asked for that.
+    subscriber: Subscriber,
+    subscription: RefCell<Option<Subscription>>,
     charge: RefCell<Charge>,
     counters: Arc<GroupCounters>,
 }
@@ -99,7 +98,6 @@ impl Hosted {
         leader_epoch: LeaderEpoch,
         state: Option<Leased>,
     ) -> Rc<Self> {
-        let (id, gate) = shard.router().listen();
         let mut charge = Charge::new(shard.coordinator_budget());
         charge.set(HOSTED_BYTES);
         let this = Rc::new(Self {
@@ -113,14 +111,11 @@ impl Hosted {
             reads: Reads::default(),
             used_at: Cell::new(monotonic_now()),
             write_time: Cell::default(),
-            waiting: RefCell::default(),
+            waiting: Subscriptions::default(),
             committed: Notify::new(),
             write_requested: Notify::new(),
-            gate,
-            watcher: Watcher {
-                shard: shard.id(),
-                id,
-            },
+            subscriber: Subscriber::default(),
+            subscription: RefCell::default(),
             charge: RefCell::new(charge),
             counters: shard.metrics().node().shares().counters_of(&group),
         });
@@ -179,17 +174,26 @@ impl Hosted {
 
     /// Has the next commit to the partition wake a member.
     pub fn watch(&self, shard: &Shard) {
-        shard
-            .partitions()
-            .watch(self.watcher, [self.key].into_iter());
+        if self.subscription.borrow().is_none()
+            && let Ok(replica) = shard.partitions().get(self.key)
+        {
+            let (subscription, notifier) = self.subscriber.subscribe(0);
+            replica.subscribe(notifier);
+            self.subscription.replace(Some(subscription));
+        }
     }
 
-    /// Wakes one member if there are records for it. When it leaves, it wakes the next.
+    /// Wakes one member if there are records for it. That one wakes the next when it has acquired, or leaves.
     pub fn wake_next(&self, shard: &Shard) {
-        if self.waiting.borrow().is_empty() {
-            return;
+        if !self.waiting.is_empty() {
+            self.watch(shard);
+            if self.has_records(shard) {
+                self.waiting.notify_next();
+            }
         }
-        self.watch(shard);
+    }
+
+    pub fn has_records(&self, shard: &Shard) -> bool {
         let config = shard.share_config(&self.group);
         let next = self
             .state
@@ -197,27 +201,15 @@ impl Hosted {
             .as_ref()
             .and_then(|it| it.window.next_offset(&config));
         let replica = shard.partitions().get(self.key).ok();
-        if next
-            .zip(replica)
+        next.zip(replica)
             .is_some_and(|(next, it)| next < it.visible_end(isolation(&config)))
-        {
-            let first = self.waiting.borrow_mut().pop_front();
-            first.into_iter().for_each(|it| wake(shard.router(), it));
-        }
-    }
-
-    fn wake_all(&self, shard: &Shard) {
-        self.waiting
-            .take()
-            .into_iter()
-            .for_each(|it| wake(shard.router(), it));
     }
 
     pub fn depart(&self, shard: &Shard) -> Option<(Text, LeaderEpoch, Leased)> {
         let state = self.with(shard, |it| it.hand_over());
         self.has_departed.set(true);
         self.write_requested.notify_all();
-        self.wake_all(shard);
+        self.waiting.notify_all();
         Some((self.group.clone(), self.leader_epoch, state?))
     }
 
@@ -226,17 +218,15 @@ impl Hosted {
             if let Err(error) = self.load(&shard).await {
                 return error;
             }
-            self.wake_all(&shard);
-            self.gate.open();
+            self.waiting.notify_all();
+            self.subscriber.interrupt();
             or(self.keep_stored(&shard), self.keep_archiving(&shard)).await
         };
         let error = or(store, self.keep_up(&shard)).await;
         let is_refusal = self.state.borrow().is_none();
         *self.end.borrow_mut() = Some(error);
-        shard.partitions().unwatch(self.watcher, &[self.key]);
-        shard.router().stop_listening(self.watcher.id);
         self.committed.notify_all();
-        self.wake_all(&shard);
+        self.waiting.notify_all();
         if is_refusal {
             // The members that were woken find the reason here, and do not load it again at once.
             executor::sleep(RETRY_PAUSE).await;
@@ -396,14 +386,23 @@ impl Hosted {
     /// Ends with the leadership, or when nobody uses the share-partition.
     async fn keep_up(&self, shard: &Shard) -> ShareError {
         loop {
-            self.gate.close();
+            let mut has_changed = false;
+            self.subscriber.take_changes(|_| has_changed = true);
+            self.subscription.borrow_mut().take_if(|_| has_changed);
             let now = monotonic_now();
             match self.replica(shard) {
                 Ok(replica) => self.expire(shard, &replica, &shard.share_config(&self.group)),
-                Err(_) if self.has_departed.get() || shard.partitions().is_moving(self.key) => {}
+                Err(_) if self.has_departed.get() || shard.partitions().is_moving(self.key) => {
+                    self.waiting.notify_all()
+                }
                 Err(error) => return error.into(),
             }
             self.wake_next(shard);
+            // Members that wait here do not ask, so this finds out for them if the group was reset.
+            let has_members = !self.waiting.is_empty();
+            if has_members {
+                self.with(shard, |it| it.is_current(Duration::ZERO, now));
+            }
             let (expiry, usable_at) = match &*self.state.borrow() {
                 Some(it) => (it.window.next_expiry(), Some(it.usable_at())),
                 None => (None, None),
@@ -411,10 +410,9 @@ impl Hosted {
             if now > self.used_at.get() + TICK {
                 self.reads.forget();
             }
-            // A member that still waits is woken by the end, and loads it again.
             let has_letters = self.with(shard, |it| it.window.archiving().next().is_some());
-            let is_in_use =
-                !self.has_departed.get() && (expiry.is_some() || has_letters == Some(true));
+            let is_in_use = !self.has_departed.get()
+                && (has_members || expiry.is_some() || has_letters == Some(true));
             if !is_in_use && now > self.used_at.get() + IDLE_MAX {
                 return PartitionError::NotLeader.into();
             }
@@ -425,7 +423,7 @@ impl Hosted {
                 .min();
             let pause = due.map_or(TICK, |due| (due - now + Duration::from_millis(1)).min(TICK));
             // Either way there is something to look at.
-            let _ = executor::timeout(pause, self.gate.pass()).await;
+            let _ = executor::timeout(pause, self.subscriber.changed()).await;
         }
     }
 }

@@ -137,11 +137,8 @@ impl Hosted {
         enough: usize,
     ) -> usize {
         let item = self.read_item(offset, isolation, enough);
-        let read = shard.read_replica(&item, enough, true, false);
-        match shard.partitions().unless_stalled(self.key, read).await {
-            Ok(Ok(it)) if !it.read.has_more => it.read.bytes as usize,
-            _ => enough,
-        }
+        let bytes = shard.measure_replica(&item, false).await;
+        bytes.map_or(enough, |it| it as usize)
     }
 
     /// Whole batches in memory, from either tier.

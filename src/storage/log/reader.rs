@@ -1,6 +1,7 @@
 //! Reading by offset: extents, not bytes. The newest batches come from memory, the rest as a
 //! stretch of a file or as runs in the backlog, found through the index and a look at the headers.
 
+use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::ops::Range;
@@ -124,6 +125,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.read_within(offset, limits).await
     }
 
+    /// The size of the batches with these offsets. `None` unless the tail cache lists them, in one segment.
+    pub(crate) fn cached_bytes(&self, offsets: Range<Offset>) -> Option<u64> {
+        let tail = &self.inner.state.borrow().tail;
+        let index_of = |offset| first_at_or_after(tail, offset);
+        let first = tail.get(index_of(offsets.start))?;
+        let last = tail.get(index_of(offsets.end).checked_sub(1)?)?;
+        (first.base_offset <= offsets.start && first.chunk.segment_base == last.chunk.segment_base)
+            .then(|| last.range().end.saturating_sub(first.position))
+    }
+
     /// The header of the batch that contains `offset`, or of the next one in its segment. `None` without one that
     /// can be read and has the right CRC.
     pub(crate) async fn checked_header(&self, offset: Offset) -> Option<BatchHeader> {
@@ -187,9 +198,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 return Ok(Break(ReadOutcome::default()));
             }
             state.drop_evicted();
-            let first = state
-                .tail
-                .partition_point(|batch| batch.last_offset < offset);
+            let first = first_at_or_after(&state.tail, offset);
             // A follower copies empty batches, and may lead while they are in memory.
             if limits.skips_empty
                 && let Some(batch) = state.tail.get(first)
@@ -257,6 +266,16 @@ impl<F: DiskFile> LogState<F> {
             });
         }
         Ok(())
+    }
+}
+
+/// The index of the first batch that does not end before `offset`. Most readers are near the end, and a binary search
+/// misses the CPU's cache at each step.
+fn first_at_or_after(tail: &VecDeque<TailBatch>, offset: Offset) -> usize {
+    let is_before = |it: &TailBatch| it.last_offset < offset;
+    match tail.iter().rev().take(4).position(is_before) {
+        Some(later) => tail.len() - later,
+        None => tail.partition_point(is_before),
     }
 }
 

@@ -1,0 +1,95 @@
+//! One partition of a fetch in progress.
+
+use crate::base::NodeId;
+use crate::broker::errors::ResponseError;
+use crate::broker::fetch_session::Session;
+use crate::partition::consumers::subscriptions::Slot;
+use crate::partition::consumers::watch_set::{Position, Status};
+use crate::partition::state::Isolation;
+use crate::shard::messages::ReadItem;
+use crate::shard::reads::CountedRead;
+
+/// What was read, or a code.
+pub(super) type Found = Result<CountedRead, ResponseError>;
+
+pub(in crate::broker) struct Part {
+    /// In the session.
+    pub slot: Slot,
+    /// `None` if the partition does not exist, or the caller may not read it.
+    pub item: Option<ReadItem>,
+    /// `None` until its owner has been asked.
+    pub found: Option<Found>,
+    /// Where the consumer is to read instead (KIP-392).
+    pub preferred_replica: Option<NodeId>,
+}
+
+impl Part {
+    /// With what the session knows without asking.
+    pub fn of(session: &Session, slot: Slot, isolation: Isolation) -> Self {
+        let cached = &session.partitions[slot];
+        let mut part = Self {
+            slot,
+            item: cached.target.ok().map(|target| ReadItem {
+                key: target.key,
+                offset: cached.request.fetch_offset,
+                bytes_max: usize::try_from(cached.request.max_bytes).unwrap_or(0),
+                leader_epoch: cached.request.current_leader_epoch,
+                isolation,
+            }),
+            found: cached.target.err().map(Err),
+            preferred_replica: None,
+        };
+        let empty = |info, has_more| Some(Ok(CountedRead::empty(info, isolation, has_more)));
+        match part.status(session) {
+            Status::Quiet(info) => part.found = empty(info, false),
+            Status::Behind(info) => part.found = empty(info, true),
+            Status::Unknown => {}
+        }
+        part
+    }
+
+    pub fn status(&self, session: &Session) -> Status {
+        let status = |position| session.watch.status(self.slot, position);
+        self.position().map_or(Status::Unknown, status)
+    }
+
+    pub fn position(&self) -> Option<Position> {
+        self.item.map(|it| Position {
+            offset: it.offset,
+            leader_epoch: it.leader_epoch,
+            isolation: it.isolation,
+        })
+    }
+
+    pub fn read(&self) -> Option<&CountedRead> {
+        self.found.as_ref()?.as_ref().ok()
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.read().map_or(0, |it| it.read.bytes)
+    }
+
+    /// Records follow that the response does not have.
+    pub fn has_more(&self) -> bool {
+        self.read().is_some_and(|it| it.read.has_more)
+    }
+
+    pub fn may_have_records(&self) -> bool {
+        self.found.is_none() || self.has_more()
+    }
+
+    /// Whether the client has to act on it. A partition that is offline stays so, and its consumers ask again at once.
+    pub fn ends_wait(&self) -> bool {
+        self.preferred_replica.is_some()
+            || matches!(self.found, Some(Err(error)) if error != ResponseError::KafkaStorageError)
+    }
+
+    /// Leaves them for a later read.
+    pub fn drop_records(&mut self) {
+        if let (Some(item), Some(Ok(found))) = (self.item, &mut self.found)
+            && found.read.bytes > 0
+        {
+            *found = CountedRead::empty(found.read.info, item.isolation, true);
+        }
+    }
+}

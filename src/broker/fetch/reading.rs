@@ -1,0 +1,179 @@
+//! One pass of a fetch over its due partitions: it takes memory, divides it, and asks the owners.
+
+use std::time::Instant;
+
+use super::{Fetch, Part};
+use crate::broker::errors::{ResponseError, partition_code};
+use crate::broker::fetch_session::SessionError;
+use crate::io::disk::Extent;
+use crate::net::unsent::RecordMemory;
+use crate::partition::PartitionError;
+use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds};
+use crate::shard::reads::{GrantedRead, Read};
+
+/// The call and the reply for one partition.
+const PARTITION_OVERHEAD_BYTES: usize = 256;
+
+impl Fetch {
+    /// Reads the partitions that may have records, and returns the memory that those take.
+    pub(super) async fn read(
+        &mut self,
+        parts: &mut [Part],
+    ) -> Result<Option<RecordMemory>, SessionError> {
+        loop {
+            let candidates = self.candidates(parts, Part::may_have_records);
+            if candidates.is_empty() {
+                return Ok(None);
+            }
+            let wanted: usize = candidates.iter().map(|it| it.bytes_max).sum();
+            let wanted = (wanted + FIRST_BATCH_BYTES).min(self.bytes_max);
+            let needed = (candidates.len() * PARTITION_OVERHEAD_BYTES).max(self.needed_bytes);
+            if parts.iter().any(Part::ends_wait) {
+                self.memory_deadline.set(Some(Instant::now()));
+            }
+            let unsent = self.broker.shard.unsent();
+            let Some(mut memory) = unsent
+                .reserve_by(&self.memory_deadline, needed, wanted)
+                .await
+            else {
+                self.ask(parts, &candidates, None, None).await?;
+                return Ok(None);
+            };
+            self.read_within(parts, candidates, memory.bytes().min(wanted))
+                .await?;
+            let reads = parts.iter().filter_map(Part::read);
+            let extents = reads.flat_map(|it| &it.read.extents);
+            if memory.fill(extents.filter_map(|extent| match extent {
+                Extent::Memory(bytes) => Some(bytes),
+                Extent::File { .. } => None,
+            })) {
+                return Ok(Some(memory));
+            }
+            self.needed_bytes = memory.bytes();
+            parts.iter_mut().for_each(Part::drop_records);
+        }
+    }
+
+    /// Whether `min_bytes` have arrived. It reads no records, and asks only for the partitions that have changed.
+    pub(super) async fn measure(&mut self, parts: &mut [Part]) -> Result<bool, SessionError> {
+        let is_new = |it: &Part| it.may_have_records() && !self.measured.contains_key(&it.slot);
+        let candidates = self.candidates(parts, is_new);
+        self.ask(parts, &candidates, None, Some(self.bytes_min))
+            .await?;
+        self.keep_sizes(parts);
+        Ok(self.measured.values().sum::<u64>() >= self.bytes_min)
+    }
+
+    /// Drops the records, which would stay in memory for as long as the client likes to wait.
+    pub(super) fn keep_sizes(&mut self, parts: &mut [Part]) {
+        for part in parts.iter_mut().filter(|it| it.bytes() > 0) {
+            self.measured.insert(part.slot, part.bytes());
+            part.drop_records();
+        }
+    }
+
+    fn candidates(&self, parts: &[Part], is_wanted: impl Fn(&Part) -> bool) -> Vec<Candidate> {
+        let candidate = |(index, part): (usize, &Part)| {
+            let item = part.item.filter(|_| is_wanted(part))?;
+            Some(Candidate {
+                index,
+                owner: self.broker.shard.owner_of(item.key),
+                bytes_max: item.bytes_max,
+                is_unknown: part.found.is_none(),
+                granted_bytes: 0,
+            })
+        };
+        parts.iter().enumerate().filter_map(candidate).collect()
+    }
+
+    async fn read_within(
+        &mut self,
+        parts: &mut [Part],
+        candidates: Vec<Candidate>,
+        bytes_max: usize,
+    ) -> Result<(), SessionError> {
+        let is_unserved = |it: &Part| {
+            it.bytes() == 0 && it.may_have_records() && !it.read().is_some_and(|it| it.is_loading)
+        };
+        let mut first = candidates[0].index;
+        let (mut rounds, mut read_bytes) = (Rounds::new(candidates, bytes_max), 0);
+        while let Some(round) = rounds.next(read_bytes) {
+            read_bytes += self.ask(parts, &round, Some(first), None).await?;
+            // If the first partition had nothing after all, the next one with records takes its place and its grant.
+            if parts[first].bytes() == 0
+                && let Some(next) = (first + 1..parts.len())
+                    .find(|it| parts[*it].bytes() > 0 || is_unserved(&parts[*it]))
+            {
+                first = next;
+                if parts[first].bytes() == 0 {
+                    let mut rest = self.candidates(parts, is_unserved);
+                    rest.retain(|it| it.index >= first);
+                    rounds.restart(rest);
+                }
+            }
+        }
+        trim(&mut parts[first..], bytes_max as u64);
+        Ok(())
+    }
+
+    /// Calls the owners together, and returns the bytes that they have found. `first` gets at least one batch.
+    async fn ask(
+        &mut self,
+        parts: &mut [Part],
+        round: &[Candidate],
+        first: Option<usize>,
+        measures_up_to: Option<u64>,
+    ) -> Result<usize, SessionError> {
+        let reads: Vec<GrantedRead> = self.with_session(|session| {
+            let begin = |it: &Candidate| GrantedRead {
+                item: parts[it.index].item.expect("a candidate has a target"),
+                granted_bytes: it.granted_bytes,
+                at_least_one: Some(it.index) == first,
+                notifier: session.watch.begin_read(parts[it.index].slot),
+            };
+            round.iter().map(begin).collect()
+        })?;
+        let call = Read {
+            is_debugging: self.access.is_debugging,
+            measures_up_to,
+        };
+        let replies = (self.broker.shard.call_retrying(call, || reads.clone())).await;
+        let image = self.broker.image();
+        for ((candidate, read), reply) in round.iter().zip(reads).zip(replies) {
+            let is_from_log = matches!(
+                reply,
+                Ok(_)
+                    | Err(PartitionError::OffsetOutOfRange { .. }
+                        | PartitionError::OffsetNotAvailable { .. })
+            );
+            let found = match is_from_log && self.access.lacks_leader(&image, read.item.key) {
+                true => Err(ResponseError::NotLeaderOrFollower),
+                false => reply.map_err(|error| partition_code(&error)),
+            };
+            let part = &mut parts[candidate.index];
+            if let Err(error) = found {
+                self.failed.insert(part.slot, error);
+            }
+            part.found = Some(found);
+        }
+        self.with_session(|session| {
+            let asked = round.iter().map(|it| &parts[it.index]);
+            for part in asked.clone() {
+                if let Some((position, found)) = part.position().zip(part.read()) {
+                    session.watch.end_read(part.slot, position, found.read.info);
+                }
+            }
+            asked.map(|it| it.bytes() as usize).sum()
+        })
+    }
+}
+
+/// Leaves out what the first partition's large batch has displaced.
+fn trim(parts: &mut [Part], mut room: u64) {
+    for (index, part) in parts.iter_mut().enumerate() {
+        if index > 0 && part.bytes() > room {
+            part.drop_records();
+        }
+        room = room.saturating_sub(part.bytes());
+    }
+}

@@ -1,0 +1,130 @@
+//! Finds a session's partitions in the metadata, and checks the caller's right to them. Quiet partitions are checked
+//! again only when the metadata or the caller has changed.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use crate::base::{NodeId, TopicId};
+use crate::broker::authorization::records::{FetchCheck, Fetcher};
+use crate::broker::context::RequestContext;
+use crate::broker::errors::ResponseError;
+use crate::broker::fetch_session::{FetchPartition, Session};
+use crate::broker::key_of;
+use crate::cluster::MetadataImage;
+use crate::partition::consumers::subscriptions::Slot;
+use crate::partition::state::Isolation;
+use crate::shard::messages::PartitionKey;
+
+/// How old the offsets of a partition may be for which responses have had no room.
+const OFFSETS_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// What of a request decides whether and how its partitions are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::broker) struct Access {
+    pub fetcher: Fetcher,
+    pub isolation: Isolation,
+    pub is_debugging: bool,
+    /// This node, if it serves only the partitions that it leads.
+    pub required_leader: Option<NodeId>,
+    /// The brokers in the consumer's rack, if this node sends it there.
+    pub nearby: Vec<NodeId>,
+    pub has_quorum: bool,
+}
+
+/// All that the [`Target`]s of a session depend on.
+#[derive(Debug)]
+pub(in crate::broker) struct Resolution {
+    image_version: i64,
+    principal: Box<str>,
+    address: IpAddr,
+    access: Access,
+    refreshed_at: Instant,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::broker) struct Target {
+    pub key: PartitionKey,
+    /// Each fetch asks its owner, because the consumer may have to go to another node although the log has not changed.
+    pub may_redirect: bool,
+}
+
+impl Access {
+    pub fn lacks_leader(&self, image: &MetadataImage, key: PartitionKey) -> bool {
+        let is_other = |node| image.partition(key).is_some_and(|it| it.1.leader != node);
+        self.required_leader.is_some_and(is_other)
+    }
+
+    pub fn has_nearby_replica(&self, image: &MetadataImage, key: PartitionKey) -> bool {
+        let is_in_sync = |node| (image.partition(key)).is_some_and(|it| it.1.isr.contains(node));
+        self.nearby.iter().any(is_in_sync)
+    }
+}
+
+/// `caller` must have the ACLs of `image`.
+pub(super) fn resolve(
+    session: &mut Session,
+    image: &MetadataImage,
+    caller: &RequestContext,
+    access: &Access,
+    now: Instant,
+) {
+    let who = caller.caller();
+    let former = session.resolution.as_ref().filter(|it| {
+        (&*it.principal, it.address, &it.access) == (who.principal, who.address, access)
+    });
+    let is_same_caller = former.is_some();
+    let is_current = former.is_some_and(|it| it.image_version == image.version());
+    let is_fresh = former.is_some_and(|it| now < it.refreshed_at + OFFSETS_AGE_MAX);
+    session.watch.take_changes(drop);
+    let (partitions, mut rights) = (&session.partitions, FetchCheck::new(caller, access.fetcher));
+    let find = |slot: Slot| {
+        let target = target_of(&partitions[slot].request, image, access, &mut rights);
+        (slot, target)
+    };
+    let is_unsettled =
+        |slot: &Slot| !is_fresh || !partitions[*slot].target.is_ok_and(|it| !it.may_redirect);
+    let targets: Vec<_> = match is_current {
+        true => session.watch.due().filter(is_unsettled).map(find).collect(),
+        false => partitions.iter().map(|it| it.0).map(find).collect(),
+    };
+    for (slot, target) in targets {
+        let former = std::mem::replace(&mut session.partitions[slot].target, target);
+        match is_same_caller && former == target && target.is_ok_and(|it| !it.may_redirect) {
+            true => session.watch.reset_if_changed(slot),
+            false => session.watch.reset(slot),
+        }
+    }
+    if !is_current || !is_fresh {
+        session.resolution = Some(Resolution {
+            image_version: image.version(),
+            principal: who.principal.into(),
+            address: who.address,
+            access: access.clone(),
+            refreshed_at: now,
+        });
+    }
+}
+
+fn target_of<'a>(
+    partition: &'a FetchPartition,
+    image: &'a MetadataImage,
+    access: &Access,
+    rights: &mut FetchCheck<'a>,
+) -> Result<Target, ResponseError> {
+    let (topic, unknown) = match &partition.topic {
+        Some(name) if partition.topic_id == TopicId::ZERO => {
+            (image.topic(name), ResponseError::UnknownTopicOrPartition)
+        }
+        _ => (
+            image.topic_by_id(partition.topic_id),
+            ResponseError::UnknownTopicId,
+        ),
+    };
+    rights.check(topic.map(|it| &*it.name).or(partition.topic.as_deref()))?;
+    let key = key_of(topic.ok_or(unknown)?, partition.partition)
+        .ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let may_redirect = !access.has_quorum
+        || access.lacks_leader(image, key)
+        || access.has_nearby_replica(image, key);
+    Ok(Target { key, may_redirect })
+}

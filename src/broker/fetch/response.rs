@@ -1,0 +1,226 @@
+//! Puts a fetch's response together from extents, and notes in the session what it tells.
+
+use super::part::Found;
+use super::{Fetch, Part};
+use crate::base::{Offset, TimestampMs};
+use crate::broker::dispatch::BrokerOutcome;
+use crate::broker::errors::{ResponseError, session_code};
+use crate::broker::fetch_session::{
+    FetchOutcome, FetchPartition, Session, SessionError, TOPIC_ID_VERSION_MIN,
+};
+use crate::broker::redirects::Redirects;
+use crate::io::disk::Extent;
+use crate::net::{Outcome, Reply, ReplyCharge};
+use crate::observability::request_log::Refused;
+use crate::observability::request_trace::RequestTrace;
+use crate::partition::consumers::watch_set::Status;
+use crate::partition::state::Isolation;
+use crate::protocol::fetch::{
+    FetchPartitionResponse, FetchResponse, FetchTopicResponse, Piece, TopicRef, encode_with_hints,
+};
+use crate::protocol::frame::RequestHeader;
+use crate::protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
+use crate::shard::messages::SharedExtent;
+use crate::shard::reads::CountedRead;
+
+type Topics = Vec<FetchTopicResponse<Vec<SharedExtent>>>;
+
+impl Fetch {
+    pub(super) fn respond(
+        mut self,
+        header: &RequestHeader,
+        mut parts: Vec<Part>,
+        charge: &ReplyCharge,
+    ) -> Result<BrokerOutcome, SessionError> {
+        let (is_incremental, isolation) = (self.open.is_incremental(), self.access.isolation);
+        self.with_session(|session| {
+            if !is_incremental {
+                parts = with_quiet(session, std::mem::take(&mut parts), isolation);
+            }
+            parts.retain(|part| answer(session, part, is_incremental));
+        })?;
+        self.count_traffic(&parts, charge);
+        let preferred = parts.iter().enumerate();
+        let preferred = preferred.filter_map(|(place, it)| Some((place, it.preferred_replica?)));
+        let read_replicas = preferred.collect();
+        let version = header.api_version;
+        let topics = self.with_session(|it| by_topic(it, parts, version, charge.trace()))?;
+        let broker = &self.broker;
+        let closed =
+            (broker.fetch_sessions.borrow_mut()).close(self.open, TimestampMs::now(), rand::random);
+        let session_id = closed.0;
+        broker.record_fetch_session(charge.usage(), session_id, closed.1);
+        let codes = topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|it| (&topic.topic, it.partition, it.error_code))
+        });
+        let hints = (version >= FETCH_HINTS_FROM).then(|| Redirects::new(broker).hints(codes));
+        let hints = LeaderHints {
+            read_replicas,
+            ..hints.unwrap_or_default()
+        };
+        let response = FetchResponse {
+            error_code: 0,
+            session_id,
+            topics,
+        };
+        Ok(outcome_of(header, response, &hints))
+    }
+
+    /// Here and not on the owners, whose reads may be left out of the response.
+    fn count_traffic(&self, parts: &[Part], charge: &ReplyCharge) {
+        let shard = self.broker.shard();
+        let delivered = parts.iter().filter(|it| it.bytes() > 0);
+        let delivered = delivered.filter_map(|it| Some((it.item?.key, it.read()?)));
+        for (key, found) in delivered.clone() {
+            shard.partitions().count_traffic(key, |traffic| {
+                traffic.out_bytes += found.read.bytes;
+                traffic.out_records += found.records;
+            });
+            let extents = found.read.extents.iter();
+            let in_memory = extents.filter(|it| matches!(it, Extent::Memory(_)));
+            (shard.metrics()).count_fetched_from_memory(in_memory.map(Extent::len).sum());
+        }
+        let bytes = delivered.map(|(key, found)| (key, found.read.bytes));
+        self.broker.count_usage(charge.usage(), bytes);
+    }
+}
+
+/// A full response also names the partitions that were not due.
+fn with_quiet(session: &Session, due: Vec<Part>, isolation: Isolation) -> Vec<Part> {
+    let mut due = due.into_iter().peekable();
+    let part = |slot| {
+        let quiet = || Part::of(session, slot, isolation);
+        due.next_if(|it| it.slot == slot).unwrap_or_else(quiet)
+    };
+    session.in_order().into_iter().map(part).collect()
+}
+
+/// Whether the response names the partition.
+fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
+    let info = part.read().map(|it| it.read.info);
+    let outcome = FetchOutcome {
+        high_watermark: info.map_or(Offset::UNKNOWN, |it| it.high_watermark),
+        log_start_offset: info.map_or(Offset::UNKNOWN, |it| it.log_start_offset),
+        has_records: part.bytes() > 0,
+        has_error: info.is_none(),
+        has_preferred_replica: part.preferred_replica.is_some(),
+        has_diverging_epoch: false,
+    };
+    let stays_here = (session.partitions[part.slot].target).is_ok_and(|it| !it.may_redirect);
+    if stays_here && info.map(Status::Quiet) == Some(part.status(session)) {
+        session.watch.settle(part.slot);
+    }
+    session.answer(part.slot, &outcome, is_incremental)
+}
+
+/// Neighbouring partitions of a topic stand under it once.
+fn by_topic(session: &Session, parts: Vec<Part>, version: i16, trace: &RequestTrace) -> Topics {
+    let mut topics = Topics::new();
+    for part in parts {
+        let partition = &session.partitions[part.slot].request;
+        debug_assert!(part.found.is_some(), "its owner was not asked");
+        let found = (part.found).unwrap_or(Err(ResponseError::NotLeaderOrFollower));
+        let response = partition_response(partition, found.map_err(|it| code_for(version, it)));
+        trace.error_of(response.error_code, || Refused {
+            topic: partition.topic.as_deref().map(str::to_owned),
+            partition: Some(partition.partition),
+            reason: None,
+        });
+        let name = partition.topic.as_deref().unwrap_or_default();
+        let last = topics.last_mut().filter(|last| match &last.topic {
+            TopicRef::Id(id) => *id == partition.topic_id,
+            TopicRef::Name(last) => last == name,
+        });
+        match last {
+            Some(last) => last.partitions.push(response),
+            None => topics.push(FetchTopicResponse {
+                topic: match version >= TOPIC_ID_VERSION_MIN {
+                    true => TopicRef::Id(partition.topic_id),
+                    false => TopicRef::Name(name.to_owned()),
+                },
+                partitions: vec![response],
+            }),
+        }
+    }
+    topics
+}
+
+pub(super) fn refused(
+    header: &RequestHeader,
+    error: SessionError,
+    trace: &RequestTrace,
+) -> BrokerOutcome {
+    trace.error(session_code(&error).code());
+    let response: FetchResponse<Vec<SharedExtent>> = FetchResponse {
+        error_code: session_code(&error).code(),
+        session_id: 0,
+        topics: Vec::new(),
+    };
+    outcome_of(header, response, &LeaderHints::default())
+}
+
+fn partition_response(
+    partition: &FetchPartition,
+    found: Found,
+) -> FetchPartitionResponse<Vec<SharedExtent>> {
+    match found {
+        Ok(CountedRead { read, .. }) => FetchPartitionResponse {
+            partition: partition.partition,
+            error_code: 0,
+            high_watermark: read.info.high_watermark,
+            last_stable_offset: read.info.last_stable_offset,
+            log_start_offset: read.info.log_start_offset,
+            aborted: read.aborted.map(|aborted| {
+                let pairs = aborted
+                    .iter()
+                    .map(|one| (one.producer_id, one.first_offset));
+                pairs.collect()
+            }),
+            record_bytes: usize::try_from(read.bytes).unwrap_or(usize::MAX),
+            records: read.extents,
+        },
+        Err(code) => FetchPartitionResponse {
+            partition: partition.partition,
+            error_code: code.code(),
+            high_watermark: Offset::UNKNOWN,
+            last_stable_offset: Offset::UNKNOWN,
+            log_start_offset: Offset::UNKNOWN,
+            // Kafka's two kinds of nothing: a partition that was not read has an empty list.
+            aborted: is_refused_unread(code).then(Vec::new),
+            record_bytes: 0,
+            records: Vec::new(),
+        },
+    }
+}
+
+/// Clients up to version 5 do not know the error of a storage, and would not try again.
+fn code_for(version: i16, code: ResponseError) -> ResponseError {
+    match code {
+        ResponseError::KafkaStorageError if version <= 5 => ResponseError::NotLeaderOrFollower,
+        _ => code,
+    }
+}
+
+fn is_refused_unread(code: ResponseError) -> bool {
+    use ResponseError as Code;
+    matches!(
+        code,
+        Code::UnknownTopicOrPartition | Code::UnknownTopicId | Code::TopicAuthorizationFailed
+    )
+}
+
+fn outcome_of(
+    header: &RequestHeader,
+    response: FetchResponse<Vec<SharedExtent>>,
+    hints: &LeaderHints,
+) -> BrokerOutcome {
+    let mut pieces = Vec::new();
+    for piece in encode_with_hints(header, response, hints) {
+        match piece {
+            Piece::Bytes(bytes) => pieces.push(Extent::Memory(bytes)),
+            Piece::Records(extents) => pieces.extend(extents),
+        }
+    }
+    Outcome::Reply(Reply { pieces })
+}

@@ -1,0 +1,274 @@
+//! The fetching half of a ShareFetch: it asks the partitions that are due, and waits for notifications.
+//!
+//! A fetch that waits for `MinBytes` holds no locks: it measures until there is enough, and only then acquires.
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::fetch::{PENDING_WAIT, Partitions, check_partition, failure, wait_of};
+use super::watching::Watching;
+use crate::base::time::monotonic_now;
+use crate::broker::context::RequestContext;
+use crate::broker::errors::{ResponseError, share_code};
+use crate::broker::{Broker, fetch};
+use crate::coordinator::Text;
+use crate::net::ReplyCharge;
+use crate::partition::consumers::subscriptions::Slot;
+use crate::partition::share::sessions::Session;
+use crate::partition::share::window::Demand;
+use crate::protocol::share::{FetchLimits, Status};
+use crate::shard::share::calls::Acquire;
+
+/// Members ask for 50 MiB and take a few hundred records. Reserving all of that would leave other fetches little.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+const DEADLINE_STEP_MAX: Duration = Duration::from_millis(25);
+
+pub(super) struct Fetch<'a> {
+    pub broker: &'a Broker,
+    pub context: &'a RequestContext,
+    /// Of the image whose ACLs `context` has.
+    pub image_version: i64,
+    pub charge: &'a ReplyCharge,
+    pub limits: FetchLimits,
+    pub session: &'a Session,
+    pub memory_deadline: Cell<Option<Instant>>,
+}
+
+/// What asking the partitions once has found.
+#[derive(Default)]
+struct Pass {
+    /// There are records or an error, or the call is satisfied.
+    is_due: bool,
+    is_pending: bool,
+    /// Extends [`PENDING_WAIT`]. The lease that a fetch has asked for would be too old for the next one.
+    lease_wait: Duration,
+    /// The memory that a large first batch needs.
+    needed_bytes: usize,
+    /// The first partition that was not empty, or the one behind it if it gave records. The next fetch begins there.
+    next_turn: Option<Slot>,
+}
+
+impl Fetch<'_> {
+    /// Acquires until there are records or an error, or the time is over.
+    pub async fn run(&self, group: &Text, partitions: &mut Partitions) {
+        let wait = wait_of(self.limits);
+        self.charge.trace().allow_wait(wait + PENDING_WAIT);
+        let session = self.session;
+        let mut watching = Watching::begin(&self.broker.shard, group, session);
+        if wait.is_zero() {
+            // The request's own acknowledgements may release records, whose notification would come too late.
+            partitions.keys().for_each(|key| watching.make_due(*key));
+        }
+        let has_partitions = watching.check(self.image_version, self.context.caller(), |key| {
+            let checked = check_partition(self.broker, self.context, key);
+            checked
+                .map_err(|status| partitions.entry(key).or_default().fetch = status)
+                .is_ok()
+        });
+        // Over its quota, a client gets no records: they would stay locked while it pauses.
+        if !has_partitions
+            || self
+                .context
+                .meter
+                .as_ref()
+                .is_some_and(|it| !it.admit_fetched(0))
+        {
+            return;
+        }
+        let first = session.rotation.load(Ordering::Relaxed) % session.partitions.len();
+        let bytes_max = fetch::bytes_max(self.broker, self.context, self.limits.bytes_max);
+        let (began, mut asked_at) = (monotonic_now(), monotonic_now());
+        let waits_until = shared_deadline(began, wait);
+        let mut pending_until = began + PENDING_WAIT;
+        let bytes_min = usize::try_from(self.limits.bytes_min).unwrap_or(0);
+        let mut bytes_min = Some(bytes_min.min(bytes_max)).filter(|it| *it > 1 && !wait.is_zero());
+        loop {
+            let call = Acquire {
+                group: group.clone(),
+                demand: Demand {
+                    holder: session.holder,
+                    records_max: self.limits.records_max.into(),
+                    is_exact: self.limits.acquire_mode == 1,
+                    has_records: false,
+                },
+                bytes_min,
+                bytes_max,
+                reserved_bytes: 0,
+                is_held_up: false,
+                asked_at,
+                session_grown_at: session.grown_at,
+                session_end: session.end.clone(),
+            };
+            let due = watching.due(first);
+            let pass = match due.is_empty() {
+                true => Pass {
+                    is_due: call.is_satisfied(),
+                    ..Pass::default()
+                },
+                // Boxed, so that an idle member's future is small.
+                false => {
+                    Box::pin(self.acquire_within_memory(call, &due, &mut watching, partitions))
+                        .await
+                }
+            };
+            let is_pending = pass.is_pending && bytes_min.is_none();
+            let deadline = match is_pending {
+                true => (pending_until + pass.lease_wait).max(waits_until),
+                false => waits_until,
+            };
+            let left = deadline.saturating_sub(monotonic_now());
+            // Only one member is woken when a write is committed, and only if there are records.
+            let pause = if is_pending {
+                left.min(PENDING_WAIT / 20)
+            } else {
+                left
+            };
+            let is_over = pass.is_due
+                || left.is_zero()
+                || (watching.wait(pause).await.is_err() && !is_pending);
+            // The wait for `MinBytes` ends with a pass that takes what there is.
+            if is_over && bytes_min.take().is_none() {
+                session
+                    .rotation
+                    .store(pass.next_turn.unwrap_or(first), Ordering::Relaxed);
+                return;
+            }
+            if is_over {
+                // The lease may have ended during that wait.
+                pending_until = monotonic_now() + PENDING_WAIT;
+            }
+            if !is_pending {
+                asked_at = monotonic_now();
+            }
+        }
+    }
+
+    async fn acquire_within_memory(
+        &self,
+        mut call: Acquire,
+        due: &[Slot],
+        watching: &mut Watching<'_>,
+        partitions: &mut Partitions,
+    ) -> Pass {
+        if call.bytes_min.is_some() {
+            return self.acquire(call, due, watching, partitions).await;
+        }
+        let (wanted, mut needed) = (call.bytes_max.min(RESPONSE_BYTES_MAX), 0);
+        loop {
+            let unsent = self.broker.shard.unsent();
+            let Some(mut memory) = unsent
+                .reserve_by(&self.memory_deadline, needed, wanted)
+                .await
+            else {
+                return Pass {
+                    is_due: true,
+                    ..Pass::default()
+                };
+            };
+            (call.reserved_bytes, call.bytes_max) = (memory.bytes(), wanted.min(memory.bytes()));
+            let pass = self.acquire(call.clone(), due, watching, partitions).await;
+            if pass.is_due || pass.needed_bytes == 0 {
+                memory.fill(partitions.values().flat_map(|it| &it.records));
+                self.charge.hold_records(Some(memory));
+                return pass;
+            }
+            needed = pass.needed_bytes;
+        }
+    }
+
+    /// Asks one owner after the other, since they share the limits and nothing that is acquired may be left out.
+    async fn acquire(
+        &self,
+        mut call: Acquire,
+        due: &[Slot],
+        watching: &mut Watching<'_>,
+        partitions: &mut Partitions,
+    ) -> Pass {
+        let (shard, keys) = (self.broker.shard(), &self.session.partitions);
+        let (mut rest, mut is_done, mut is_pending) = (due.to_vec(), false, false);
+        let (mut empty, mut lease_wait, mut needed_bytes) = (Vec::new(), Duration::ZERO, 0);
+        while let Some(owner) = rest
+            .first()
+            .map(|it| shard.owner_of(keys[*it]))
+            .filter(|_| !call.is_satisfied() && !call.is_held_up)
+        {
+            let is_its = |it: &mut Slot| shard.owner_of(keys[*it]) == owner;
+            let slots: Vec<Slot> = rest.extract_if(.., is_its).collect();
+            let items = slots.iter().map(|it| watching.begin_call(*it)).collect();
+            let holds = shard.router().routes().holds();
+            let replies = shard.fan_out(call.clone(), items).await.await;
+            for (slot, reply) in slots.into_iter().zip(replies) {
+                let key = keys[slot];
+                if reply.as_ref().ok().is_none_or(|it| it.is_watched) {
+                    empty.push(slot);
+                }
+                match reply {
+                    Ok(acquired) => {
+                        call.deduct(&acquired);
+                        is_pending |= acquired.is_pending;
+                        lease_wait = lease_wait.max(acquired.lease_wait);
+                        needed_bytes = needed_bytes.max(acquired.needed_bytes);
+                        watching.end_call(slot, &acquired);
+                        if !acquired.ranges.is_empty() {
+                            shard.partitions().count_traffic(key, |traffic| {
+                                traffic.out_bytes += acquired.bytes() as u64;
+                                traffic.out_records += acquired.count() as u64;
+                            });
+                            let response = partitions.entry(key).or_default();
+                            (response.records, response.acquired) =
+                                (acquired.records, acquired.ranges);
+                            (response.fetch, is_done) = (Status::default(), true);
+                        }
+                    }
+                    // It may have moved to another core.
+                    Err(_) if shard.router().routes().holds() != holds => is_pending = true,
+                    Err(error) => {
+                        // A partition that is offline stays so, and its members would ask again at once.
+                        is_done |= share_code(&error) != ResponseError::KafkaStorageError;
+                        partitions.entry(key).or_default().fetch = failure(error);
+                    }
+                }
+            }
+        }
+        empty.sort_unstable();
+        let next = due.iter().find(|it| empty.binary_search(it).is_err());
+        let was_served = |slot: Slot| {
+            partitions
+                .get(&keys[slot])
+                .is_some_and(|it| !it.acquired.is_empty())
+        };
+        Pass {
+            is_due: is_done || call.is_satisfied(),
+            is_pending,
+            lease_wait,
+            needed_bytes,
+            next_turn: next.map(|slot| slot + usize::from(was_served(*slot))),
+        }
+    }
+}
+
+/// At most a twentieth of `wait` early, on a grid. Idle members then time out together, in one wakeup of the core.
+fn shared_deadline(began: Duration, wait: Duration) -> Duration {
+    let (deadline, step) = (began + wait, (wait / 20).min(DEADLINE_STEP_MAX));
+    let excess = deadline.as_nanos().checked_rem(step.as_nanos());
+    deadline - Duration::from_nanos(excess.unwrap_or(0) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn close_deadlines_coincide_and_none_is_late() {
+        let ms = Duration::from_millis;
+        let deadline = |began, wait| shared_deadline(ms(began), ms(wait));
+        assert_eq!(
+            [1001, 1024, 1025].map(|it| deadline(it, 500)),
+            [1500, 1500, 1525].map(ms)
+        );
+        assert_eq!(deadline(1001, 60_000), ms(61_000));
+        assert_eq!(deadline(1001, 0), ms(1001));
+    }
+}

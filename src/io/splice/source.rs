@@ -1,0 +1,58 @@
+//! A file to splice from, and whether the kernel reads ahead in it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::{Arc, Mutex};
+
+use rustix::fs::{Advice, fadvise};
+
+use crate::base::sync::lock;
+use crate::io::device::{Descriptor, Device};
+
+/// Readers at different places of one file that are recognized as sequential.
+const READERS_MAX: usize = 32;
+
+/// A file's descriptor that reads through the page cache.
+#[derive(Debug, Clone)]
+pub struct SpliceSource {
+    pub(super) descriptor: Arc<Descriptor>,
+    /// Where the last ranges ended.
+    ends: Arc<Mutex<VecDeque<u64>>>,
+}
+
+impl SpliceSource {
+    pub fn new(descriptor: OwnedFd) -> Self {
+        Self::on(descriptor, None)
+    }
+
+    pub(in crate::io) fn on(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
+        Self {
+            descriptor: Descriptor::new(descriptor, device),
+            ends: Arc::default(),
+        }
+    }
+
+    /// Notes a range that is to be sent. True if it continues an earlier one.
+    pub(super) fn note_range(&self, range: Range<u64>) -> bool {
+        let mut ends = lock(&self.ends);
+        let earlier = ends.iter().position(|end| *end == range.start);
+        if let Some(index) = earlier.or((ends.len() == READERS_MAX).then_some(0)) {
+            ends.remove(index);
+        }
+        ends.push_back(range.end);
+        earlier.is_some()
+    }
+
+    /// Holds for the next reads of any core.
+    pub(super) fn set_read_ahead(&self, advice: Advice) {
+        // It only sets flags of the open file.
+        let _ = fadvise(self, 0, None, advice);
+    }
+}
+
+impl AsFd for SpliceSource {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.as_fd()
+    }
+}

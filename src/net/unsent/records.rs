@@ -1,0 +1,252 @@
+//! The memory for the records of fetch responses. A fetch takes it before it reads, and waits if there is none.
+//!
+//! ```text
+//!   0            over               records end       full
+//!   | any size    | small responses  | other responses  |
+//! ```
+//! A response gets a part of what is free, so responses shrink before anybody has to wait. Small ones fit their
+//! sockets' buffers, and then hold nothing here even if their clients have stopped reading.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::CoreUnsent;
+use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE};
+use crate::io::executor;
+use crate::io::local::{Notify, Semaphore};
+
+/// A fetch that has got no memory by then has no records. Clients give up after 30 s by default.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// While the core is over its limit, a response gets what is free divided by this.
+const SCARCE_DIVISOR: usize = 256;
+
+/// A smaller buffer is not worth the check whether other responses have it too.
+const SHARED_BYTES_MIN: usize = 16 << 10;
+
+/// The address and the length of a buffer.
+type BufferId = (usize, usize);
+
+#[derive(Debug)]
+pub(super) struct Records {
+    /// Also a part of [`CoreUnsent::held_bytes`].
+    pub bytes: Cell<usize>,
+    pub released: Notify,
+    /// For small and for large needs. Each is held by the first of the fetches that wait.
+    queues: [Semaphore; 2],
+    buffers: RefCell<HashMap<BufferId, Weak<SharedBuffer>>>,
+}
+
+impl Default for Records {
+    fn default() -> Self {
+        Self {
+            bytes: Cell::new(0),
+            released: Notify::new(),
+            queues: [Semaphore::new(1), Semaphore::new(1)],
+            buffers: RefCell::default(),
+        }
+    }
+}
+
+/// One response's memory. Dropping it gives that back.
+#[derive(Debug)]
+pub(crate) struct RecordMemory {
+    core: Rc<CoreUnsent>,
+    own_bytes: usize,
+    shared: Vec<Rc<SharedBuffer>>,
+}
+
+/// Counts once, however many responses send it.
+#[derive(Debug)]
+struct SharedBuffer {
+    core: Rc<CoreUnsent>,
+    bytes: Bytes,
+}
+
+fn id_of(bytes: &Bytes) -> BufferId {
+    (bytes.as_ptr().addr(), bytes.len())
+}
+
+impl CoreUnsent {
+    /// Resolves with up to `wanted` bytes and at least `needed`. Callers wait in order, but a small need may pass a
+    /// large one, and gets little then.
+    async fn reserve(self: &Rc<Self>, needed: usize, wanted: usize) -> RecordMemory {
+        let [small, large] = &self.records.queues;
+        let is_small = needed <= FETCH_BYTES_OVER_LIMIT;
+        let _first = if is_small { small } else { large }.acquire(1).await;
+        loop {
+            let allowance = match is_small && large.held() > 0 {
+                true => FETCH_BYTES_SCARCE,
+                false => self.allowance(),
+            };
+            let own_bytes = wanted.min(allowance).max(needed);
+            if self.admits(own_bytes) {
+                self.resize_records(0, own_bytes);
+                return RecordMemory {
+                    core: Rc::clone(self),
+                    own_bytes,
+                    shared: Vec::new(),
+                };
+            }
+            self.records.released.notified().await;
+        }
+    }
+
+    /// [`Self::reserve`], unless the request's waits for memory have taken [`WAIT_MAX`] since the first one began.
+    pub(crate) async fn reserve_by(
+        self: &Rc<Self>,
+        deadline: &Cell<Option<Instant>>,
+        needed: usize,
+        wanted: usize,
+    ) -> Option<RecordMemory> {
+        let timeout = async {
+            let now = Instant::now();
+            let end = deadline.get().unwrap_or(now + WAIT_MAX);
+            deadline.set(Some(end));
+            executor::sleep(end.saturating_duration_since(now)).await;
+            None
+        };
+        futures_lite::future::or(async { Some(self.reserve(needed, wanted).await) }, timeout).await
+    }
+
+    /// A batch that is too large for the limit is admitted when little else is held.
+    fn admits(&self, bytes: usize) -> bool {
+        self.held_bytes() + bytes <= self.records_end() || self.held_bytes() <= self.bytes_max / 4
+    }
+
+    pub(crate) fn has_waiting_fetches(&self) -> bool {
+        self.records.queues.iter().any(|it| it.held() > 0)
+    }
+
+    /// The memory that one more response may take.
+    pub(super) fn allowance(&self) -> usize {
+        let free = |end: usize| end.saturating_sub(self.held_bytes());
+        let scarce = free(self.records_end()) / SCARCE_DIVISOR;
+        (free(self.bytes_max) / 2).max(scarce.clamp(FETCH_BYTES_SCARCE, FETCH_BYTES_OVER_LIMIT))
+    }
+
+    pub(super) fn records_end(&self) -> usize {
+        self.bytes_max.midpoint(self.full_bytes())
+    }
+
+    fn resize_records(&self, before: usize, after: usize) {
+        self.resize(before, after, Some(&self.records.bytes));
+    }
+}
+
+impl RecordMemory {
+    pub fn bytes(&self) -> usize {
+        self.own_bytes + self.shared.iter().map(|it| it.bytes.len()).sum::<usize>()
+    }
+
+    /// Replaces the reservation by the buffers that were read. False if a large first batch has exceeded it, and the
+    /// core has no room for that.
+    pub fn fill<'a>(&mut self, buffers: impl Iterator<Item = &'a Bytes>) -> bool {
+        let core = &self.core;
+        let (reserved_end, mut own_bytes) = (core.held_bytes(), 0);
+        core.resize_records(self.own_bytes, 0);
+        let admits_any = core.admits(core.full_bytes());
+        for bytes in buffers {
+            match bytes.len() < SHARED_BYTES_MIN {
+                true => own_bytes += bytes.len(),
+                false => self.shared.push(SharedBuffer::of(core, bytes)),
+            }
+        }
+        self.own_bytes = own_bytes;
+        core.resize_records(0, own_bytes);
+        core.held_bytes() <= reserved_end
+            || (!core.has_waiting_fetches() && (admits_any || core.admits(0)))
+    }
+}
+
+impl Drop for RecordMemory {
+    fn drop(&mut self) {
+        self.core.resize_records(self.own_bytes, 0);
+    }
+}
+
+impl SharedBuffer {
+    fn of(core: &Rc<CoreUnsent>, bytes: &Bytes) -> Rc<Self> {
+        let mut buffers = core.records.buffers.borrow_mut();
+        let known = buffers.entry(id_of(bytes)).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            core.resize_records(0, bytes.len());
+            let buffer = Rc::new(Self {
+                core: Rc::clone(core),
+                bytes: bytes.clone(),
+            });
+            *known = Rc::downgrade(&buffer);
+            buffer
+        })
+    }
+}
+
+impl Drop for SharedBuffer {
+    fn drop(&mut self) {
+        let buffers = &self.core.records.buffers;
+        buffers.borrow_mut().remove(&id_of(&self.bytes));
+        self.core.resize_records(self.bytes.len(), 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn try_reserve(core: &Rc<CoreUnsent>, needed: usize) -> Option<RecordMemory> {
+        block_on(poll_once(core.reserve(needed, 50 * MIB)))
+    }
+
+    #[test]
+    fn responses_shrink_and_then_wait_in_order_without_filling_the_core() {
+        let core = Rc::new(CoreUnsent::new(16 * MIB));
+        let mut held: Vec<_> = std::iter::from_fn(|| try_reserve(&core, 0)).collect();
+        assert_eq!(held[0].bytes(), 8 * MIB);
+        assert_eq!(held.last().unwrap().bytes(), FETCH_BYTES_SCARCE);
+        assert!(core.held_bytes() <= 24 * MIB && !core.is_full());
+
+        let mut first = pin!(core.reserve(MIB, MIB));
+        assert!(block_on(poll_once(&mut first)).is_none());
+        held.swap_remove(0);
+        assert!(core.has_waiting_fetches() && try_reserve(&core, MIB).is_none());
+        assert!(try_reserve(&core, 0).is_some(), "a small one passes");
+        assert!(block_on(poll_once(first)).is_some());
+        drop(held);
+        assert_eq!(core.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_buffer_in_a_thousand_responses_counts_once() {
+        let (core, batch) = (Rc::new(CoreUnsent::new(4 * MIB)), Bytes::from(vec![0; MIB]));
+        let respond = |_| {
+            let mut memory = try_reserve(&core, 0).unwrap();
+            assert!(memory.fill([&batch.clone()].into_iter()));
+            memory
+        };
+        let responses: Vec<_> = (0..1000).map(respond).collect();
+        assert_eq!(core.held_bytes(), MIB);
+        drop(responses);
+        assert_eq!(core.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_batch_above_the_limit_passes_alone_and_does_not_stop_other_requests() {
+        let (core, batch) = (Rc::new(CoreUnsent::new(MIB)), Bytes::from(vec![0; 5 * MIB]));
+        let other = try_reserve(&core, 0);
+        assert!(!try_reserve(&core, 0).unwrap().fill([&batch].into_iter()));
+        assert!(try_reserve(&core, batch.len()).is_none());
+        drop(other);
+        let mut memory = try_reserve(&core, batch.len()).unwrap();
+        assert!(memory.fill([&batch].into_iter()) && !core.is_full());
+    }
+}

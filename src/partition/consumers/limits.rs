@@ -1,0 +1,172 @@
+//! Divides a response's size limit before anything is read, so that nothing is read and then left out.
+//!
+//! Partitions get their limits in the order of the fetch, as far as the response has room. Their owners are asked
+//! together, and each passes what one of its partitions leaves on to its next. What the owners leave goes to the other
+//! partitions in a further round. So no partition is asked twice, nor an owner by a consumer at the tail.
+//!
+//! The exception is a first partition without records. Its owner leaves its grant unused, and the rounds begin again with
+//! the next partition that has got nothing.
+
+use crate::base::ShardId;
+
+/// The first batch may exceed its partition's limit (KIP-74). This much is kept free for it: Kafka's default
+/// `max.message.bytes`. A larger one can displace what was read behind it.
+pub(crate) const FIRST_BATCH_BYTES: usize = 1 << 20;
+
+/// Room below the limit divided by this is not worth a further read. Those partitions are first in the next fetch.
+const NEARLY_FULL_DIVISOR: usize = 8;
+
+const EXTRAS_FACTOR: usize = 4;
+
+/// Whether a partition with the limit `wanted` is still read when `room` is left of `limit`.
+pub(crate) fn is_worth_reading(wanted: usize, room: usize, limit: usize) -> bool {
+    room > 0 && room >= wanted.min(limit / NEARLY_FULL_DIVISOR)
+}
+
+/// A partition that may have records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Candidate {
+    /// The caller's number for it.
+    pub index: usize,
+    pub owner: ShardId,
+    pub bytes_max: usize,
+    /// Its owner is asked even if the response is full, for its offsets or its error.
+    pub is_unknown: bool,
+    /// What it adds to its owner's part of the response. Set by [`Rounds::next`].
+    pub granted_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Rounds {
+    /// In the order of the fetch.
+    unasked: Vec<Candidate>,
+    bytes_max: usize,
+    is_first: bool,
+    /// How many partitions that are known to be behind join the next round without a grant. A consumer that is far
+    /// behind leaves them nothing, so the number starts low.
+    extras_max: usize,
+}
+
+impl Rounds {
+    pub fn new(candidates: Vec<Candidate>, bytes_max: usize) -> Self {
+        Self {
+            unasked: candidates,
+            bytes_max,
+            is_first: true,
+            extras_max: EXTRAS_FACTOR,
+        }
+    }
+
+    /// With another first partition.
+    pub fn restart(&mut self, candidates: Vec<Candidate>) {
+        (self.unasked, self.is_first) = (candidates, true);
+    }
+
+    /// The partitions to read together, after earlier rounds have brought `read_bytes`.
+    pub fn next(&mut self, read_bytes: usize) -> Option<Vec<Candidate>> {
+        let mut room = self.bytes_max.saturating_sub(read_bytes);
+        let mut count = 0;
+        for candidate in &mut self.unasked {
+            let wanted = match std::mem::take(&mut self.is_first) {
+                true => candidate.bytes_max.max(FIRST_BATCH_BYTES),
+                false if is_worth_reading(candidate.bytes_max, room, self.bytes_max) => {
+                    candidate.bytes_max
+                }
+                false => break,
+            };
+            candidate.granted_bytes = wanted.min(room);
+            room -= candidate.granted_bytes;
+            count += 1;
+        }
+        if count == 0 {
+            self.unasked.retain(|it| it.is_unknown);
+        }
+        if count == 0 || count == self.unasked.len() {
+            return Some(std::mem::take(&mut self.unasked)).filter(|it| !it.is_empty());
+        }
+        let mut owners: Vec<_> = self.unasked[..count].iter().map(|it| it.owner).collect();
+        owners.sort_unstable();
+        let mut places = 0..count.saturating_add(self.extras_max);
+        self.extras_max = self.extras_max.saturating_mul(EXTRAS_FACTOR);
+        let is_asked = |it: &mut Candidate| {
+            owners.binary_search(&it.owner).is_ok() && (places.next().is_some() || it.is_unknown)
+        };
+        Some(self.unasked.extract_if(.., is_asked).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    /// Returns the bytes read of each partition whose owner was asked for it, and the owners of each round.
+    fn fetch(
+        available: &[usize],
+        owner_count: usize,
+        bytes_max: usize,
+        is_unknown: bool,
+    ) -> (BTreeMap<usize, usize>, Vec<Vec<ShardId>>) {
+        let candidate = |index| Candidate {
+            index,
+            owner: ShardId((index % owner_count) as u16),
+            bytes_max: MIB,
+            is_unknown,
+            granted_bytes: 0,
+        };
+        let mut rounds = Rounds::new((0..available.len()).map(candidate).collect(), bytes_max);
+        let (mut read, mut asked) = (BTreeMap::new(), Vec::new());
+        while let Some(round) = rounds.next(read.values().sum()) {
+            let mut rooms = BTreeMap::<_, usize>::new();
+            for it in round {
+                let room = rooms.entry(it.owner).or_default();
+                *room += it.granted_bytes;
+                let bytes = available[it.index].min(it.bytes_max).min(*room);
+                *room -= bytes;
+                read.insert(it.index, bytes);
+            }
+            asked.push(rooms.into_keys().collect());
+        }
+        (read, asked)
+    }
+
+    #[test]
+    fn a_small_fetch_that_is_far_behind_asks_one_of_64_owners() {
+        let (read, asked) = fetch(&[100 * MIB; 128], 64, MIB, false);
+        assert_eq!(read, BTreeMap::from([(0, MIB), (64, 0)]));
+        assert_eq!(asked, [[ShardId(0)]]);
+    }
+
+    #[test]
+    fn partitions_that_are_behind_are_asked_as_far_as_the_response_has_room() {
+        assert_eq!(fetch(&[100 * MIB; 3_000], 1, MIB, false).0.len(), 5);
+        let (read, asked) = fetch(&[1_000; 3_000], 1, MIB, false);
+        assert_eq!((read.values().sum::<usize>(), asked.len()), (MIB, 5));
+    }
+
+    #[test]
+    fn default_limits_ask_all_owners_in_one_round() {
+        let (read, asked) = fetch(&[12_000; 200], 8, 50 * MIB, true);
+        assert_eq!((read.values().sum::<usize>(), asked.len()), (2_400_000, 1));
+    }
+
+    proptest! {
+        #[test]
+        fn each_owner_is_asked_once_and_together_they_stay_within_the_limit(
+            available in prop::collection::vec(prop_oneof![Just(0), 0..3 * MIB], 1..100),
+            owner_count in 1_usize..40,
+            bytes_max in 0..60 * MIB,
+        ) {
+            let (read, asked) = fetch(&available, owner_count, bytes_max, true);
+            prop_assert_eq!(read.len(), available.len());
+            prop_assert_eq!(asked.concat().len(), owner_count.min(available.len()));
+            prop_assert!(read.values().sum::<usize>() <= bytes_max);
+            prop_assert_eq!(read[&0], available[0].min(MIB).min(bytes_max));
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Decides which partitions a consumer's fetch reads, and how much of each.
+//!
+//! Reading order: [`subscriptions`] (how a replica reports a change), [`watch_set`] (what a consumer knows between
+//! reads), [`limits`] (how owners share a response).
+
+pub(crate) mod limits;
+pub(crate) mod subscriptions;
+pub(crate) mod watch_set;

@@ -1,0 +1,104 @@
+//! Consumers that wait at the end of each replica, and read only when they are notified. After every step, what they
+//! know must be what a read would tell them.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use super::broker::{Broker, Replica};
+use crate::partition::ReadInfo;
+use crate::partition::consumers::watch_set::{Position, Status, WatchSet};
+use crate::partition::state::Isolation;
+use crate::storage::log_manager::PartitionKey;
+
+/// A replica may be out of use for so long before its consumers hear of it: it waits for its disk first.
+const REMOVAL_MS_MAX: u64 = 5_000;
+
+/// Those of one broker.
+#[derive(Default)]
+pub struct WaitingConsumers {
+    watch: WatchSet,
+    consumers: Vec<Consumer>,
+}
+
+struct Consumer {
+    key: PartitionKey,
+    position: Position,
+    /// When its replica was last seen.
+    hosted_at_ms: u64,
+}
+
+impl WaitingConsumers {
+    pub fn check(&mut self, broker: &Broker) {
+        let (world, hosted) = (&broker.world, broker.hosted.borrow());
+        let now_ms = world.clock.now_ms();
+        for (key, it) in hosted.iter() {
+            if !self.consumers.iter().any(|known| known.key == *key) {
+                self.watch.reset(self.consumers.len());
+                self.consumers.push(Consumer {
+                    key: *key,
+                    position: end_of(&it.replica),
+                    hosted_at_ms: now_ms,
+                });
+            }
+        }
+        self.watch.take_changes(drop);
+        // No read reaches a replica while it moves.
+        if !broker.calls.is_open() {
+            return;
+        }
+        for (slot, consumer) in self.consumers.iter_mut().enumerate() {
+            let (node, key) = (broker.node, consumer.key);
+            let status = self.watch.status(slot, consumer.position);
+            let Some(replica) = hosted.get(&key).map(|it| &it.replica) else {
+                assert!(
+                    status == Status::Unknown || now_ms < consumer.hosted_at_ms + REMOVAL_MS_MAX,
+                    "a wakeup is lost: node {node} no longer has {key:?}"
+                );
+                continue;
+            };
+            consumer.hosted_at_ms = now_ms;
+            if let Status::Quiet(known) = status {
+                let current = read(replica, consumer.position);
+                assert_eq!(
+                    Some(known),
+                    current,
+                    "a wakeup is lost: node {node}, {key:?}"
+                );
+                continue;
+            }
+            assert!(self.watch.due().any(|it| it == slot));
+            consumer.position = end_of(replica);
+            replica.subscribe(self.watch.begin_read(slot));
+            if let Some(info) = read(replica, consumer.position) {
+                self.watch.end_read(slot, consumer.position, info);
+                self.watch.settle(slot);
+                if info.last_stable_offset < info.high_watermark {
+                    world.trace.count(node, "consumer waits for a marker");
+                }
+            }
+        }
+    }
+}
+
+fn end_of(replica: &Replica) -> Position {
+    Position {
+        offset: replica.visible_end(Isolation::Committed),
+        leader_epoch: replica.leader_epoch(),
+        isolation: Isolation::Committed,
+    }
+}
+
+/// `None` for any error.
+fn read(replica: &Replica, at: Position) -> Option<ReadInfo> {
+    let (offset, epoch) = (at.offset, at.leader_epoch);
+    let context = &mut Context::from_waker(Waker::noop());
+    let polled = match replica.is_leader() {
+        true => pin!(replica.read_on_leader(offset, epoch, at.isolation, 0, false)).poll(context),
+        false => pin!(replica.read_on_follower(offset, epoch, at.isolation, 0, false, false))
+            .poll(context),
+    };
+    let Poll::Ready(result) = polled else {
+        panic!("a read of no bytes waits");
+    };
+    Some(result.ok()?.read.info)
+}

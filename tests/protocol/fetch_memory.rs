@@ -1,0 +1,176 @@
+//! Many consumers on a node with little memory.
+
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use kafka_protocol::messages::FetchRequest;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use rustls::version::TLS13;
+
+use crate::cgroup::Cgroup;
+use crate::fetch_costs::{Consumer, LONG_WAIT_MS, TOPIC};
+use crate::support::batch::Batch;
+use crate::support::calls::{
+    FETCH_BY_NAME, create_topic, create_topic_with, fetch_request, produce_ok,
+};
+use crate::support::certificates::Authority;
+use crate::support::wire::{Wire, decode_response};
+use crate::support::{Broker, Settings, broker_binary};
+
+const MIB: u64 = 1 << 20;
+const CLOSED: &str = "does not read its replies";
+
+/// The comment keeps the harness from setting the size.
+fn config(memory_bytes: u64, shards: usize) -> String {
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files).unwrap();
+    format!(
+        "ringmain.memory.bytes = {memory_bytes}\nringmain.shards = {shards}\n# commit.log.bytes is derived"
+    )
+}
+
+fn fill(wire: &mut Wire, partitions: i32, value_bytes: usize) {
+    create_topic(wire, TOPIC, partitions);
+    let batch = Batch::sized(1, value_bytes).build();
+    for partition in 0..partitions {
+        produce_ok(wire, TOPIC, partition, batch.clone());
+    }
+}
+
+/// Each has begun to get a response, and has read nothing of it.
+fn stalled(count: usize, partitions: i32, connect: impl Fn() -> Wire) -> Vec<Consumer> {
+    let new = |number| Consumer::new(connect(), partitions, number % 2 == 0);
+    let mut consumers: Vec<_> = (0..count).map(new).collect();
+    consumers.iter_mut().for_each(|it| it.send(500));
+    consumers.iter().for_each(|it| it.wire.await_response());
+    consumers
+}
+
+fn catch_up(consumer: &mut Consumer) {
+    while consumer.offsets.contains(&0) {
+        assert_eq!(consumer.poll(500)[0].error_code, 0);
+    }
+}
+
+/// What the broker's sockets have not sent yet. Version 1 of control groups does not count it.
+fn socket_bytes(broker: &Broker) -> u64 {
+    let port = format!(":{:04X}", broker.address().port());
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let rows = table
+        .lines()
+        .map(|it| it.split_whitespace().collect::<Vec<_>>());
+    let own = rows.filter(|it| it[1].ends_with(&port));
+    own.map(|it| u64::from_str_radix(&it[4][..8], 16).unwrap())
+        .sum()
+}
+
+#[test]
+fn a_thousand_lagging_consumers_and_large_producers_fit_a_memory_cap() {
+    const CAP_BYTES: u64 = 512 * MIB;
+    let group = Cgroup::with_memory(CAP_BYTES);
+    let mut settings = Settings::default().config(&config(CAP_BYTES, 2));
+    settings
+        .wrapper
+        .extend(group.iter().flat_map(Cgroup::wrapper));
+    let broker = settings.start();
+    fill(&mut broker.wire(), 200, 12_000);
+    let mut consumers = stalled(1_000, 200, || broker.wire());
+    let in_sockets = socket_bytes(&broker);
+    let load = "bench produce --topic large --bytes 200MiB --batch-bytes 1000000 --connections 16 --in-flight 8";
+    let mut bench = Command::new(broker_binary());
+    bench
+        .args(load.split(' '))
+        .args(["--bootstrap", &broker.bootstrap()]);
+    let output = bench.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    catch_up(&mut Consumer::new(broker.wire(), 200, true));
+    for consumer in &mut consumers {
+        assert_eq!(consumer.receive()[0].error_code, 0);
+    }
+    consumers.iter_mut().step_by(50).for_each(catch_up);
+    let peak = broker.memory_bytes("VmHWM");
+    println!(
+        "{} MiB, and {} MiB in sockets",
+        peak / MIB,
+        in_sockets / MIB
+    );
+    assert!(peak + in_sockets < CAP_BYTES);
+}
+
+#[test]
+fn stalled_tls_consumers_of_old_records_stay_within_the_memory() {
+    const MEMORY_BYTES: u64 = 256 * MIB;
+    let authority = Authority::create();
+    let mut broker = crate::tls::settings(&authority, &config(MEMORY_BYTES, 1)).start();
+    let tls = authority.client(&TLS13, None);
+    fill(&mut broker.wire().with_tls(tls.clone()), 8, 900_000);
+    broker.restart();
+    let connect = || broker.wire().with_tls(tls.clone());
+    let mut consumers = stalled(400, 8, connect);
+    catch_up(&mut Consumer::new(connect(), 8, true));
+    let bytes = broker.memory_bytes("VmHWM") + socket_bytes(&broker);
+    println!("{} MiB", bytes / MIB);
+    assert!(bytes < MEMORY_BYTES);
+    for consumer in consumers.iter_mut().step_by(40) {
+        assert_eq!(consumer.receive()[0].error_code, 0);
+    }
+    assert!(!broker.stderr().contains(CLOSED));
+}
+
+#[test]
+fn one_large_batch_reaches_a_thousand_waiting_consumers() {
+    let broker = Settings::default().config(&config(512 * MIB, 2)).start();
+    let mut producer = broker.wire();
+    create_topic(&mut producer, TOPIC, 1);
+    let request = fetch_request(TOPIC, 0, 0).with_max_wait_ms(LONG_WAIT_MS);
+    let mut consumers: Vec<_> = (0..1_000).map(|_| broker.wire()).collect();
+    for consumer in &mut consumers {
+        consumer.send(FETCH_BY_NAME, &request);
+    }
+    broker.wait_parked(1_000);
+    produce_ok(&mut producer, TOPIC, 0, Batch::sized(1, 1_000_000).build());
+    consumers.iter().for_each(Wire::await_response);
+    let first = consumers[0].read_frame().unwrap();
+    assert!(first.len() > 1_000_000);
+    for consumer in &mut consumers[1..] {
+        assert!(consumer.read_frame().unwrap() == first);
+    }
+    assert!(broker.memory_bytes("VmHWM") < 256 * MIB);
+}
+
+#[test]
+fn when_fetches_wait_for_memory_stalled_clients_go_and_a_slow_one_stays() {
+    const BATCH_BYTES: usize = 4_000_000;
+    let config = format!(
+        "ringmain.tail.cache.bytes = {}\n{}",
+        64 * MIB,
+        config(200 * MIB, 1)
+    );
+    let broker = Settings::default().config(&config).start();
+    let mut producer = broker.wire();
+    create_topic_with(&mut producer, TOPIC, 8, &[("max.message.bytes", "5000000")]);
+    let batch = Batch::sized(1, BATCH_BYTES).build();
+    let mut ask = |partition| {
+        produce_ok(&mut producer, TOPIC, partition, batch.clone());
+        let mut wire = broker.wire();
+        wire.send(FETCH_BY_NAME, &fetch_request(TOPIC, partition, 0));
+        wire
+    };
+    let mut slow = ask(0);
+    let mut length = [0; 4];
+    slow.read_exact(&mut length).unwrap();
+    let _stalled: Vec<_> = (1..8).map(ask).collect();
+    let mut response = vec![0; u32::from_be_bytes(length) as usize];
+    for part in response.chunks_mut(10_000) {
+        slow.read_exact(part).unwrap();
+        if !broker.stderr().contains(CLOSED) {
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+    assert!(broker.stderr().contains(CLOSED));
+    let response = decode_response::<FetchRequest>(FETCH_BY_NAME, 1, response.into());
+    let records = response.responses[0].partitions[0].records.as_ref();
+    assert_eq!(records.unwrap().len(), batch.len());
+}
