@@ -31,6 +31,10 @@ pub(super) type File = <ShardDisk as crate::io::disk::Disk>::File;
 /// For the TLS handshake, and again for the SASL log-in.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// Separates the first response of a re-authentication from the responses before it. If Java's client decrypts both
+/// at once, it leaves this one in its buffer until its request times out.
+const REAUTHENTICATION_PAUSE: Duration = Duration::from_millis(20);
+
 /// A connection after its TLS handshake, if its listener has TLS.
 pub(crate) struct Established {
     pub transport: Transport,
@@ -223,10 +227,18 @@ impl<S: Service<File>> Service<File> for Session<S> {
                 .trace()
                 .begin(observer, api, context.peer, &context.principal, client_id);
         }
+        let was_logged_in = sasl.borrow().login().is_some();
         let verdict = sasl.borrow_mut().handle(&frame.bytes);
         let respond = |bytes| Outcome::Reply(Reply::from_bytes(bytes));
         Started::Done(match verdict {
             Verdict::Serve => return self.service.start(context, frame, charge).await,
+            Verdict::Respond(bytes) if was_logged_in => {
+                return Started::Pending(Box::pin(async move {
+                    // In a task: this future is not polled while earlier responses wait for the socket.
+                    executor::spawn_local(executor::sleep(REAUTHENTICATION_PAUSE)).await;
+                    respond(bytes)
+                }));
+            }
             Verdict::Respond(bytes) => respond(bytes),
             Verdict::Fail(response) => {
                 self.shard.metrics().count_failed_authentication();
