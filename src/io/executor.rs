@@ -32,7 +32,7 @@ mod times;
 mod watchdog;
 
 pub use running::{Named, TaskName, named, named_as};
-pub(super) use timers::next_due;
+pub(super) use timers::Timers;
 pub use timers::sleep;
 pub use watchdog::Stall;
 pub(crate) use watchdog::was_paused_within;
@@ -330,25 +330,26 @@ async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
     let mut now = Instant::now();
     let mut pace = HeartbeatPace::new(now);
     let mut time = TimeAccount::new();
-    let mut waited_before = Duration::ZERO;
     loop {
+        let is_account_due = time.is_due();
+        if is_account_due {
+            // The runtime adds its times up only between two runs of the tasks. A shorter timer may not wait for that.
+            by_runtime(glommio::timer::sleep(Duration::from_micros(50))).await;
+        }
         // The runtime counts anew from each of these calls.
         let stats = glommio::executor().executor_stats();
-        // It takes a wait in the ring for work of the driver's.
-        let waited = super::ring::waited();
-        let waited_now = waited.saturating_sub(std::mem::replace(&mut waited_before, waited));
-        time.add(
-            stats.executor_runtime().saturating_sub(waited_now),
-            stats.total_runtime().saturating_sub(waited_now),
-        );
+        time.add(stats.executor_runtime(), stats.total_runtime());
+        if is_account_due {
+            time.update(super::ring::waited());
+        }
         let period = pace.next_period(now, stats.tasks_executed());
-        sleep(period).await;
+        timers::sleep_even_if_parked(now + period).await;
         pulse.beat();
         let woken = Instant::now();
         let late_by = woken.duration_since(now).saturating_sub(period);
         if let Some(report) = &mut *on_heartbeat.borrow_mut() {
             let usage = ExecutorUsage {
-                time: time.up_to_date(),
+                time: time.total(),
                 ring: super::ring::usage(),
             };
             report(Beat {
@@ -459,7 +460,7 @@ pub async fn yield_to_ring() {
 /// task can run.
 pub(super) async fn yield_to_runtime() {
     // Only a task that sleeps lets the runtime get as far.
-    sleep(Duration::from_micros(1)).await;
+    glommio::timer::sleep(Duration::from_micros(1)).await;
 }
 
 /// Lets all runnable tasks run once.

@@ -10,8 +10,8 @@
 //! driver takes its turns among the other tasks.
 //!
 //! When no task can run, the whole executor [waits](Ring::wait) in this ring, with one system call. The
-//! runtime gets to look at what only it sees when there is something: a timer that is due, or an operation of its
-//! own. Tasks that [another thread](across_threads) wakes come with a turn, like completions. Only an executor that has
+//! runtime gets to look at what only it sees when there is an operation of its own. Timers, and
+//! tasks that [another thread](across_threads) wakes, come with a turn, like completions. Only an executor that has
 //! nothing to do for a while sleeps in the runtime, which reads the ring's eventfd.
 //!
 //! An operation may be dropped at any point. What the kernel may touch (memory, descriptors) is
@@ -49,7 +49,7 @@ use io_uring::{opcode, squeue};
 use rustix::event::EventfdFlags;
 use rustix::fs::OFlags;
 
-use super::executor;
+use super::executor::{self, Timers};
 use super::local::{Notify, Permit, Semaphore, oneshot};
 use crate::observability::RingUsage;
 use bell::Bell;
@@ -207,16 +207,16 @@ impl Ring {
         }
     }
 
-    /// Waits with the whole executor until something completes or another thread rings the bell; false
-    /// where nothing did until a timer was due, or for [`WAIT_MAX`].
-    fn wait(&self) -> bool {
+    /// Waits with the whole executor until something completes, another thread rings the bell or a timer is `due`; false
+    /// where none of it happened for [`WAIT_MAX`].
+    fn wait(&self, due: Option<Instant>) -> bool {
         let began = Instant::now();
-        let due = executor::next_due().map(|due| due.saturating_duration_since(began));
+        let due = due.map(|due| due.saturating_duration_since(began));
         let time_max = due.map_or(WAIT_MAX, |due| due.min(WAIT_MAX));
         let is_woken = !self.bell.may_wait_in_ring()
             || (self.state.borrow_mut()).wait(executor::polling_time(), time_max);
         self.waited.set(self.waited.get() + began.elapsed());
-        is_woken
+        is_woken || time_max < WAIT_MAX
     }
 
     /// Resolves after the next turn: all that can run now has run before it.
@@ -276,11 +276,23 @@ impl Ring {
     pub async fn read_at<B: StableBytesMut>(
         self: &Rc<Self>,
         descriptor: impl AsFd + 'static,
-        mut buffer: B,
+        buffer: B,
         position: u64,
     ) -> (io::Result<usize>, B) {
-        let (start, len) = buffer.stable_bytes_mut();
-        let len = u32::try_from(len).unwrap_or(u32::MAX);
+        self.read_part_at(descriptor, buffer, usize::MAX, position)
+            .await
+    }
+
+    /// The same into its first `len` bytes.
+    pub(super) async fn read_part_at<B: StableBytesMut>(
+        self: &Rc<Self>,
+        descriptor: impl AsFd + 'static,
+        mut buffer: B,
+        len: usize,
+        position: u64,
+    ) -> (io::Result<usize>, B) {
+        let (start, len_max) = buffer.stable_bytes_mut();
+        let len = u32::try_from(len.min(len_max)).unwrap_or(u32::MAX);
         let fd = Fd(descriptor.as_fd().as_raw_fd());
         let entry = opcode::Read::new(fd, start, len).offset(position).build();
         // SAFETY: the operation owns the descriptor and the memory, which does not move.
@@ -517,17 +529,18 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, bell: OwnedFd) {
     let mut signal = Box::pin(read_signal(Rc::clone(&file)));
     let mut looked_at = Instant::now();
     let mut is_idle = false;
+    let timers = Timers::take_over();
     while !ring.ends.get() {
         let now = Instant::now();
-        let is_due = executor::next_due().is_some_and(|due| due <= now);
-        let has_something = executor::uses_runtime();
-        if is_due || (has_something && (is_idle || now - looked_at > RUNTIME_LOOK_PERIOD)) {
+        if executor::uses_runtime() && (is_idle || now - looked_at > RUNTIME_LOOK_PERIOD) {
             executor::yield_to_runtime().await;
             looked_at = now;
         }
         let has_work = ring.turn();
+        // After the completions, so that a timeout does not overtake what it waits for.
+        timers.fire(now);
         is_idle = !executor::let_others_run().await && !has_work;
-        if !is_idle || (!executor::uses_runtime() && ring.wait()) {
+        if !is_idle || (!executor::uses_runtime() && ring.wait(timers.next_due())) {
             continue;
         }
         let entered = ring.entered.notified();
@@ -539,7 +552,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, bell: OwnedFd) {
         }
         let signalled = async { Some((&mut signal).await) };
         let woken = or(signalled, async {
-            or(entered, ring.bell.rung()).await;
+            or(or(entered, ring.bell.rung()), timers.fire_when_due()).await;
             None
         });
         match woken.await {
@@ -553,7 +566,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, bell: OwnedFd) {
         ring.driver_sleeps.set(false);
         ring.state.borrow_mut().want_no_signal();
     }
-    drop(bell);
+    drop((bell, timers));
     // The runtime has the eventfd until its read is over.
     let one = 1_u64.to_ne_bytes();
     if rustix::io::write(&ring.eventfd, &one).is_ok() && signal.await.is_ok() {

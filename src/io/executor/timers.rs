@@ -1,61 +1,212 @@
-//! When the timers of an executor are due. The runtime fires them, and has to be looked after for that.
+//! The timers of an executor. Its ring's driver fires them between two turns.
+//!
+//! The runtime's own timers serve only where there is no driver. To fire one of those the runtime has to park, which takes
+//! several system calls and interrupts every other core of the process (membarrier(2)).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use futures_lite::future::or;
+
+type Key = (Instant, u64);
+
 thread_local! {
-    static DUE: RefCell<BTreeSet<(Instant, u64)>> = const { RefCell::new(BTreeSet::new()) };
+    static DUE: RefCell<BTreeMap<Key, Waker>> = const { RefCell::new(BTreeMap::new()) };
     static NEXT_ID: Cell<u64> = const { Cell::new(0) };
+    /// The id of the [`Timers`] that exists.
+    static DRIVER: Cell<Option<u64>> = const { Cell::new(None) };
+    /// Of a driver that sleeps in the runtime. A new first timer wakes it.
+    static SLEEPER: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
 pub async fn sleep(duration: Duration) {
-    let _pending = Pending::begin(duration);
-    glommio::timer::sleep(duration).await;
+    let Some(at) = Instant::now().checked_add(duration) else {
+        return std::future::pending().await;
+    };
+    if duration.is_zero() {
+        return;
+    }
+    if let Some(driver) = DRIVER.get() {
+        Timer::new(at).fired().await;
+        if DRIVER.get() == Some(driver) {
+            return;
+        }
+    }
+    Box::pin(sleep_even_if_parked(at)).await;
 }
 
-/// When the next timer is due.
-pub fn next_due() -> Option<Instant> {
-    DUE.with_borrow(|due| due.first().map(|(at, _)| *at))
-}
-
-/// A timer that has not fired yet.
-struct Pending(Option<(Instant, u64)>);
-
-impl Pending {
-    fn begin(duration: Duration) -> Self {
-        let id = NEXT_ID.replace(NEXT_ID.get() + 1);
-        // Nobody lives to see one that is beyond the clock's range.
-        let key = Instant::now().checked_add(duration).map(|at| (at, id));
-        DUE.with_borrow_mut(|due| due.extend(key));
-        Self(key)
+/// Also ends a park of the runtime, in which the driver cannot run.
+pub(super) async fn sleep_even_if_parked(at: Instant) {
+    while Instant::now() < at {
+        or(Timer::new(at).fired(), runtime_timer(at)).await;
     }
 }
 
-impl Drop for Pending {
-    fn drop(&mut self) {
-        if let Some(key) = &self.0 {
-            DUE.with_borrow_mut(|due| due.remove(key));
+async fn runtime_timer(at: Instant) {
+    glommio::timer::sleep(at.saturating_duration_since(Instant::now())).await;
+}
+
+fn next_id() -> u64 {
+    NEXT_ID.replace(NEXT_ID.get() + 1)
+}
+
+fn next_due() -> Option<Instant> {
+    DUE.with_borrow(|due| due.first_key_value().map(|((at, _), _)| *at))
+}
+
+/// Its owner fires this thread's timers. Dropping it leaves them to the runtime.
+pub(in crate::io) struct Timers(());
+
+impl Timers {
+    pub fn take_over() -> Self {
+        DRIVER.set(Some(next_id()));
+        Self(())
+    }
+
+    pub fn next_due(&self) -> Option<Instant> {
+        next_due()
+    }
+
+    pub fn fire(&self, now: Instant) {
+        while next_due().is_some_and(|at| at <= now)
+            && let Some((_, waker)) = DUE.with_borrow_mut(BTreeMap::pop_first)
+        {
+            waker.wake();
         }
+    }
+
+    /// For a driver that sleeps in the runtime. Never resolves.
+    pub async fn fire_when_due(&self) {
+        loop {
+            self.fire(Instant::now());
+            let first = next_due();
+            let changed = poll_fn(|context| {
+                SLEEPER.set(Some(context.waker().clone()));
+                match next_due() == first {
+                    true => Poll::Pending,
+                    false => Poll::Ready(()),
+                }
+            });
+            match first {
+                Some(at) => or(changed, runtime_timer(at)).await,
+                None => changed.await,
+            }
+        }
+    }
+}
+
+impl Drop for Timers {
+    fn drop(&mut self) {
+        DRIVER.set(None);
+        SLEEPER.take();
+        DUE.take().into_values().for_each(Waker::wake);
+    }
+}
+
+struct Timer {
+    key: Key,
+    is_registered: bool,
+}
+
+impl Timer {
+    fn new(at: Instant) -> Self {
+        Self {
+            key: (at, next_id()),
+            is_registered: false,
+        }
+    }
+
+    /// Resolves early if the driver ends.
+    fn fired(mut self) -> impl Future<Output = ()> {
+        poll_fn(move |context| self.poll(context))
+    }
+
+    fn poll(&mut self, context: &Context<'_>) -> Poll<()> {
+        let waker = context.waker().clone();
+        if std::mem::replace(&mut self.is_registered, true) {
+            // Dropped outside of the borrow: a task may end with its waker.
+            let former =
+                DUE.with_borrow_mut(|due| Some(std::mem::replace(due.get_mut(&self.key)?, waker)));
+            return former.map_or(Poll::Ready(()), |_| Poll::Pending);
+        }
+        DUE.with_borrow_mut(|due| due.insert(self.key, waker));
+        if next_due() == Some(self.key.0)
+            && let Some(driver) = SLEEPER.take()
+        {
+            driver.wake();
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        let _waker = DUE.try_with(|due| due.borrow_mut().remove(&self.key));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
+    use futures_lite::future::{block_on, poll_once};
+
     use super::*;
+    use crate::io::executor::tests::run;
+    use crate::io::executor::{spawn_local, yield_now};
+    use crate::io::ring;
 
     #[test]
     fn the_next_timer_is_known_until_it_is_gone() {
-        let second = Duration::from_secs(1);
-        assert_eq!(next_due(), None);
-        let late = Pending::begin(3 * second);
-        let early = Pending::begin(second);
-        let never = Pending::begin(Duration::MAX);
+        let (second, timers) = (Duration::from_secs(100), Timers::take_over());
+        assert_eq!(timers.next_due(), None);
+        let [mut late, early, never] = [3 * second, second, Duration::MAX].map(|duration| {
+            let mut timer = Box::pin(sleep(duration));
+            assert_eq!(block_on(poll_once(&mut timer)), None);
+            timer
+        });
         let left = || next_due().map(|due| due.saturating_duration_since(Instant::now()));
         assert!(left() <= Some(second));
         drop((early, never));
+        timers.fire(Instant::now() + second);
         assert!(left() > Some(second));
-        drop(late);
-        assert_eq!(next_due(), None);
+        assert_eq!(block_on(poll_once(&mut late)), None);
+        timers.fire(Instant::now() + 3 * second);
+        assert_eq!((block_on(poll_once(late)), next_due()), (Some(()), None));
+    }
+
+    #[test]
+    fn a_new_first_timer_wakes_a_sleeping_driver() {
+        run(|| async {
+            let _driver = spawn_local(async { Timers::take_over().fire_when_due().await });
+            let mut timer = pin!(Timer::new(Instant::now() - Duration::from_secs(10)).fired());
+            assert_eq!(poll_once(&mut timer).await, None);
+            yield_now().await;
+            assert_eq!(poll_once(timer).await, Some(()));
+        });
+    }
+
+    #[test]
+    fn a_timer_keeps_its_time_when_a_driver_starts_sleeps_or_ends() {
+        run(|| async {
+            let checked = async |ms| {
+                let (began, duration) = (Instant::now(), Duration::from_millis(ms));
+                sleep(duration).await;
+                assert!(began.elapsed() >= duration);
+            };
+            let before_driver = spawn_local(checked(30));
+            ring::current().unwrap();
+            before_driver.await;
+            // By then the heartbeat is slow, and the driver sleeps in the runtime.
+            checked(1_300).await;
+            checked(1).await;
+            let mut beyond_driver = pin!(checked(200));
+            assert_eq!(poll_once(&mut beyond_driver).await, None);
+            ring::end().await;
+            beyond_driver.await;
+        });
     }
 }

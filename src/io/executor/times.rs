@@ -88,19 +88,26 @@ impl TimeAccount {
         self.active += active;
     }
 
-    /// The account up to now, or up to a quarter of a second ago.
-    pub fn up_to_date(&mut self) -> CoreTime {
-        if self.last.at.elapsed() >= PART_MIN {
-            let now = Reading::now(&self.thread, self.busy, self.active);
-            let part = part(&self.last, &now);
-            // The core is not idle while the executor sleeps beside a worker thread.
-            let working = workers::take_occupied_time().min(part.parked);
-            self.total.busy += part.busy + working;
-            self.total.polling += part.polling;
-            self.total.parked += part.parked - working;
-            self.total.delayed += part.delayed;
-            self.last = now;
-        }
+    pub fn is_due(&self) -> bool {
+        self.last.at.elapsed() >= PART_MIN
+    }
+
+    /// `waited` is the time in the ring since the start, which the runtime takes for work of the ring's driver.
+    pub fn update(&mut self, waited: Duration) {
+        let [busy, active] = [self.busy, self.active].map(|it| it.saturating_sub(waited));
+        let now = Reading::now(&self.thread, busy, active);
+        let part = part(&self.last, &now);
+        // The core is not idle while the executor sleeps beside a worker thread.
+        let working = workers::take_occupied_time().min(part.parked);
+        self.total.busy += part.busy + working;
+        self.total.polling += part.polling;
+        self.total.parked += part.parked - working;
+        self.total.delayed += part.delayed;
+        self.last = now;
+    }
+
+    /// Up to the last [update](Self::update).
+    pub fn total(&self) -> CoreTime {
         self.total
     }
 }

@@ -242,16 +242,17 @@ impl DiskFile for RealFile {
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
-        let block = DISK_BLOCK_BYTES as u64;
-        let first = position - position % block;
+        let alignment = self.file.read_alignment();
+        let first = position - position % alignment as u64;
         let skip = (position - first) as usize;
-        let size = (skip + len).next_multiple_of(DISK_BLOCK_BYTES);
+        let read_len = (skip + len).next_multiple_of(alignment);
+        let size = read_len.next_multiple_of(DISK_BLOCK_BYTES);
         let huge = (self.read_kind == Kind::Reply).then(|| HugeBlocks::for_read(size));
         let buffer =
             (huge.flatten()).map_or_else(|| self.allocate(size), |it| RealBuffer(Memory::Huge(it)));
         let read = async |ticket: Ticket| {
             let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
-            let (read, blocks) = ring.read_at(descriptor, buffer, first).await;
+            let (read, blocks) = ring.read_part_at(descriptor, buffer, read_len, first).await;
             Ok((read?, blocks))
         };
         let (read, blocks) = submit(self.device(), self.read_kind, read).await?;

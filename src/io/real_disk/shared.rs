@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, Weak};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, statx};
 
+use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::sync::lock;
 use crate::io::device::Descriptor;
 use crate::io::open_files::{process_limit, shared_files_max};
@@ -63,6 +64,7 @@ pub(super) struct SharedFile {
     cached: OnceLock<Option<SpliceSource>>,
     /// Its [`RealShared`]s.
     handles: AtomicUsize,
+    read_alignment: OnceLock<usize>,
 }
 
 impl SharedFile {
@@ -71,6 +73,21 @@ impl SharedFile {
             descriptor,
             cached: OnceLock::new(),
             handles: AtomicUsize::new(0),
+            read_alignment: OnceLock::new(),
+        })
+    }
+
+    /// What the position and length of a direct read must be multiples of. A block if the file system does not say.
+    pub fn read_alignment(&self) -> usize {
+        *self.read_alignment.get_or_init(|| {
+            // The inode of an open file is in memory, and no file server is asked.
+            let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+            let status = statx(&self.descriptor, "", flags, StatxFlags::DIOALIGN).ok();
+            status
+                .filter(|it| it.stx_mask & StatxFlags::DIOALIGN.bits() != 0)
+                .map(|it| it.stx_dio_offset_align.max(it.stx_dio_mem_align) as usize)
+                .filter(|it| DISK_BLOCK_BYTES.is_multiple_of(*it))
+                .unwrap_or(DISK_BLOCK_BYTES)
         })
     }
 

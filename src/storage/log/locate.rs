@@ -123,6 +123,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
     /// The batch that contains `offset`, or the next one.
     pub async fn find(&mut self, offset: Offset) -> Result<Option<Located>, IndexError> {
         if offset <= self.segment.base {
+            self.scanner.expect_one_header(0);
             return Ok(self.batch_at(0).await?);
         }
         if let Some(bookmark) = self.segment.bookmarks.get(offset)
@@ -202,6 +203,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         let Some(hit) = search.hit.filter(adds) else {
             return Ok(None);
         };
+        self.scanner.expect_one_header(hit.position);
         let next = self.confirm(hit).await?;
         Ok(Some(Boundary {
             position: hit.position,

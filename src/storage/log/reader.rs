@@ -142,7 +142,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let segment = {
             let state = inner.state.borrow();
             state.check_readable(offset).ok()?;
-            let first = state.tail.partition_point(|it| it.last_offset < offset);
+            let first = first_at_or_after(&state.tail, offset);
             let batches = state.tail.range(first..);
             let cached = collect::<()>(batches, offset, 0, state.log_end, true, Chunk::share);
             if let Some(Extent::Memory(bytes)) = cached.as_ref().and_then(|it| it.extents.first()) {

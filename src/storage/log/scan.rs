@@ -53,6 +53,8 @@ pub struct Scanner<'a, F: DiskFile> {
     source: Source<'a, F>,
     size_bytes: u64,
     window_bytes: usize,
+    /// Replaces `window_bytes` once.
+    first_window_bytes: Option<usize>,
     /// How many windows are read ahead at most, and at present.
     ahead_max: usize,
     ahead: usize,
@@ -91,6 +93,20 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         Self { gate, ..self }
     }
 
+    /// The next look, if it is at `position`, reads only the header there.
+    pub(crate) fn expect_one_header(&mut self, position: u64) {
+        if !(self.start..self.coming_end).contains(&position) {
+            self.restart_at(position);
+            self.first_window_bytes = Some(BATCH_HEADER_BYTES);
+        }
+    }
+
+    fn restart_at(&mut self, position: u64) {
+        self.windows.clear();
+        self.coming.clear();
+        (self.start, self.coming_end, self.first_window_bytes) = (position, position, None);
+    }
+
     /// Has it read one block at a time.
     pub(crate) fn by_block(self) -> Self {
         Self {
@@ -104,6 +120,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
             source: Source::File(file),
             size_bytes,
             window_bytes,
+            first_window_bytes: None,
             ahead_max,
             ahead: 0,
             gate: Gate::opened(),
@@ -194,10 +211,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
     /// file goes.
     async fn read_through(&mut self, position: u64, end: u64) -> io::Result<()> {
         if !(self.start..=self.coming_end).contains(&position) {
-            self.windows.clear();
-            self.coming.clear();
-            self.start = position - position % DISK_BLOCK_BYTES as u64;
-            self.coming_end = self.start;
+            self.restart_at(position - position % DISK_BLOCK_BYTES as u64);
         }
         loop {
             while let Some(first) = self.windows.front()
@@ -232,7 +246,9 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
     /// Begins to read the next window; false at the end.
     async fn begin_next(&mut self) -> bool {
         let left = self.size_bytes.saturating_sub(self.coming_end);
-        let len = left.min(self.window_bytes as u64);
+        let to_block_edge =
+            self.window_bytes - (self.coming_end % DISK_BLOCK_BYTES as u64) as usize;
+        let len = left.min(self.first_window_bytes.take().unwrap_or(to_block_edge) as u64);
         if len > 0 {
             let position = self.coming_end;
             self.coming.push_back(match self.source {
