@@ -74,7 +74,7 @@ pub const PIPE_BYTES: usize = 1 << 20;
 /// Pipes of one reply: one is filled while the other drains.
 pub const PIPES_PER_REPLY_MAX: usize = 2;
 
-/// The same for a reply with several ranges, while pipes are plenty: the disk needs this depth for its rate.
+/// The same for a reply with several ranges or a long one, while pipes are plenty: the disk needs this depth for its rate.
 pub(crate) const PIPES_PER_WIDE_REPLY_MAX: usize = 8;
 
 /// Pipes of an executor and of the process. `fs.pipe-user-pages-soft` gives a user 64 MiB for all

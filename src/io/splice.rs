@@ -45,8 +45,8 @@ mod tests;
 
 pub use source::SpliceSource;
 
-/// A reader's first range ends with so much that the kernel does not read ahead of: the reader may not go on.
-const READ_AHEAD_MARGIN_BYTES: u64 = 1 << 20;
+/// More than a socket's buffers hold. A peer that has taken so much is reading, and may have more pipes for one range.
+const PROVEN_PEER_BYTES: u64 = 8 << 20;
 
 /// Bytes of a file that fit a pipe.
 #[derive(Debug, Clone)]
@@ -55,7 +55,8 @@ struct Part {
     position: u64,
     len: usize,
     advice: Advice,
-    /// The parts of one range take turns: the kernel reads ahead only where it is asked in order.
+    /// The parts of a short range take turns: the kernel reads ahead only where it is asked in order. Those of a long one
+    /// fill the disk's queue themselves.
     range: Rc<Semaphore>,
 }
 
@@ -70,6 +71,7 @@ type Filled = io::Result<(Pipe, usize)>;
 pub struct Splicer {
     planned: VecDeque<Part>,
     filling: VecDeque<(Part, Task<Filled>)>,
+    sent_bytes: u64,
 }
 
 impl Splicer {
@@ -79,7 +81,12 @@ impl Splicer {
         let end = position.saturating_add(len);
         let is_sequential = source.note_range(position..end);
         let pace = DiskPace::of(source.descriptor.device.as_ref());
-        let range = Rc::new(Semaphore::new(1));
+        let is_long = len > (PIPES_PER_REPLY_MAX * PIPE_BYTES) as u64;
+        let range = Rc::new(Semaphore::new(if is_long {
+            PIPES_PER_WIDE_REPLY_MAX
+        } else {
+            1
+        }));
         let mut position = position;
         while position < end {
             // A pipe holds pages: a part that begins within one has less room.
@@ -93,7 +100,7 @@ impl Splicer {
                     // The throttle cannot spread what the kernel reads ahead, which this doubles.
                     true if !pace.is_throttling() => Advice::Sequential,
                     true => Advice::Normal,
-                    false if end - position - len >= READ_AHEAD_MARGIN_BYTES => Advice::Normal,
+                    // The reader may not go on.
                     false => Advice::Random,
                 },
                 range: Rc::clone(&range),
@@ -124,6 +131,7 @@ impl Splicer {
             let more = sent + part_len < len;
             send_part(&ring, socket, part, filled.await?, more).await?;
             sent += part_len;
+            self.sent_bytes += part_len;
         }
         Ok(sent)
     }
@@ -152,7 +160,7 @@ impl Splicer {
             .filter(|it| Rc::ptr_eq(&it.0.range, &part.range));
         self.filling.len() < PIPES_PER_REPLY_MAX
             || (self.filling.len() < PIPES_PER_WIDE_REPLY_MAX
-                && of_range.count() < PIPES_PER_REPLY_MAX
+                && (self.sent_bytes >= PROVEN_PEER_BYTES || of_range.count() < PIPES_PER_REPLY_MAX)
                 && Pipe::are_plenty())
     }
 

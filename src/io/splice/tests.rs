@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::base::limits::IDLE_PIPES_PER_EXECUTOR_MAX;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
 use crate::io::executor::tests::{PATIENCE, wait_until};
 use crate::io::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn_local, spawn_pinned};
@@ -133,7 +134,9 @@ fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
             }
             allow_reading.send(()).unwrap();
             sending.await;
-            pipes.max(open_pipes())
+            // A peer that reads gets more, and gives them back.
+            assert!(open_pipes() <= IDLE_PIPES_PER_EXECUTOR_MAX);
+            pipes
         },
         move |stream| {
             may_read
@@ -144,6 +147,36 @@ fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
     );
     assert!(received == expected, "the contents differ");
     assert_eq!(pipes, PIPES_PER_REPLY_MAX);
+}
+
+#[test]
+fn ranges_are_read_side_by_side_and_so_is_a_long_one_once_its_peer_has_read() {
+    const PART: u64 = PIPE_BYTES as u64;
+    for (ranges, sent_first) in [(20, 0), (1, PROVEN_PEER_BYTES)] {
+        let (in_flight, received) = with_peer(
+            move |socket, dir| async move {
+                let (source, ring) = (
+                    source(&dir, &pattern(20 * PIPE_BYTES)),
+                    ring::current().unwrap(),
+                );
+                let (mut splicer, len) = (Splicer::default(), 20 * PART / ranges);
+                (0..ranges).for_each(|it| splicer.plan(&source, it * len, len));
+                splicer.send(&socket, sent_first).await.unwrap();
+                wait_until("the end of earlier reads", || ring.in_flight() == 0).await;
+                let filled = splicer.filling.len();
+                splicer.read_ahead(&ring);
+                let in_flight = filled + ring.in_flight();
+                splicer.send(&socket, 20 * PART - sent_first).await.unwrap();
+                in_flight
+            },
+            read_to_end,
+        );
+        assert!(received == pattern(20 * PIPE_BYTES), "the contents differ");
+        assert!(
+            in_flight > PIPES_PER_REPLY_MAX,
+            "{in_flight} reads of {ranges} ranges"
+        );
+    }
 }
 
 #[test]
