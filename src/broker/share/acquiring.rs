@@ -59,9 +59,14 @@ impl Fetch<'_> {
         let mut watching = Watching::begin(&self.broker.shard, group, session);
         if wait.is_zero() {
             // The request's own acknowledgements may release records, whose notification would come too late.
-            partitions.keys().for_each(|key| watching.make_due(*key));
+            let slots = partitions
+                .keys()
+                .flat_map(|it| session.partitions.binary_search(it));
+            slots.for_each(|slot| watching.watch().make_due(slot));
         }
-        let has_partitions = watching.check(self.image_version, self.context.caller(), |key| {
+        let caller = self.context.caller();
+        let has_partitions = watching.watch().check(self.image_version, caller, |slot| {
+            let key = session.partitions[slot];
             let checked = check_partition(self.broker, self.context, key);
             checked
                 .map_err(|status| partitions.entry(key).or_default().fetch = status)
@@ -101,7 +106,7 @@ impl Fetch<'_> {
                 session_grown_at: session.grown_at,
                 session_end: session.end.clone(),
             };
-            let due = watching.due(first);
+            let due = watching.watch().due(first);
             let pass = match due.is_empty() {
                 true => Pass {
                     is_due: call.is_satisfied(),
@@ -196,7 +201,10 @@ impl Fetch<'_> {
         {
             let is_its = |it: &mut Slot| shard.owner_of(keys[*it]) == owner;
             let slots: Vec<Slot> = rest.extract_if(.., is_its).collect();
-            let items = slots.iter().map(|it| watching.begin_call(*it)).collect();
+            let items = slots
+                .iter()
+                .map(|it| (keys[*it], watching.watch().begin_call(*it)))
+                .collect();
             let holds = shard.router().routes().holds();
             let replies = shard.fan_out(call.clone(), items).await.await;
             for (slot, reply) in slots.into_iter().zip(replies) {
@@ -210,8 +218,11 @@ impl Fetch<'_> {
                         is_pending |= acquired.is_pending;
                         lease_wait = lease_wait.max(acquired.lease_wait);
                         needed_bytes = needed_bytes.max(acquired.needed_bytes);
-                        watching.end_call(slot, &acquired);
-                        if !acquired.ranges.is_empty() {
+                        let has_records = !acquired.ranges.is_empty();
+                        watching
+                            .watch()
+                            .end_call(slot, acquired.is_quiet, has_records);
+                        if has_records {
                             shard.partitions().count_traffic(key, |traffic| {
                                 traffic.out_bytes += acquired.bytes() as u64;
                                 traffic.out_records += acquired.count() as u64;

@@ -36,8 +36,8 @@ pub(crate) struct Subscription {
     _target: Arc<(Subscriber, Slot)>,
 }
 
-/// The owner's end of a [`Subscription`]. The default has no subscriber.
-#[derive(Debug, Clone, Default)]
+/// The owner's end of a [`Subscription`].
+#[derive(Debug, Clone)]
 pub(crate) struct Notifier(Weak<(Subscriber, Slot)>);
 
 impl Subscriber {

@@ -59,9 +59,13 @@ impl WatchSet {
 
     /// Forgets the last read if the partition has changed since. It may have gone, or have another leader.
     pub fn reset_if_changed(&mut self, slot: Slot) {
-        if self.entries[slot].subscription.is_none() {
+        if !self.is_subscribed(slot) {
             self.reset(slot);
         }
+    }
+
+    pub fn is_subscribed(&self, slot: Slot) -> bool {
+        self.entries[slot].subscription.is_some()
     }
 
     pub fn remove(&mut self, slot: Slot) {
@@ -128,7 +132,7 @@ impl WatchSet {
 
     /// The last read found nothing more, and the consumer knows all that it needs of it.
     pub fn settle(&mut self, slot: Slot) {
-        if self.entries[slot].subscription.is_some() {
+        if self.is_subscribed(slot) {
             self.due.remove(&slot);
         }
     }

@@ -2,7 +2,6 @@
 //! several cores. It ends with the connection that opened it.
 
 use std::collections::{BTreeSet, HashMap};
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use super::window::Holder;
 use crate::base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSION_SIZE_MAX};
 use crate::coordinator::Text;
-use crate::partition::consumers::watch_set::WatchSet;
+use crate::partition::consumers::share_member::MemberWatch;
 use crate::protocol::share::{CLOSES_SESSION, OPENS_SESSION};
 use crate::storage::log_manager::PartitionKey;
 
@@ -34,15 +33,8 @@ pub(crate) struct Session {
     /// Where among the partitions the next fetch begins, so that none is starved.
     pub rotation: Arc<AtomicUsize>,
     /// For these `partitions`. A fetch takes it out while it runs.
-    pub watch: Arc<Mutex<Option<SessionWatch>>>,
+    pub watch: Arc<Mutex<Option<MemberWatch>>>,
     connection: u64,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct SessionWatch {
-    pub set: WatchSet,
-    /// The image version, principal and address for which all partitions were last authorized.
-    pub checked_for: Option<(i64, Box<str>, IpAddr)>,
 }
 
 /// Is set before a session's locks are released, so that a fetch that is still in progress takes no new ones.

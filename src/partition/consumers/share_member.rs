@@ -1,0 +1,124 @@
+//! The partitions that a share member has to ask. It stays in the queues of the others between its fetches.
+//!
+//! New records notify one member that is fetching. If that one does not take them, it passes the notification on.
+//!
+//! **Invariant:** no member sleeps beside available records, unless another member or a message is on its way to them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::subscriptions::{Notifier, Slot, Subscriber};
+use super::watch_set::WatchSet;
+use crate::security::acl::Caller;
+
+/// A slot is an index into the session's partitions.
+#[derive(Debug)]
+pub(crate) struct MemberWatch {
+    set: WatchSet,
+    partition_count: usize,
+    /// The image version, principal and address for which all partitions were last authorized.
+    checked_for: Option<(i64, Box<str>, IpAddr)>,
+    /// Partitions that may have notified no other member of their records.
+    notified: BTreeSet<Slot>,
+    refused: BTreeSet<Slot>,
+}
+
+impl MemberWatch {
+    pub fn new(partition_count: usize) -> Self {
+        let mut set = WatchSet::default();
+        (0..partition_count).for_each(|slot| set.reset(slot));
+        Self {
+            set,
+            partition_count,
+            checked_for: None,
+            notified: BTreeSet::new(),
+            refused: BTreeSet::new(),
+        }
+    }
+
+    pub fn subscriber(&self) -> &Subscriber {
+        self.set.subscriber()
+    }
+
+    pub fn begin_fetch(&mut self) {
+        self.set.take_changes(drop);
+        self.subscriber().set_fetching(true);
+    }
+
+    /// Leaves out the partitions that `is_allowed` refuses, by the metadata of `image_version`. Quiet ones are checked
+    /// only if that or the caller has changed. False if none is left.
+    pub fn check(
+        &mut self,
+        image_version: i64,
+        caller: Caller<'_>,
+        mut is_allowed: impl FnMut(Slot) -> bool,
+    ) -> bool {
+        let checked = self.checked_for.as_ref().map(|it| (it.0, &*it.1, it.2));
+        let is_refused = |slot: &Slot| !is_allowed(*slot);
+        self.refused = if checked == Some((image_version, caller.principal, caller.address)) {
+            self.set.due().filter(is_refused).collect()
+        } else {
+            self.checked_for = Some((image_version, caller.principal.into(), caller.address));
+            (0..self.partition_count).filter(is_refused).collect()
+        };
+        // Out of their queues, where it would keep a notification from the other members. It may just have got one.
+        for slot in &self.refused {
+            if self.set.is_subscribed(*slot) {
+                self.notified.insert(*slot);
+            }
+            self.set.reset(*slot);
+        }
+        self.refused.len() < self.partition_count
+    }
+
+    /// As [`Self::end_fetch`], for the partitions that [`Self::check`] has refused.
+    pub fn take_refused(&mut self) -> BTreeSet<Slot> {
+        self.notified
+            .extract_if(.., |it| self.refused.contains(it))
+            .collect()
+    }
+
+    pub fn make_due(&mut self, slot: Slot) {
+        self.set.make_due(slot);
+    }
+
+    /// The partitions to ask, from `first` on and around.
+    pub fn due(&mut self, first: Slot) -> Vec<Slot> {
+        self.take_changes();
+        let mut due: Vec<Slot> = self.set.due().collect();
+        due.retain(|slot| !self.refused.contains(slot));
+        let before = due.partition_point(|slot| *slot < first);
+        due.rotate_left(before);
+        due
+    }
+
+    pub fn begin_call(&mut self, slot: Slot) -> Notifier {
+        self.set.begin_read(slot)
+    }
+
+    /// The owner has queued the member if `is_quiet`. Otherwise, if it has given records, it has woken the next one.
+    pub fn end_call(&mut self, slot: Slot, is_quiet: bool, has_records: bool) {
+        if is_quiet {
+            self.set.settle(slot);
+        }
+        if is_quiet || has_records {
+            self.notified.remove(&slot);
+        }
+    }
+
+    /// Returns the partitions whose owners must wake their next member.
+    pub fn end_fetch(&mut self) -> BTreeSet<Slot> {
+        self.subscriber().set_fetching(false);
+        self.take_changes();
+        std::mem::take(&mut self.notified)
+    }
+
+    fn take_changes(&mut self) {
+        self.set.take_changes(|slot| {
+            self.notified.insert(slot);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

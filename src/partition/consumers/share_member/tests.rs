@@ -1,0 +1,179 @@
+//! Members and a model of their partitions' owners take steps in an order that a seed decides.
+
+use std::net::Ipv4Addr;
+
+use futures_lite::future::{block_on, poll_once};
+
+use super::*;
+use crate::io::sim_disk::SimRandom;
+use crate::partition::consumers::subscriptions::Subscriptions;
+
+const PARTITIONS: usize = 3;
+const MEMBERS: usize = 4;
+
+#[derive(Default)]
+struct Owner {
+    records: usize,
+    queue: Subscriptions,
+}
+
+impl Owner {
+    fn wake_next(&self) {
+        if self.records > 0 {
+            self.queue.notify_next();
+        }
+    }
+}
+
+enum State {
+    Away,
+    Asking,
+    Called(Slot, Notifier),
+    Replied {
+        slot: Slot,
+        is_quiet: bool,
+        has_records: bool,
+    },
+    Waiting,
+}
+
+struct Member {
+    watch: MemberWatch,
+    state: State,
+    unasked: Vec<Slot>,
+    /// Also stands for the image version.
+    refused: Slot,
+}
+
+impl Member {
+    fn new() -> Self {
+        Self {
+            watch: MemberWatch::new(PARTITIONS),
+            state: State::Away,
+            unasked: Vec::new(),
+            refused: PARTITIONS,
+        }
+    }
+
+    fn sleeps(&self) -> bool {
+        matches!(self.state, State::Waiting)
+            && block_on(poll_once(self.watch.subscriber().changed())).is_none()
+    }
+
+    fn step(&mut self, owners: &mut [Owner], passed_on: &mut Vec<Slot>, random: &mut SimRandom) {
+        if self.sleeps() {
+            return;
+        }
+        self.state = match std::mem::replace(&mut self.state, State::Away) {
+            State::Away => {
+                if random.percent(20) {
+                    self.refused = random.below(2 * PARTITIONS as u64) as Slot;
+                }
+                let caller = Caller {
+                    principal: "User:a",
+                    address: Ipv4Addr::LOCALHOST.into(),
+                };
+                self.watch.begin_fetch();
+                // Another core may get in between.
+                if random.percent(10) {
+                    owners[0].records += 1;
+                    owners[0].wake_next();
+                }
+                self.watch
+                    .check(self.refused as i64, caller, |it| it != self.refused);
+                passed_on.extend(self.watch.take_refused());
+                self.unasked = self.watch.due(0);
+                State::Asking
+            }
+            State::Waiting => {
+                self.unasked = self.watch.due(random.below(PARTITIONS as u64) as Slot);
+                State::Asking
+            }
+            State::Asking => (self.unasked.pop()).map_or(State::Waiting, |it| {
+                State::Called(it, self.watch.begin_call(it))
+            }),
+            State::Called(slot, notifier) => {
+                let owner = &mut owners[slot];
+                let has_records = owner.records > 0;
+                owner.records -= usize::from(has_records);
+                let is_quiet = owner.records == 0;
+                match is_quiet {
+                    true => owner.queue.add(notifier),
+                    false => owner.wake_next(),
+                }
+                State::Replied {
+                    slot,
+                    is_quiet,
+                    has_records,
+                }
+            }
+            State::Replied {
+                slot,
+                is_quiet,
+                has_records,
+            } => {
+                self.watch.end_call(slot, is_quiet, has_records);
+                if has_records {
+                    return passed_on.extend(self.watch.end_fetch());
+                }
+                State::Asking
+            }
+        };
+    }
+}
+
+fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
+    let random = &mut SimRandom::new(seed);
+    let (mut owners, mut passed_on) = (<[Owner; PARTITIONS]>::default(), Vec::new());
+    let mut members: [_; MEMBERS] = std::array::from_fn(|_| Member::new());
+    for _ in 0..random.below(400) {
+        let member = &mut members[random.below(MEMBERS as u64) as usize];
+        let owner = &mut owners[random.below(PARTITIONS as u64) as usize];
+        match random.below(100) {
+            // A commit, a transaction marker, or released records.
+            0..5 => {
+                owner.records += 1 + random.below(2) as usize;
+                owner.wake_next();
+            }
+            // A move, an election or a deletion ends the share-partition.
+            5 => owner.queue = Subscriptions::default(),
+            // The time is over, or the connection has gone.
+            event @ 6..10 => {
+                passed_on.extend(member.watch.end_fetch());
+                member.state = State::Away;
+                if event == 6 {
+                    *member = Member::new();
+                }
+            }
+            10..20 if passes_on => passed_on.drain(..).for_each(|it| owners[it].wake_next()),
+            _ => member.step(&mut owners, &mut passed_on, random),
+        }
+    }
+    // What is under way ends, and no new fetch begins.
+    loop {
+        passed_on
+            .drain(..)
+            .filter(|_| passes_on)
+            .for_each(|it| owners[it].wake_next());
+        match members
+            .iter_mut()
+            .find(|it| !matches!(it.state, State::Away) && !it.sleeps())
+        {
+            Some(member) => member.step(&mut owners, &mut passed_on, random),
+            None => break,
+        }
+    }
+    let has_records_for =
+        |it: &Member| (0..PARTITIONS).any(|slot| slot != it.refused && owners[slot].records > 0);
+    members.iter().any(|it| it.sleeps() && has_records_for(it))
+}
+
+#[test]
+fn no_member_sleeps_beside_records() {
+    assert_eq!((0..10_000).find(|seed| loses_a_wakeup(*seed, true)), None);
+}
+
+#[test]
+fn the_seeds_notice_notifications_that_are_not_passed_on() {
+    assert!((0..10_000).any(|seed| loses_a_wakeup(seed, false)));
+}
