@@ -1,5 +1,7 @@
 //! From a frame to its handler.
 
+mod postponed;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -34,6 +36,7 @@ use crate::protocol::frame::{RequestHeader, encode_response};
 use crate::protocol::share::ShareRequest;
 use crate::protocol::{DecodeError, decode, versions};
 use crate::shard::messages::{ShardDisk, SharedFile};
+use postponed::Postponed;
 
 pub type BrokerOutcome = Outcome<SharedFile>;
 pub type BrokerStarted = Started<SharedFile>;
@@ -203,9 +206,29 @@ impl BrokerService {
                     connection,
                     header: &header,
                 };
-                answer(api, call, frame, charge.trace())
-                    .await
-                    .map_or_else(close, done)
+                let request = Request::new(&header, frame, charge.trace());
+                match answer(api, call, &request).await {
+                    Ok(response)
+                        if request.is_repeatable(api)
+                            && !charge.admit_repeatable(response.len()) =>
+                    {
+                        // A copy, which pins no shared buffer.
+                        let body = Bytes::copy_from_slice(&request.body);
+                        let postponed = Postponed {
+                            broker: Rc::clone(&self.0),
+                            context,
+                            connection: connection.clone(),
+                            header,
+                            body,
+                        };
+                        Started::Alone(Box::pin(postponed.answer(
+                            api,
+                            response.len(),
+                            Rc::clone(charge),
+                        )))
+                    }
+                    response => response.map_or_else(close, done),
+                }
             }
         }
     }
@@ -284,13 +307,7 @@ impl BrokerService {
     }
 }
 
-async fn answer(
-    key: ApiKey,
-    call: Call<'_>,
-    frame: Frame,
-    trace: &RequestTrace,
-) -> Result<Bytes, String> {
-    let request = Request::new(call.header, frame, trace);
+async fn answer(key: ApiKey, call: Call<'_>, request: &Request<'_>) -> Result<Bytes, String> {
     match key {
         ApiKey::Heartbeat => request.serve::<api::HeartbeatRequest>(call).await,
         ApiKey::ConsumerGroupHeartbeat => {

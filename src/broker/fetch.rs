@@ -18,11 +18,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::or;
+use futures_util::FutureExt;
+
 use super::authorization::records::Fetcher;
 use super::context::RequestContext;
 use super::cut_off::refuse_cut_off;
 use super::dispatch::BrokerOutcome;
 use super::errors::ResponseError;
+use super::fetch_session::kept::KeptSessions;
 use super::fetch_session::{
     FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
 };
@@ -30,6 +34,7 @@ use super::{Broker, replica_selector};
 use crate::base::limits::FETCH_RESPONSE_BYTES_MAX;
 use crate::base::{TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
+use crate::io::local::Notified;
 use crate::net::ReplyCharge;
 use crate::net::unsent::RecordMemory;
 use crate::partition::consumers::subscriptions::Slot;
@@ -54,6 +59,8 @@ struct Fetch {
     bytes_min: u64,
     bytes_max: usize,
     deadline: Instant,
+    /// Ends its waits before their deadlines.
+    interrupted: Notified,
     memory_deadline: Cell<Option<Instant>>,
     /// For a first batch that has found no memory.
     needed_bytes: usize,
@@ -122,7 +129,7 @@ impl Fetch {
         };
         let view = session_view(&image, request, version, access.fetcher);
         let mut sessions = broker.fetch_sessions.borrow_mut();
-        let kept = || Broker::take_kept_session(charge.usage());
+        let kept = || KeptSessions::take(charge.usage());
         let mut open = sessions.open(view, kept, TimestampMs::now())?;
         resolution::resolve(
             sessions.session_of(&mut open)?,
@@ -139,6 +146,7 @@ impl Fetch {
             bytes_min: bytes_min.min(bytes_max as u64),
             bytes_max,
             deadline: now + max_wait,
+            interrupted: charge.interrupted(),
             memory_deadline: Cell::new(None),
             needed_bytes: 0,
             measured: BTreeMap::new(),
@@ -216,6 +224,7 @@ impl Fetch {
     fn is_over(&mut self, parts: &[Part]) -> Result<bool, SessionError> {
         Ok(self.with_session(|it| it.len() == 0)?
             || parts.iter().any(Part::ends_wait)
+            || self.interrupted.is_rung()
             || Instant::now() >= self.deadline)
     }
 
@@ -242,13 +251,20 @@ impl Fetch {
     async fn wait(&mut self) -> Result<bool, SessionError> {
         let subscriber = self.with_session(|it| it.watch.subscriber().clone())?;
         let left = self.deadline.saturating_duration_since(Instant::now());
-        let shard = Rc::clone(&self.broker.shard);
         let key_of = |slot| {
-            let target = self.with_session(|it| it.partitions.get(slot)?.target.ok());
-            Some(target.ok()??.key)
+            let mut sessions = self.broker.fetch_sessions.borrow_mut();
+            let session = sessions.session_of(&mut self.open).ok()?;
+            Some(session.partitions.get(slot)?.target.ok()?.key)
         };
-        let changed = shard.wait_for_changes(&subscriber, left, key_of).await;
-        Ok(changed.is_ok())
+        let shard = &self.broker.shard;
+        let changed = async {
+            shard
+                .wait_for_changes(&subscriber, left, key_of)
+                .await
+                .is_ok()
+        };
+        let interrupted = (&mut self.interrupted).map(|()| false);
+        Ok(or(changed, interrupted).await)
     }
 
     /// Fails once the session has ended, or a later request has taken it over.

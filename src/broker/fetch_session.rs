@@ -27,6 +27,7 @@ use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, Top
 
 mod cache;
 mod compat;
+pub(super) mod kept;
 #[cfg(test)]
 #[allow(deprecated)]
 mod tests;
@@ -195,6 +196,13 @@ impl FetchSessionCache {
         }
     }
 
+    pub(super) fn with_partitions_max(self, partitions_max: usize) -> Self {
+        Self {
+            partitions_max,
+            ..self
+        }
+    }
+
     /// How many sessions there are.
     pub fn len(&self) -> usize {
         self.sessions.len()
@@ -232,9 +240,7 @@ impl FetchSessionCache {
     ) -> Option<Vec<i32>> {
         let sessions = &mut detached.0;
         let size: usize = sessions.iter().map(|(_, session)| session.len()).sum();
-        if self.partitions + size > self.partitions_max
-            || sessions.iter().any(|(id, _)| self.contains(*id))
-        {
+        if !self.make_room(size, now) || sessions.iter().any(|(id, _)| self.contains(*id)) {
             return None;
         }
         for (earlier, (_, session)) in sessions.iter().enumerate() {
@@ -305,17 +311,18 @@ impl FetchSessionCache {
         if size == 0 {
             return Ok(None);
         }
-        if size > size_before && self.partitions > self.partitions_max {
-            self.remove(session_id);
-            return Err(SessionError::IdNotFound);
-        }
         session.last_used = now;
         session.cached_size = size;
         session.epoch = next_epoch(session.epoch);
         session.shrink();
+        let next_epoch = session.epoch;
+        if size > size_before && !self.make_room(0, now) {
+            self.remove(session_id);
+            return Err(SessionError::IdNotFound);
+        }
         Ok(Some(OpenFetch::Incremental {
             session_id,
-            next_epoch: session.epoch,
+            next_epoch,
         }))
     }
 
@@ -352,7 +359,7 @@ impl FetchSessionCache {
         let size = session.len();
         let is_admitted = wants_id
             && self.slots > 0
-            && self.partitions + size <= self.partitions_max
+            && self.make_room(size, now)
             && (self.sessions.len() < self.slots || self.evict_for(&session, now));
         let Some(id) = is_admitted.then(|| self.free_id(random)).flatten() else {
             return (NO_SESSION, Some(session));
@@ -369,15 +376,8 @@ impl FetchSessionCache {
     /// life up to their last use is shorter than the eviction age are safe, but a follower may
     /// evict a young consumer.
     fn evict_for(&mut self, new: &Session, now: TimestampMs) -> bool {
-        let unused = self
-            .sessions
-            .iter()
-            .min_by_key(|(id, session)| (session.last_used, **id));
-        if let Some((id, session)) = unused
-            && now.0.saturating_sub(session.last_used.0) > EVICTION_AGE_MS
-        {
-            let id = *id;
-            return self.evict(id);
+        if self.evict_unused(now) {
+            return true;
         }
         let least = self
             .sessions
@@ -392,6 +392,27 @@ impl FetchSessionCache {
             Some(least) if (new.privileged, new.len(), NO_SESSION) >= least => self.evict(least.2),
             _ => false,
         }
+    }
+
+    /// Whether so many more partitions fit. Nothing else ends the session of a consumer that was killed.
+    fn make_room(&mut self, partitions: usize, now: TimestampMs) -> bool {
+        while self.partitions + partitions > self.partitions_max {
+            if !self.evict_unused(now) {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn evict_unused(&mut self, now: TimestampMs) -> bool {
+        let oldest = self
+            .sessions
+            .iter()
+            .map(|(id, it)| (it.last_used, *id))
+            .min();
+        oldest.is_some_and(|(used, id)| {
+            now.0.saturating_sub(used.0) > EVICTION_AGE_MS && self.evict(id)
+        })
     }
 
     fn evict(&mut self, id: i32) -> bool {
@@ -417,6 +438,11 @@ impl FetchSessionCache {
             (!self.sessions.contains_key(&id)).then_some(id)
         })
     }
+}
+
+/// How many partitions a shard's sessions may remember: in about a quarter of the memory that it has for responses.
+pub(super) fn partitions_max(response_bytes: usize) -> usize {
+    (response_bytes >> 10).min(FETCH_SESSION_PARTITIONS_PER_SHARD_MAX)
 }
 
 /// 0 → 1 → 2 → … → 2^31-1 → 1.

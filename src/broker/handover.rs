@@ -1,30 +1,11 @@
 //! The broker's part in moving a connection to another core: counting its traffic, and handing over its fetch sessions.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use super::Broker;
-use super::fetch_session::{DetachedSessions, NO_SESSION, Session};
+use super::fetch_session::{DetachedSessions, NO_SESSION};
 use crate::base::TimestampMs;
-use crate::base::limits::FETCH_SESSION_PARTITIONS_PER_SHARD_MAX;
 use crate::net::connection::ServiceState;
 use crate::net::usage::ConnectionUsage;
 use crate::shard::messages::PartitionKey;
-
-/// What a connection keeps of a fetch that got no session id. It is dropped when the connection moves.
-struct KeptSession {
-    session: Box<Session>,
-    _counted: Counted,
-}
-
-/// A part of [`Broker::kept_partitions`].
-struct Counted(Rc<Cell<usize>>, usize);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.update(|total| total - self.1);
-    }
-}
 
 impl Broker {
     /// Counts one request's bytes of records.
@@ -38,29 +19,8 @@ impl Broker {
         }
     }
 
-    pub(super) fn take_kept_session(usage: &ConnectionUsage) -> Option<Box<Session>> {
-        let kept = usage.last_fetch.take()?.downcast::<KeptSession>().ok()?;
-        Some(kept.session)
-    }
-
-    /// Takes the result of [`close`](super::fetch_session::FetchSessionCache::close).
-    pub(super) fn record_fetch_session(
-        &self,
-        usage: &ConnectionUsage,
-        id: i32,
-        without_id: Option<Box<Session>>,
-    ) {
-        let total = &self.kept_partitions;
-        // In proportion to the memory: about a quarter of that for responses.
-        let total_max =
-            (self.shard.unsent().full_bytes() >> 10).min(FETCH_SESSION_PARTITIONS_PER_SHARD_MAX);
-        if let Some(session) = without_id
-            && total.get() + session.len() <= total_max
-        {
-            total.update(|it| it + session.len());
-            let _counted = Counted(Rc::clone(total), session.len());
-            (usage.last_fetch).replace(Some(Box::new(KeptSession { session, _counted })));
-        }
+    /// Notes a session that has to move with the connection.
+    pub(super) fn record_fetch_session(&self, usage: &ConnectionUsage, id: i32) {
         let mut ids = usage.fetch_sessions.borrow_mut();
         if id != NO_SESSION && !ids.contains(&id) {
             let cache = self.fetch_sessions.borrow();

@@ -49,7 +49,7 @@ mod view;
 
 mod compat;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -65,6 +65,7 @@ use crate::security::acl::{Authorizer, Rules};
 use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
 use fetch_session::FetchSessionCache;
+use fetch_session::kept::KeptSessions;
 use producer_ids::ProducerIds;
 use view::ClusterView;
 
@@ -82,8 +83,7 @@ pub struct Broker {
     /// Those of the last request.
     rules: RefCell<Option<Rc<Rules>>>,
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
-    /// The partitions that this core's connections remember for fetches without a session.
-    kept_partitions: Rc<Cell<usize>>,
+    kept_sessions: KeptSessions,
     producer_ids: Rc<ProducerIds>,
     early_batches: EarlyBatches,
     redirections: cut_off::Redirections,
@@ -96,7 +96,9 @@ impl Broker {
     pub fn new(shard: Rc<Shard>, control: ControlHandle) -> Self {
         shard.shares().control.get_or_init(|| control.clone());
         let slots = shard.partitions().config().fetch_session_slots;
-        let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count());
+        let partitions_max = fetch_session::partitions_max(shard.unsent().full_bytes());
+        let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count())
+            .with_partitions_max(partitions_max);
         Self {
             has_rack_selector: shard.partitions().config().cluster().has_rack_selector,
             authorizer: shard.security().authorizer().cloned().map(Arc::new),
@@ -106,7 +108,7 @@ impl Broker {
             link_calls: None,
             listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
-            kept_partitions: Rc::default(),
+            kept_sessions: KeptSessions::new(partitions_max),
             producer_ids: Rc::default(),
             early_batches: Default::default(),
             redirections: Default::default(),
@@ -130,7 +132,7 @@ impl Broker {
             authorizer: self.authorizer.clone(),
             rules: RefCell::default(),
             fetch_sessions: Rc::clone(&self.fetch_sessions),
-            kept_partitions: Rc::clone(&self.kept_partitions),
+            kept_sessions: self.kept_sessions.clone(),
             producer_ids: Rc::clone(&self.producer_ids),
             early_batches: Default::default(),
             redirections: Default::default(),

@@ -1,7 +1,8 @@
 //! What replies keep in memory until they are sent: counted per connection and per core, so that
 //! peers that ask much and read little hold a bounded part of the memory.
 //!
-//! The records of fetches are [reserved](records) before they are read. All else is counted when it is there.
+//! The records of fetches are [reserved](records) before they are read. All else is counted when it is there; a large
+//! response that can be made again then [waits its turn](ReplyCharge::admit_repeatable) while memory is short.
 
 mod records;
 
@@ -11,13 +12,20 @@ use std::time::{Duration, Instant};
 
 use super::usage::ConnectionUsage;
 use crate::base::limits::{
-    REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, UNSENT_REPLY_BYTES_MAX,
-    UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
+    FETCH_BYTES_OVER_LIMIT, REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN,
+    UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
-use crate::io::local::{Notified, Notify, Semaphore};
+use crate::io::local::{Notified, Notify, Permit, Semaphore};
 use crate::observability::request_trace::{ConnectionTrace, RequestTrace};
 pub(crate) use records::RecordMemory;
 use records::Records;
+
+/// Memory whose holders take only what the core allows. It never makes the core full, so no client that reads is closed for it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Bounded {
+    ReadAhead,
+    Repeatable,
+}
 
 /// The unsent replies of a core.
 #[derive(Debug)]
@@ -28,6 +36,14 @@ pub struct CoreUnsent {
     fullness_changed: Notify,
     reads: Semaphore,
     records: Records,
+    /// Bytes for small and for large repeatable responses while the core is over its limit.
+    turns: [Semaphore; 2],
+    /// Once it is below, those that wait for a turn go on one at a time: the first may take all the room.
+    resuming: Semaphore,
+    /// The [`Bounded`] parts of `held_bytes`.
+    read_ahead_bytes: Cell<usize>,
+    repeatable_bytes: Cell<usize>,
+    full_since: Cell<Option<Instant>>,
     /// Each connection that is sending large responses holds a clone.
     bulk_senders: Rc<()>,
 }
@@ -47,6 +63,11 @@ impl CoreUnsent {
             fullness_changed: Notify::new(),
             reads: Semaphore::new(REPLY_READS_PER_CORE_MAX),
             records: Records::default(),
+            turns: [8, 4].map(|part| Semaphore::new(bytes_max / part)),
+            resuming: Semaphore::new(1),
+            read_ahead_bytes: Cell::new(0),
+            repeatable_bytes: Cell::new(0),
+            full_since: Cell::new(None),
             bulk_senders: Rc::default(),
         }
     }
@@ -70,16 +91,32 @@ impl CoreUnsent {
     pub fn is_full(&self) -> bool {
         // A single batch may be larger than all of the limit.
         let excess = self.records.bytes.get().saturating_sub(self.records_end());
-        self.held_bytes.get() - excess >= self.full_bytes()
+        let bounded = self.read_ahead_bytes.get() + self.repeatable_bytes.get();
+        self.held_bytes.get() - excess - bounded >= self.full_bytes()
+    }
+
+    /// For how long no request could start. `None` unless it is full.
+    pub(crate) fn full_for(&self) -> Option<Duration> {
+        self.full_since.get().map(|it| it.elapsed())
+    }
+
+    pub(crate) fn has_waiting_requests(&self) -> bool {
+        self.has_waiting_fetches() || self.turns.iter().any(|it| it.waiters() > 0)
+    }
+
+    /// An application's own metadata does not wait behind the listings of a whole cluster.
+    fn turns_for(&self, bytes: usize) -> &Semaphore {
+        &self.turns[usize::from(bytes > FETCH_BYTES_OVER_LIMIT)]
     }
 
     /// Replaces `before` bytes by `after`, also in a `subtotal`.
-    fn resize(&self, before: usize, after: usize, subtotal: Option<&Cell<usize>>) {
+    fn resize(&self, before: usize, after: usize, subtotal: &Cell<usize>) {
         let fullness = (self.is_over(), self.is_full());
-        for total in subtotal.into_iter().chain([&self.held_bytes]) {
+        for total in [subtotal, &self.held_bytes] {
             total.update(|it| (it - before).saturating_add(after));
         }
         if fullness != (self.is_over(), self.is_full()) {
+            self.full_since.set(self.is_full().then(Instant::now));
             self.fullness_changed.notify_all();
         }
         if after < before && self.has_waiting_fetches() {
@@ -102,12 +139,13 @@ pub struct ConnectionUnsent {
     /// Of replies that are not there yet, at most.
     expected_bytes: Cell<usize>,
     changed: Notify,
+    interrupted: Notify,
     /// A quota keeps further requests from starting until then.
     muted_until: Cell<Option<Instant>>,
     trace: Rc<ConnectionTrace>,
     usage: ConnectionUsage,
     bulk_sender: RefCell<Option<Rc<()>>>,
-    /// The part of `held_bytes` that no fetch has reserved.
+    /// The part of `held_bytes` that is neither reserved nor bounded.
     unreserved_bytes: Cell<usize>,
 }
 
@@ -118,6 +156,7 @@ impl ConnectionUnsent {
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
             changed: Notify::new(),
+            interrupted: Notify::new(),
             muted_until: Cell::new(None),
             trace: Rc::default(),
             usage: ConnectionUsage::default(),
@@ -147,7 +186,9 @@ impl ConnectionUnsent {
             connection: Rc::clone(self),
             trace: RequestTrace::new(Rc::clone(&self.trace)),
             is_last: Cell::new(false),
+            bounded: Cell::new(None),
             records: RefCell::new(None),
+            turn: RefCell::new(None),
             held_bytes: Cell::new(0),
             expected_bytes: Cell::new(0),
         }
@@ -173,6 +214,11 @@ impl ConnectionUnsent {
     /// Whether a reply is [expected](ReplyCharge::expect), as that of a parked fetch is.
     pub(crate) fn expects_reply(&self) -> bool {
         self.expected_bytes.get() > 0
+    }
+
+    /// Has its waiting fetches respond now, so that the responses behind them can be sent.
+    pub(crate) fn interrupt_fetches(&self) {
+        self.interrupted.notify_all();
     }
 
     pub(crate) fn mute(&self, duration: Duration) {
@@ -204,8 +250,11 @@ pub struct ReplyCharge {
     connection: Rc<ConnectionUnsent>,
     trace: RequestTrace,
     is_last: Cell<bool>,
+    bounded: Cell<Option<Bounded>>,
     /// The part of `held_bytes` that the core has counted already.
     records: RefCell<Option<Box<RecordMemory>>>,
+    /// Of [`CoreUnsent::turns`].
+    turn: RefCell<Option<Permit>>,
     held_bytes: Cell<usize>,
     expected_bytes: Cell<usize>,
 }
@@ -237,6 +286,50 @@ impl ReplyCharge {
     pub(crate) fn hold_records(&self, memory: Option<RecordMemory>) {
         debug_assert_eq!(self.held_bytes.get(), 0);
         self.records.replace(memory.map(Box::new));
+    }
+
+    /// See [`ConnectionUnsent::interrupt_fetches`].
+    pub(crate) fn interrupted(&self) -> Notified {
+        self.connection.interrupted.notified()
+    }
+
+    /// Whether a response of this size may be kept. If not, the caller drops it, [waits](Self::wait_for_turn), and
+    /// makes it again. One that fits any socket's queue always may.
+    pub(crate) fn admit_repeatable(&self, bytes: usize) -> bool {
+        let (core, mut turn) = (&self.connection.core, self.turn.borrow_mut());
+        if bytes <= SEND_QUEUE_BYTES_MIN {
+            return true;
+        }
+        self.mark_bounded(Bounded::Repeatable);
+        if core.is_over() && turn.is_none() {
+            *turn = core.turns_for(bytes).try_acquire(bytes);
+        }
+        !core.is_over() || turn.is_some()
+    }
+
+    pub(super) fn mark_bounded(&self, kind: Bounded) {
+        // What it holds already has to be given back where it was counted.
+        if self.held_bytes.get() == 0 {
+            self.bounded.set(Some(kind));
+        }
+    }
+
+    /// The caller keeps the result until it has [asked again](Self::admit_repeatable).
+    pub(crate) async fn wait_for_turn(&self, bytes: usize) -> Option<Permit> {
+        let core = &self.connection.core;
+        let has_room = async {
+            let first = core.resuming.acquire(1).await;
+            while core.is_over() {
+                core.fullness_changed().await;
+            }
+            Some(first)
+        };
+        let turn = async {
+            self.turn
+                .replace(Some(core.turns_for(bytes).acquire(bytes).await));
+            None
+        };
+        futures_lite::future::or(turn, has_room).await
     }
 
     /// Another charge of the same connection.
@@ -296,8 +389,13 @@ impl ReplyCharge {
         (connection.held_bytes).update(|it| (it - held_before).saturating_add(held_bytes));
         let counted = self.records.borrow().as_ref().map_or(0, |it| it.bytes());
         let [before, after] = [held_before, held_bytes].map(|it| it.saturating_sub(counted));
-        (connection.unreserved_bytes).update(|it| (it - before).saturating_add(after));
-        connection.core.resize(before, after, None);
+        let core = &connection.core;
+        let subtotal = match self.bounded.get() {
+            Some(Bounded::ReadAhead) => &core.read_ahead_bytes,
+            Some(Bounded::Repeatable) => &core.repeatable_bytes,
+            None => &connection.unreserved_bytes,
+        };
+        core.resize(before, after, subtotal);
         let expected = &connection.expected_bytes;
         expected.set((expected.get() - expected_before).saturating_add(expected_bytes));
         connection.changed.notify_all();
@@ -312,6 +410,8 @@ impl Drop for ReplyCharge {
 
 #[cfg(test)]
 mod tests {
+    use futures_lite::future::{block_on, poll_once};
+
     use super::*;
 
     #[test]
@@ -345,6 +445,31 @@ mod tests {
         let changed = core.fullness_changed();
         drop(hoard);
         assert!(!core.is_full() && changed.is_rung() && other.has_room());
+    }
+
+    #[test]
+    fn repeatable_responses_take_turns_by_size_and_never_fill_the_core() {
+        let core = Rc::new(CoreUnsent::new(8 << 20));
+        let respond = |bytes| {
+            let charge = ConnectionUnsent::new(core.clone()).charge();
+            Some(charge)
+                .filter(|it| it.admit_repeatable(bytes))
+                .inspect(|it| it.settle(bytes))
+        };
+        let [first, second] = [20 << 20; 2].map(|it| respond(it).unwrap());
+        assert!(core.is_over() && !core.is_full());
+        assert!(respond(1 << 20).is_none() && respond(100 << 10).is_some());
+        drop(second);
+        let _third = respond(2 << 20).unwrap();
+
+        let charges = [(); 2].map(|()| ConnectionUnsent::new(core.clone()).charge());
+        let mut waits = charges
+            .each_ref()
+            .map(|it| Box::pin(it.wait_for_turn(1 << 20)));
+        let mut poll = || waits.each_mut().map(|it| block_on(poll_once(it)));
+        assert!(matches!(poll(), [None, None]));
+        drop(first);
+        assert!(matches!(poll(), [Some(_), None]), "one at a time");
     }
 
     #[test]

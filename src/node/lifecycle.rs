@@ -36,6 +36,7 @@ use crate::io::open_files::OpenFiles;
 use crate::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{ShardMetrics, logging};
+use crate::partition::cut_off::Contacts;
 use crate::security::node::NodeSecurity;
 use crate::shard::connections::ConsoleLink;
 use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
@@ -212,6 +213,7 @@ impl Lifecycle {
             incarnation: self.incarnation,
             isr_changes: self.quorum.isr_changes.clone(),
             quorum_contact: Arc::clone(&self.quorum.contact),
+            follower_contacts: Arc::new(Contacts::new(self.cluster.session_timeout).into()),
             peer_listener: self
                 .cluster
                 .is_clustered()

@@ -19,7 +19,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(2);
 const RESUMPTION: Duration = Duration::from_millis(900);
 
 /// When other nodes last sent something on a replication connection.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Contacts {
     session_timeout: Duration,
     nodes: BTreeMap<NodeId, Contact>,

@@ -132,6 +132,8 @@ pub(crate) struct CountedRead<S> {
     pub records: u64,
     /// The records are on their way from the object store.
     pub is_loading: bool,
+    /// The size of a first batch that was left out, because the reader has no memory for it.
+    pub needed_bytes: usize,
 }
 
 impl<S> CountedRead<S> {
@@ -147,6 +149,7 @@ impl<S> CountedRead<S> {
             read,
             records: 0,
             is_loading: false,
+            needed_bytes: 0,
         }
     }
 }
@@ -455,6 +458,7 @@ impl<D: Disk> Partition<D> {
             read,
             records,
             is_loading: false,
+            needed_bytes: 0,
         })
     }
 

@@ -258,7 +258,12 @@ fn start_read(
         let (mut replies, mut read_bytes) = (Vec::new(), 0);
         for item in &call.partitions {
             let bytes_max = (call.bytes_max.saturating_sub(read_bytes)).min(item.bytes_max);
-            let reading = shard.read_replica(item, bytes_max, read_bytes == 0, false);
+            let reading = async {
+                let partition = shard.partitions().get(item.key)?;
+                shard
+                    .read_replica(&partition, item, bytes_max, read_bytes == 0, false)
+                    .await
+            };
             let reply = shard.partitions().unless_stalled(item.key, reading).await;
             let reply = reply.flatten().map(|it| it.read);
             read_bytes += reply.as_ref().map_or(0, |it| it.bytes as usize);

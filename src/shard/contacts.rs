@@ -2,16 +2,22 @@
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::core::Shard;
 use super::messages::{PartitionKey, ShardDisk};
+use crate::base::NodeId;
+use crate::base::sync::lock;
 use crate::base::time::monotonic_now;
-use crate::base::{NodeId, ShardId};
 use crate::cluster::reports::QuorumContact;
 use crate::partition::{Partition, cut_off};
 
-const BROADCAST_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a core adds a follower to the node's contacts.
+const SHARING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The followers that any core has heard: a follower's connection need not be on the core that owns its partitions.
+pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
 
 /// Written by the quorum's thread. It holds a time and no verdict, so it also lapses while that thread or the whole
 /// process does not run.
@@ -54,19 +60,25 @@ impl Contacts {
 }
 
 impl Shard {
-    /// Tells all cores, since a follower's connection need not be on the one that owns its partitions.
     pub(super) fn record_follower_contact(&self, node: NodeId) {
-        let contacts = &self.peers().follower_contacts;
-        if !contacts.is_within(node, BROADCAST_INTERVAL) {
-            contacts.record(node);
-            for other in (0..self.shard_count())
-                .map(ShardId)
-                .filter(|it| *it != self.id())
-            {
-                // A core that has stopped serves no consumers.
-                let _ = self.run_on(other, move |it| it.peers().follower_contacts.record(node));
-            }
+        let own = &self.peers().follower_contacts;
+        if !own.is_within(node, SHARING_INTERVAL) {
+            own.record(node);
+            self.node_contacts().record(node, monotonic_now());
         }
+    }
+
+    /// Takes no lock if this core has heard the follower itself.
+    pub(super) fn hears_follower(&self, node: NodeId, age: Duration) -> bool {
+        self.peers().follower_contacts.is_within(node, age)
+            || self.node_contacts().is_within(node, age, monotonic_now())
+    }
+
+    fn node_contacts(&self) -> MutexGuard<'_, cut_off::Contacts> {
+        let peers = self.peers();
+        // A shard without a node around it.
+        let own = || Arc::new(Mutex::new(peers.follower_contacts.0.borrow().clone()));
+        lock(peers.node_contacts.get_or_init(own))
     }
 
     /// Never on a single node.
@@ -78,8 +90,8 @@ impl Shard {
     pub(crate) fn is_cut_off(&self, key: PartitionKey) -> bool {
         self.lapsed_quorum_contact().is_some_and(|quorum| {
             let replica = (key, self.partitions().config().node_id);
-            let followers = self.peers().follower_contacts.0.borrow();
-            followers.is_cut_off(quorum, &self.image(), replica, monotonic_now())
+            self.node_contacts()
+                .is_cut_off(quorum, &self.image(), replica, monotonic_now())
         })
     }
 
@@ -92,8 +104,7 @@ impl Shard {
 
     /// Whether the node has stopped fetching from this one.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
-        let followers = self.peers().follower_contacts.0.borrow();
-        followers.is_silent(node, monotonic_now())
+        self.node_contacts().is_silent(node, monotonic_now())
     }
 
     fn lapsed_quorum_contact(&self) -> Option<QuorumContact> {

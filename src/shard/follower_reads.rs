@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
-use super::messages::{PartitionKey, ReadItem};
+use super::messages::{PartitionKey, ReadItem, ShardDisk};
 use super::reads::CountedRead;
 use crate::base::NodeId;
-use crate::partition::PartitionError;
 use crate::partition::replica::ReadInfo;
 use crate::partition::replica::remote_reads::ReadRequest;
+use crate::partition::{Partition, PartitionError};
 
 /// Three pings of a replication connection.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -26,12 +26,12 @@ impl Shard {
     /// Reads from this node's replica, whether it leads or follows.
     pub(super) async fn read_replica(
         &self,
+        partition: &Partition<ShardDisk>,
         item: &ReadItem,
         bytes_max: usize,
         at_least_one: bool,
         is_debugging: bool,
     ) -> Result<CountedRead, PartitionError> {
-        let partition = self.partitions().get(item.key)?;
         let is_heard = |leader| self.hears_leader(leader);
         let (epoch, isolation) = (item.leader_epoch, item.isolation);
         let read_local = async |offset| {
@@ -78,12 +78,8 @@ impl PartitionCall for SelectReplica {
     }
 
     fn start(mut self, shard: &Rc<Shard>, items: Vec<ReadItem>) -> Replies<Self::Reply> {
-        self.0.retain(|node| {
-            shard
-                .peers()
-                .follower_contacts
-                .is_within(*node, SILENCE_MAX)
-        });
+        self.0
+            .retain(|node| shard.hears_follower(*node, SILENCE_MAX));
         let select = |item: &ReadItem| {
             shard
                 .partitions()

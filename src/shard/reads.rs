@@ -8,6 +8,7 @@ use futures_lite::future::poll_once;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem, SharedFile};
+use crate::io::disk::Extent;
 use crate::io::executor::{self, TimedOut};
 use crate::io::local::join_all;
 use crate::io::ring::across_threads;
@@ -28,8 +29,15 @@ const EMPTY_LOOKUPS_MAX: usize = 8;
 pub(crate) struct Read {
     /// Any replica serves it, in sync or not.
     pub is_debugging: bool,
-    /// If set, the replies have no records. They tell how many bytes there are, until so many are found.
-    pub measures_up_to: Option<u64>,
+    pub wanted: Wanted,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted {
+    /// A first batch that takes a larger copy is left out. Nothing would count it on its way to the caller.
+    Records { copied_bytes_max: usize },
+    /// The replies tell how many bytes there are, until so many are found.
+    Sizes { up_to: u64 },
 }
 
 #[derive(Clone)]
@@ -53,9 +61,11 @@ impl PartitionCall for Read {
 
     fn start(self, shard: &Rc<Shard>, reads: Vec<GrantedRead>) -> Replies<ReadResult> {
         let shard = Rc::clone(shard);
-        match self.measures_up_to {
-            None => Box::pin(async move { self.read_all(&shard, reads).await }),
-            Some(bytes) => Box::pin(async move { self.measure_all(&shard, reads, bytes).await }),
+        match self.wanted {
+            Wanted::Records { .. } => Box::pin(async move { self.read_all(&shard, reads).await }),
+            Wanted::Sizes { up_to } => {
+                Box::pin(async move { self.measure_all(&shard, reads, up_to).await })
+            }
         }
     }
 
@@ -161,10 +171,37 @@ impl Read {
 
     async fn read(self, shard: &Shard, read: GrantedRead, bytes_max: usize) -> ReadResult {
         let (item, partitions) = (&read.item, shard.partitions());
-        partitions.get(item.key)?.subscribe(read.notifier);
-        let reading = shard.read_replica(item, bytes_max, read.at_least_one, self.is_debugging);
-        (partitions.unless_stalled(item.key, std::pin::pin!(reading))).await?
+        let partition = partitions.get(item.key)?;
+        partition.subscribe(read.notifier);
+        let reading = shard.read_replica(
+            &partition,
+            item,
+            bytes_max,
+            read.at_least_one,
+            self.is_debugging,
+        );
+        let found = (partitions.unless_stalled(item.key, std::pin::pin!(reading))).await??;
+        Ok(match self.wanted {
+            Wanted::Records { copied_bytes_max }
+                if read.at_least_one && copied_bytes(&found) > copied_bytes_max =>
+            {
+                CountedRead {
+                    needed_bytes: found.read.bytes as usize,
+                    ..CountedRead::empty(found.read.info, item.isolation, true)
+                }
+            }
+            Wanted::Records { .. } | Wanted::Sizes { .. } => found,
+        })
     }
+}
+
+/// What it does not share with a cache.
+fn copied_bytes(found: &CountedRead) -> usize {
+    let own = found.read.extents.iter().map(|extent| match extent {
+        Extent::Memory(bytes) if bytes.is_unique() => bytes.len(),
+        Extent::Memory(_) | Extent::File { .. } => 0,
+    });
+    own.sum()
 }
 
 impl Shard {
@@ -176,7 +213,8 @@ impl Shard {
         if let Some(bytes) = partition.log().cached_bytes(offsets) {
             return Some(bytes).filter(|it| *it <= item.bytes_max as u64);
         }
-        let reading = Box::pin(self.read_replica(item, item.bytes_max, false, is_debugging));
+        let reading =
+            Box::pin(self.read_replica(&partition, item, item.bytes_max, false, is_debugging));
         let found = self.partitions().unless_stalled(item.key, reading).await;
         let read = found.ok()?.ok()?.read;
         (!read.has_more).then_some(read.bytes)

@@ -16,11 +16,9 @@ const RECORDS: usize = 1_000;
 
 /// Messages and wakeups. A sleeping core is woken by a write to an eventfd; records take other system calls.
 fn counts(broker: &Broker) -> [u64; 2] {
-    let io = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
-    let writes = io.lines().find_map(|it| it.strip_prefix("syscw: "));
     [
         broker.metric("cross_core_messages_total"),
-        writes.unwrap().parse().unwrap(),
+        broker.io_counter("syscw"),
     ]
 }
 

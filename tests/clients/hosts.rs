@@ -77,15 +77,6 @@ fn check(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
     );
 }
 
-/// From the device: direct reads count, cached ones do not.
-fn read_bytes(broker: &Broker) -> u64 {
-    let io = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
-    let line = io
-        .lines()
-        .find_map(|line| line.strip_prefix("read_bytes: "));
-    line.unwrap().parse().unwrap()
-}
-
 #[test]
 fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
     if lacks_own_process(&current_test()) {
@@ -170,7 +161,7 @@ fn a_startup_reads_each_commit_log_once_and_none_after_a_clean_stop() {
     broker.kill();
 
     let mut broker = start(16);
-    let (read, logs) = (read_bytes(&broker), 15 * COMMIT_LOG_BYTES);
+    let (read, logs) = (broker.io_counter("read_bytes"), 15 * COMMIT_LOG_BYTES);
     assert!(
         (logs..logs * 3 / 2).contains(&read),
         "{read} bytes read, for logs of {logs}"
@@ -179,7 +170,7 @@ fn a_startup_reads_each_commit_log_once_and_none_after_a_clean_stop() {
     broker.stop();
 
     let broker = start(3);
-    let read = read_bytes(&broker);
+    let read = broker.io_counter("read_bytes");
     assert!(read < COMMIT_LOG_BYTES, "{read} bytes read");
     check(&broker, "t", 32, &[100; 3]);
 }

@@ -11,5 +11,6 @@ mod cross_core;
 mod hosts;
 mod librdkafka;
 mod moves;
+mod read_costs;
 mod rebalance;
 mod shared_reads;

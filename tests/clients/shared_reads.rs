@@ -7,18 +7,12 @@ use std::time::Duration;
 use crate::clients;
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, produce_ok};
-use crate::support::{Broker, Settings, lacks_own_process, unique_topic, wait_for};
+use crate::support::{Settings, lacks_own_process, unique_topic, wait_for};
 
 const RECORDS: usize = 128;
 const RECORD_BYTES: usize = 500_000;
 const LOG_BYTES: u64 = (RECORDS * RECORD_BYTES) as u64;
 const PATIENCE: Duration = Duration::from_secs(60);
-
-fn bytes_read_from_disk(broker: &Broker) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
-    let count = text.lines().find_map(|it| it.strip_prefix("read_bytes: "));
-    count.unwrap().parse().unwrap()
-}
 
 fn cached_bytes(segments: &[PathBuf]) -> u64 {
     let output = Command::new("fincore")
@@ -55,7 +49,7 @@ fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
     assert_eq!(segments.len(), 2);
     let at = broker.bootstrap();
     for consumers in [1, 5] {
-        let before = bytes_read_from_disk(&broker);
+        let before = broker.io_counter("read_bytes");
         std::thread::scope(|scope| {
             for _ in 0..consumers {
                 scope.spawn(|| {
@@ -66,7 +60,7 @@ fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
                 std::thread::sleep(Duration::from_millis(500));
             }
         });
-        let times_read = (bytes_read_from_disk(&broker) - before) as f64 / LOG_BYTES as f64;
+        let times_read = (broker.io_counter("read_bytes") - before) as f64 / LOG_BYTES as f64;
         println!("{consumers} consumers read the log {times_read:.3} times");
         assert!(
             (0.9..=1.2).contains(&times_read),

@@ -20,6 +20,7 @@ mod cleanup;
 mod commands;
 mod controller;
 mod coordinators;
+mod cross_core;
 mod cut_off;
 mod dedicated;
 mod dir_moves;

@@ -11,12 +11,7 @@ const FIRST_MS: i64 = 1_000_000;
 
 /// Bytes that the broker reads during `work`: from the device, and by system calls, which the page cache may serve.
 fn bytes_read(broker: &Broker, work: impl FnOnce()) -> u64 {
-    let so_far = || -> u64 {
-        let text = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
-        let fields = text.lines().filter_map(|line| line.split_once(": "));
-        let reads = fields.filter(|(name, _)| ["read_bytes", "rchar"].contains(name));
-        reads.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
-    };
+    let so_far = || broker.io_counter("read_bytes") + broker.io_counter("rchar");
     let before = so_far();
     work();
     so_far() - before

@@ -2,9 +2,10 @@
 
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{DescribeConfigsRequest, FetchRequest};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustls::version::TLS13;
 
@@ -12,11 +13,11 @@ use crate::cgroup::Cgroup;
 use crate::fetch_costs::{Consumer, LONG_WAIT_MS, TOPIC};
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    FETCH_BY_NAME, create_topic, create_topic_with, fetch_request, produce_ok,
+    FETCH_BY_NAME, create_topic, create_topic_with, describe_topic, fetch_request, produce_ok, text,
 };
 use crate::support::certificates::Authority;
 use crate::support::wire::{Wire, decode_response};
-use crate::support::{Broker, Settings, broker_binary};
+use crate::support::{Broker, Settings, broker_binary, wait_until};
 
 const MIB: u64 = 1 << 20;
 const CLOSED: &str = "does not read its replies";
@@ -173,4 +174,106 @@ fn when_fetches_wait_for_memory_stalled_clients_go_and_a_slow_one_stays() {
     let response = decode_response::<FetchRequest>(FETCH_BY_NAME, 1, response.into());
     let records = response.responses[0].partitions[0].records.as_ref();
     assert_eq!(records.unwrap().len(), batch.len());
+}
+
+/// Its response has about a megabyte.
+fn large_listing(wire: &mut Wire) -> DescribeConfigsRequest {
+    let resource = |number| {
+        let topic = format!("listed-{number}");
+        create_topic(wire, &topic, 1);
+        DescribeConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(text(&topic))
+            .with_configuration_keys(None)
+    };
+    DescribeConfigsRequest::default()
+        .with_resources((0..200).map(resource).collect())
+        .with_include_synonyms(true)
+        .with_include_documentation(true)
+}
+
+#[test]
+fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
+    let broker = Settings::default().config(&config(128 * MIB, 1)).start();
+    let mut other = broker.wire();
+    let request = large_listing(&mut other);
+    other.send(4, &request);
+    let response_bytes = other.read_frame().unwrap().len();
+    let slow_until = Instant::now() + Duration::from_secs(8);
+    let read_slowly = |mut wire: Wire| {
+        wire.send(4, &request);
+        let mut response = vec![0; 4 + response_bytes];
+        for part in response.chunks_mut(4_000) {
+            wire.read_exact(part).unwrap();
+            if Instant::now() < slow_until {
+                thread::sleep(Duration::from_millis(100));
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..64 * MIB as usize / response_bytes {
+            let wire = broker.wire();
+            scope.spawn(|| read_slowly(wire));
+        }
+        let mut held_bytes = 0;
+        while Instant::now() < slow_until {
+            assert_eq!(describe_topic(&mut other, "listed-0").error_code, 0);
+            produce_ok(&mut other, "listed-0", 0, Batch::of(&["a"]).build());
+            held_bytes = held_bytes.max(broker.metric("unsent_response_bytes"));
+            thread::sleep(Duration::from_millis(100));
+        }
+        println!("{held_bytes} bytes held of responses of {response_bytes}");
+        assert!((4 * MIB..16 * MIB).contains(&held_bytes));
+    });
+    assert!(!broker.stderr().contains(CLOSED));
+}
+
+#[test]
+fn a_waiting_fetch_ends_when_the_responses_behind_it_take_scarce_memory() {
+    let broker = Settings::default().config(&config(128 * MIB, 1)).start();
+    let listing = large_listing(&mut broker.wire());
+    let fetch = fetch_request("listed-0", 0, 0).with_max_wait_ms(LONG_WAIT_MS);
+    let mut wire = broker.wire();
+    let fetch_id = wire.send(FETCH_BY_NAME, &fetch.with_max_bytes(1));
+    let ids: Vec<_> = (0..20).map(|_| wire.send(4, &listing)).collect();
+    let response = wire.receive::<FetchRequest>(FETCH_BY_NAME, fetch_id);
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
+    for id in ids {
+        assert_eq!(
+            wire.receive::<DescribeConfigsRequest>(4, id).results.len(),
+            200
+        );
+    }
+}
+
+#[test]
+fn a_first_batch_that_must_be_copied_comes_while_memory_is_scarce() {
+    let broker = Settings::default().config(&config(128 * MIB, 1)).start();
+    let mut wire = broker.wire();
+    let listing = large_listing(&mut wire);
+    // They share the chunks of the tail cache, and each is above the smallest reservation.
+    let batch = Batch::sized(1, 30_000).build();
+    for _ in 0..40 {
+        produce_ok(&mut wire, "listed-0", 0, batch.clone());
+    }
+    let mut stalled: Vec<_> = (0..30).map(|_| broker.wire()).collect();
+    for wire in &mut stalled {
+        wire.send(4, &listing);
+    }
+    broker.wait_read(&stalled);
+    wait_until("scarce memory", || {
+        broker.metric("unsent_response_bytes") > 4 * MIB
+    });
+    for offset in 0..40 {
+        let response = wire.call(
+            FETCH_BY_NAME,
+            &fetch_request("listed-0", 0, offset).with_max_bytes(1),
+        );
+        let records = response.responses[0].partitions[0].records.as_ref();
+        assert_eq!(records.unwrap().len(), batch.len());
+    }
+    assert!(
+        broker.metric("fetch_partition_reads_total") > 40,
+        "none was left out at first"
+    );
 }

@@ -94,7 +94,11 @@ pub fn send(
 
 /// A consumer of these partitions from their beginning. There is no group behind it.
 pub fn consumer(bootstrap: &str, topic: &str, partitions: i32) -> BaseConsumer {
-    let consumer: BaseConsumer = config(bootstrap)
+    consumer_with(config(bootstrap), topic, partitions)
+}
+
+pub fn consumer_with(mut config: ClientConfig, topic: &str, partitions: i32) -> BaseConsumer {
+    let consumer: BaseConsumer = config
         .set("group.id", "ringmain-tests")
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")

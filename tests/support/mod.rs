@@ -496,6 +496,15 @@ impl Broker {
         http_get(&self.ready().admin, path)
     }
 
+    /// A field of `/proc/PID/io`. `read_bytes` are those from the device: direct reads count, cached ones do not.
+    pub fn io_counter(&self, name: &str) -> u64 {
+        let text = std::fs::read_to_string(format!("/proc/{}/io", self.pid())).unwrap();
+        let value = text
+            .lines()
+            .find_map(|it| it.strip_prefix(name)?.strip_prefix(": "));
+        value.expect(name).parse().unwrap()
+    }
+
     /// A line `Name:  VALUE kB` of `/proc/PID/status`, in bytes.
     pub fn memory_bytes(&self, name: &str) -> u64 {
         let path = format!("/proc/{}/status", self.pid());

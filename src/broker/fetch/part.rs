@@ -84,6 +84,12 @@ impl Part {
             || matches!(self.found, Some(Err(error)) if error != ResponseError::KafkaStorageError)
     }
 
+    /// See [`CountedRead::needed_bytes`].
+    pub fn take_needed_bytes(&mut self) -> Option<usize> {
+        let found = self.found.as_mut()?.as_mut().ok()?;
+        Some(std::mem::take(&mut found.needed_bytes)).filter(|it| *it > 0)
+    }
+
     /// Leaves them for a later read.
     pub fn drop_records(&mut self) {
         if let (Some(item), Some(Ok(found))) = (self.item, &mut self.found)

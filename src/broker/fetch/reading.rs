@@ -1,6 +1,6 @@
 //! One pass of a fetch over its due partitions: it takes memory, divides it, and asks the owners.
 
-use std::time::Instant;
+use futures_lite::future::or;
 
 use super::{Fetch, Part};
 use crate::broker::errors::{ResponseError, partition_code};
@@ -9,7 +9,7 @@ use crate::io::disk::Extent;
 use crate::net::unsent::RecordMemory;
 use crate::partition::PartitionError;
 use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds};
-use crate::shard::reads::{GrantedRead, Read};
+use crate::shard::reads::{GrantedRead, Read, Wanted};
 
 /// The call and the reply for one partition.
 const PARTITION_OVERHEAD_BYTES: usize = 256;
@@ -28,19 +28,32 @@ impl Fetch {
             let wanted: usize = candidates.iter().map(|it| it.bytes_max).sum();
             let wanted = (wanted + FIRST_BATCH_BYTES).min(self.bytes_max);
             let needed = (candidates.len() * PARTITION_OVERHEAD_BYTES).max(self.needed_bytes);
-            if parts.iter().any(Part::ends_wait) {
-                self.memory_deadline.set(Some(Instant::now()));
-            }
+            let interrupted = async {
+                if !parts.iter().any(Part::ends_wait) {
+                    (&mut self.interrupted).await;
+                }
+                None
+            };
             let unsent = self.broker.shard.unsent();
-            let Some(mut memory) = unsent
-                .reserve_by(&self.memory_deadline, needed, wanted)
-                .await
-            else {
-                self.ask(parts, &candidates, None, None).await?;
+            let reserved = unsent.reserve_by(&self.memory_deadline, needed, wanted);
+            let Some(mut memory) = or(reserved, interrupted).await else {
+                self.ask(parts, &candidates, None, Wanted::Sizes { up_to: 0 })
+                    .await?;
                 return Ok(None);
             };
-            self.read_within(parts, candidates, memory.bytes().min(wanted))
-                .await?;
+            let copied_bytes_max = memory.bytes().max(unsent.allowance());
+            self.read_within(
+                parts,
+                candidates,
+                memory.bytes().min(wanted),
+                copied_bytes_max,
+            )
+            .await?;
+            if let Some(bytes) = parts.iter_mut().find_map(Part::take_needed_bytes) {
+                self.needed_bytes = bytes;
+                parts.iter_mut().for_each(Part::drop_records);
+                continue;
+            }
             let reads = parts.iter().filter_map(Part::read);
             let extents = reads.flat_map(|it| &it.read.extents);
             if memory.fill(extents.filter_map(|extent| match extent {
@@ -58,7 +71,8 @@ impl Fetch {
     pub(super) async fn measure(&mut self, parts: &mut [Part]) -> Result<bool, SessionError> {
         let is_new = |it: &Part| it.may_have_records() && !self.measured.contains_key(&it.slot);
         let candidates = self.candidates(parts, is_new);
-        self.ask(parts, &candidates, None, Some(self.bytes_min))
+        let up_to = self.bytes_min;
+        self.ask(parts, &candidates, None, Wanted::Sizes { up_to })
             .await?;
         self.keep_sizes(parts);
         Ok(self.measured.values().sum::<u64>() >= self.bytes_min)
@@ -91,14 +105,19 @@ impl Fetch {
         parts: &mut [Part],
         candidates: Vec<Candidate>,
         bytes_max: usize,
+        copied_bytes_max: usize,
     ) -> Result<(), SessionError> {
         let is_unserved = |it: &Part| {
             it.bytes() == 0 && it.may_have_records() && !it.read().is_some_and(|it| it.is_loading)
         };
+        let wanted = Wanted::Records { copied_bytes_max };
         let mut first = candidates[0].index;
         let (mut rounds, mut read_bytes) = (Rounds::new(candidates, bytes_max), 0);
         while let Some(round) = rounds.next(read_bytes) {
-            read_bytes += self.ask(parts, &round, Some(first), None).await?;
+            read_bytes += self.ask(parts, &round, Some(first), wanted).await?;
+            if parts[first].read().is_some_and(|it| it.needed_bytes > 0) {
+                break;
+            }
             // If the first partition had nothing after all, the next one with records takes its place and its grant.
             if parts[first].bytes() == 0
                 && let Some(next) = (first + 1..parts.len())
@@ -122,7 +141,7 @@ impl Fetch {
         parts: &mut [Part],
         round: &[Candidate],
         first: Option<usize>,
-        measures_up_to: Option<u64>,
+        wanted: Wanted,
     ) -> Result<usize, SessionError> {
         let reads: Vec<GrantedRead> = self.with_session(|session| {
             let begin = |it: &Candidate| GrantedRead {
@@ -135,7 +154,7 @@ impl Fetch {
         })?;
         let call = Read {
             is_debugging: self.access.is_debugging,
-            measures_up_to,
+            wanted,
         };
         let replies = (self.broker.shard.call_retrying(call, || reads.clone())).await;
         let image = self.broker.image();

@@ -81,15 +81,14 @@ pub(super) fn resolve(
         let target = target_of(&partitions[slot].request, image, access, &mut rights);
         (slot, target)
     };
-    let is_unsettled =
-        |slot: &Slot| !is_fresh || !partitions[*slot].target.is_ok_and(|it| !it.may_redirect);
+    let is_unsettled = |slot: &Slot| !is_fresh || !partitions[*slot].stays_here();
     let targets: Vec<_> = match is_current {
         true => session.watch.due().filter(is_unsettled).map(find).collect(),
         false => partitions.iter().map(|it| it.0).map(find).collect(),
     };
     for (slot, target) in targets {
         let former = std::mem::replace(&mut session.partitions[slot].target, target);
-        match is_same_caller && former == target && target.is_ok_and(|it| !it.may_redirect) {
+        match is_same_caller && former == target && session.partitions[slot].stays_here() {
             true => session.watch.reset_if_changed(slot),
             false => session.watch.reset(slot),
         }

@@ -46,10 +46,12 @@ impl Fetch {
         let version = header.api_version;
         let topics = self.with_session(|it| by_topic(it, parts, version, charge.trace()))?;
         let broker = &self.broker;
-        let closed =
+        let (session_id, without_id) =
             (broker.fetch_sessions.borrow_mut()).close(self.open, TimestampMs::now(), rand::random);
-        let session_id = closed.0;
-        broker.record_fetch_session(charge.usage(), session_id, closed.1);
+        match without_id {
+            Some(session) => broker.kept_sessions.keep(charge.usage(), session),
+            None => broker.record_fetch_session(charge.usage(), session_id),
+        }
         let codes = topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|it| (&topic.topic, it.partition, it.error_code))
@@ -107,7 +109,7 @@ fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
         has_preferred_replica: part.preferred_replica.is_some(),
         has_diverging_epoch: false,
     };
-    let stays_here = (session.partitions[part.slot].target).is_ok_and(|it| !it.may_redirect);
+    let stays_here = session.partitions[part.slot].stays_here();
     if stays_here && info.map(Status::Quiet) == Some(part.status(session)) {
         session.watch.settle(part.slot);
     }

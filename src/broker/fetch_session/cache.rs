@@ -39,6 +39,11 @@ pub(in crate::broker) struct CachedPartition {
 }
 
 impl CachedPartition {
+    /// The caller may read it, and is not sent to another node for it.
+    pub fn stays_here(&self) -> bool {
+        self.target.is_ok_and(|it| !it.may_redirect)
+    }
+
     /// Records, news about the log's ends, an error, or an instruction must be told; silence may
     /// be left out.
     fn must_respond(&self, outcome: &FetchOutcome) -> bool {

@@ -521,6 +521,22 @@ fn the_partitions_of_all_sessions_are_limited() {
 }
 
 #[test]
+fn unused_sessions_give_their_partitions_to_new_and_growing_ones() {
+    let mut shard = Shard::new(10);
+    shard.cache.partitions_max = 10;
+    for _ in 0..3 {
+        shard.open(3, START);
+    }
+    assert_eq!(shard.open(6, later(EVICTION_AGE_MS)), NO_SESSION);
+    let now = later(EVICTION_AGE_MS + 1);
+    let id = shard.open(6, now);
+    assert_eq!((shard.cache.len(), shard.cache.partition_count()), (2, 9));
+    let grown = request((id, 1), (100..104).map(|index| ask(index, 0)).collect());
+    assert!(shard.cache.begin(grown, now).is_ok());
+    assert_eq!((shard.cache.len(), shard.cache.partition_count()), (1, 10));
+}
+
+#[test]
 fn shards_share_the_slots_and_never_an_id() {
     let mut seen = BTreeSet::new();
     for index in 0..3 {

@@ -15,7 +15,7 @@ use crate::base::limits::{
 use crate::io::disk::{DiskFile, Extent};
 use crate::io::executor::{self, Task};
 use crate::io::pace::ReadThrottle;
-use crate::net::unsent::ReplyCharge;
+use crate::net::unsent::{Bounded, ReplyCharge};
 
 /// Buffers are written out when they hold this much, while the rest of the window is being read.
 const TAKEN_BYTES_MAX: usize = FILE_READ_BYTES / 4 * 3;
@@ -39,6 +39,7 @@ pub(super) struct ReadAhead<'a, F: DiskFile> {
 
 impl<'a, F: DiskFile> ReadAhead<'a, F> {
     pub fn new(pieces: &'a [Extent<F::Shared>], charge: &'a ReplyCharge) -> Self {
+        charge.mark_bounded(Bounded::ReadAhead);
         let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
         Self {
             charge,

@@ -85,18 +85,23 @@ impl CoreUnsent {
             };
             let own_bytes = wanted.min(allowance).max(needed);
             if self.admits(own_bytes) {
-                self.resize_records(0, own_bytes);
-                return RecordMemory {
-                    core: Rc::clone(self),
-                    own_bytes,
-                    shared: Vec::new(),
-                };
+                return self.take(own_bytes);
             }
             self.records.released.notified().await;
         }
     }
 
-    /// [`Self::reserve`], unless the request's waits for memory have taken [`WAIT_MAX`] since the first one began.
+    fn take(self: &Rc<Self>, own_bytes: usize) -> RecordMemory {
+        self.resize_records(0, own_bytes);
+        RecordMemory {
+            core: Rc::clone(self),
+            own_bytes,
+            shared: Vec::new(),
+        }
+    }
+
+    /// [`Self::reserve`], unless the request's waits for memory have taken [`WAIT_MAX`] since the first one began. Then
+    /// one batch at a time may exceed the limit, or small responses could keep a large one waiting for ever.
     pub(crate) async fn reserve_by(
         self: &Rc<Self>,
         deadline: &Cell<Option<Instant>>,
@@ -108,22 +113,24 @@ impl CoreUnsent {
             let end = deadline.get().unwrap_or(now + WAIT_MAX);
             deadline.set(Some(end));
             executor::sleep(end.saturating_duration_since(now)).await;
-            None
+            (needed > FETCH_BYTES_OVER_LIMIT && self.admits(0)).then(|| self.take(needed))
         };
         futures_lite::future::or(async { Some(self.reserve(needed, wanted).await) }, timeout).await
     }
 
     /// A batch that is too large for the limit is admitted when little else is held.
     fn admits(&self, bytes: usize) -> bool {
-        self.held_bytes() + bytes <= self.records_end() || self.held_bytes() <= self.bytes_max / 4
+        // The slow reader of one huge listing must not stop the fetches.
+        let held = self.held_bytes() - self.repeatable_bytes.get().saturating_sub(self.bytes_max);
+        held + bytes <= self.records_end() || held <= self.bytes_max / 4
     }
 
-    pub(crate) fn has_waiting_fetches(&self) -> bool {
+    pub(super) fn has_waiting_fetches(&self) -> bool {
         self.records.queues.iter().any(|it| it.held() > 0)
     }
 
     /// The memory that one more response may take.
-    pub(super) fn allowance(&self) -> usize {
+    pub(crate) fn allowance(&self) -> usize {
         let free = |end: usize| end.saturating_sub(self.held_bytes());
         let scarce = free(self.records_end()) / SCARCE_DIVISOR;
         (free(self.bytes_max) / 2).max(scarce.clamp(FETCH_BYTES_SCARCE, FETCH_BYTES_OVER_LIMIT))
@@ -134,7 +141,7 @@ impl CoreUnsent {
     }
 
     fn resize_records(&self, before: usize, after: usize) {
-        self.resize(before, after, Some(&self.records.bytes));
+        self.resize(before, after, &self.records.bytes);
     }
 }
 
@@ -200,6 +207,7 @@ mod tests {
     use futures_lite::future::{block_on, poll_once};
 
     use super::*;
+    use crate::net::ConnectionUnsent;
 
     const MIB: usize = 1 << 20;
 
@@ -223,6 +231,26 @@ mod tests {
         assert!(block_on(poll_once(first)).is_some());
         drop(held);
         assert_eq!(core.held_bytes(), 0);
+    }
+
+    #[test]
+    fn at_its_deadline_one_large_batch_exceeds_the_limit() {
+        let core = Rc::new(CoreUnsent::new(16 * MIB));
+        let _small: Vec<_> = std::iter::from_fn(|| try_reserve(&core, 0)).collect();
+        let deadline = Cell::new(Some(Instant::now()));
+        let overdue = || block_on(core.reserve_by(&deadline, 4 * MIB, 50 * MIB));
+        let first = overdue().unwrap();
+        assert_eq!(first.bytes(), 4 * MIB);
+        assert!(overdue().is_none() && !core.is_full());
+    }
+
+    #[test]
+    fn fetches_go_on_beside_a_listing_above_all_limits() {
+        let core = Rc::new(CoreUnsent::new(4 * MIB));
+        let listing = ConnectionUnsent::new(Rc::clone(&core)).charge();
+        assert!(listing.admit_repeatable(20 * MIB));
+        listing.settle(20 * MIB);
+        assert!(try_reserve(&core, MIB).is_some());
     }
 
     #[test]

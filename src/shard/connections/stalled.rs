@@ -2,12 +2,12 @@
 //! held up, the sooner.
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tracing::info;
 
 use super::{Connection, Connections};
-use crate::base::limits::GATHERED_REPLY_BYTES_MAX;
+use crate::base::limits::{GATHERED_REPLY_BYTES_MAX, SEND_QUEUE_BYTES_MIN};
 use crate::io::disk::Disk;
 use crate::io::executor;
 use crate::net::Service;
@@ -15,31 +15,28 @@ use crate::shard::messages::ShardDisk;
 
 /// While fetches get small responses. Clients give up on a request before this by default.
 const STALL_MAX_WHILE_OVER: Duration = Duration::from_secs(60);
-const STALL_MAX_WHILE_FETCHES_WAIT: Duration = Duration::from_secs(10);
-/// While no request starts. Only memory without a reservation, such as that of Metadata responses, can fill a core.
+const STALL_MAX_WHILE_REQUESTS_WAIT: Duration = Duration::from_secs(10);
+/// While no request starts. Only large responses that can be neither reserved nor made again can fill a core.
 const STALL_MAX_WHILE_FULL: Duration = Duration::from_millis(500);
-/// Clients that read those slowly may not stop the core for longer.
+/// Clients that read those slowly may not stop the core for longer. Holders of small ones, such as consumers, get twice that.
 const FULL_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     /// Keeps unsent replies below what makes the core full.
     pub async fn bound_unsent(self: Rc<Self>) {
         let unsent = Rc::clone(self.shard.unsent());
-        let mut had_room_at = Instant::now();
         loop {
-            if unsent.is_full() {
-                let is_overdue = had_room_at.elapsed() > FULL_TIME_MAX;
+            if let Some(full_for) = unsent.full_for() {
                 self.close_largest(|it| {
                     let bytes = it.unsent.unreserved_bytes();
                     let is_large = bytes as u64 > GATHERED_REPLY_BYTES_MAX;
+                    let is_overdue = full_for > FULL_TIME_MAX * if is_large { 1 } else { 2 };
                     (is_overdue || (is_large && it.is_stalled(STALL_MAX_WHILE_FULL)))
                         .then_some(bytes)
                 });
-            } else {
-                had_room_at = Instant::now();
             }
-            let stall_max = match unsent.has_waiting_fetches() {
-                true => Some(STALL_MAX_WHILE_FETCHES_WAIT),
+            let stall_max = match unsent.has_waiting_requests() {
+                true => Some(STALL_MAX_WHILE_REQUESTS_WAIT),
                 false => unsent.is_over().then_some(STALL_MAX_WHILE_OVER),
             };
             if let Some(stall_max) = stall_max {
@@ -47,6 +44,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             }
             for Connection { socket, unsent, .. } in self.open.borrow().values() {
                 unsent.release_send_queue(|| socket.queued_bytes() == 0);
+                // They may be queued behind a fetch that waits for as long as its client likes.
+                if stall_max.is_some() && unsent.held_bytes() > SEND_QUEUE_BYTES_MIN {
+                    unsent.interrupt_fetches();
+                }
             }
             (self.shard.metrics()).set_unsent_response_bytes(unsent.held_bytes() as u64);
             executor::sleep(Duration::from_millis(stall_max.map_or(1_000, |_| 250))).await;
@@ -75,11 +76,6 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
 
 impl Connection {
     fn is_stalled(&self, stall_max: Duration) -> bool {
-        // Large responses may also be queued behind a fetch that waits for as long as its client likes.
-        let queued_for = || {
-            let is_large = self.unsent.held_bytes() as u64 > GATHERED_REPLY_BYTES_MAX;
-            (is_large && self.unsent.expects_reply()).then(|| self.socket.moved_at().elapsed())
-        };
-        self.socket.stalled_for().or_else(queued_for) > Some(stall_max)
+        self.socket.stalled_for() > Some(stall_max)
     }
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use super::calls::{Lane, Pending};
 use super::connections::ConsoleLink;
-use super::contacts::{Contacts, SharedQuorumContact};
+use super::contacts::{Contacts, NodeContacts, SharedQuorumContact};
 use super::core::Shard;
 use crate::base::{NodeId, ShardId, TopicId};
 use crate::cluster::MetadataImage;
@@ -53,6 +53,7 @@ pub(crate) struct ClusterLink {
     /// A change that finds it full is sent again later.
     pub isr_changes: flume::Sender<Vec<IsrChange>>,
     pub quorum_contact: Arc<SharedQuorumContact>,
+    pub follower_contacts: NodeContacts,
     /// The index of the inter-broker listener; `None` on a node that takes no peers.
     pub peer_listener: Option<usize>,
     pub security: Arc<NodeSecurity>,
@@ -69,7 +70,9 @@ pub(super) struct Peers {
     /// Opens when requests see an image with this process's registration. Older images may be of any age.
     pub registered: Gate,
     pub leader_contacts: Contacts,
+    /// On this core's connections.
     pub follower_contacts: Contacts,
+    pub node_contacts: OnceCell<NodeContacts>,
     /// Unset on a single node.
     pub quorum_contact: OnceCell<Arc<SharedQuorumContact>>,
     /// A replica was cut off, or ceased to be, since the last round of upkeep.
@@ -90,6 +93,7 @@ impl Peers {
             registered: Gate::closed(),
             leader_contacts: Contacts::new(session_timeout),
             follower_contacts: Contacts::new(session_timeout),
+            node_contacts: OnceCell::new(),
             quorum_contact: OnceCell::new(),
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),

@@ -152,8 +152,9 @@ impl Hosted {
     ) -> Result<ReadBatches, PartitionError> {
         let item = self.read_item(offset, isolation, bytes_max);
         let read = async {
+            let partition = shard.partitions().get(item.key)?;
             let read = shard
-                .read_replica(&item, bytes_max, at_least_one, false)
+                .read_replica(&partition, &item, bytes_max, at_least_one, false)
                 .await?
                 .read;
             let is_cold = read

@@ -1,0 +1,50 @@
+//! What a connection keeps of a fetch that got no session id. It is dropped when the connection moves.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::Session;
+use crate::net::usage::ConnectionUsage;
+
+/// Those of one shard. Clones share the limit.
+#[derive(Debug, Clone)]
+pub(in crate::broker) struct KeptSessions {
+    partitions: Rc<Cell<usize>>,
+    partitions_max: usize,
+}
+
+struct Kept {
+    session: Box<Session>,
+    _counted: Counted,
+}
+
+/// A part of [`KeptSessions::partitions`].
+struct Counted(Rc<Cell<usize>>, usize);
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.update(|total| total - self.1);
+    }
+}
+
+impl KeptSessions {
+    pub fn new(partitions_max: usize) -> Self {
+        Self {
+            partitions: Rc::default(),
+            partitions_max,
+        }
+    }
+
+    /// Drops the session if there is no room for it.
+    pub fn keep(&self, usage: &ConnectionUsage, session: Box<Session>) {
+        if self.partitions.get() + session.len() <= self.partitions_max {
+            self.partitions.update(|it| it + session.len());
+            let _counted = Counted(Rc::clone(&self.partitions), session.len());
+            (usage.last_fetch).replace(Some(Box::new(Kept { session, _counted })));
+        }
+    }
+
+    pub fn take(usage: &ConnectionUsage) -> Option<Box<Session>> {
+        Some(usage.last_fetch.take()?.downcast::<Kept>().ok()?.session)
+    }
+}

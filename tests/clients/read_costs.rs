@@ -1,0 +1,78 @@
+//! What the broker reads for librdkafka's consumers, against what they get.
+
+use std::fs::File;
+
+use rdkafka::consumer::BaseConsumer;
+use rustix::fs::{Advice, AtFlags, StatxFlags, fadvise, statx};
+
+use crate::clients;
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, produce_ok};
+use crate::support::skip::current_test;
+use crate::support::waiting::PATIENCE;
+use crate::support::{Broker, Settings, lacks_own_process};
+
+fn consumer(broker: &Broker, topic: &str, partitions: i32, fetch_bytes: u64) -> BaseConsumer {
+    let mut config = clients::config(&broker.bootstrap());
+    config.set("fetch.max.bytes", fetch_bytes.to_string());
+    clients::consumer_with(config, topic, partitions)
+}
+
+fn segment(broker: &Broker, partition: i32) -> File {
+    File::open(
+        broker
+            .data_dir()
+            .join(format!("t-{partition}/{:020}.log", 0)),
+    )
+    .unwrap()
+}
+
+fn has_small_sectors(broker: &Broker) -> bool {
+    let status = statx(
+        segment(broker, 0),
+        "",
+        AtFlags::EMPTY_PATH,
+        StatxFlags::DIOALIGN,
+    );
+    status.is_ok_and(|it| it.stx_dio_offset_align == 512)
+}
+
+#[test]
+fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
+    const PARTITIONS: i32 = 64;
+    const RECORDS: usize = 4 * PARTITIONS as usize;
+    if lacks_own_process(&current_test()) {
+        return;
+    }
+    let config = "ringmain.scrub.bytes.per.second = 0\nringmain.backlog.bytes = 0\nringmain.shards = 16\nringmain.commit.log.bytes = 4194304";
+    let mut broker = Settings::default().config(config).start();
+    let (mut wire, batch) = (broker.wire(), Batch::sized(1, 200_000).build());
+    create_topic(&mut wire, "t", PARTITIONS);
+    for number in 0..RECORDS as i32 {
+        produce_ok(&mut wire, "t", number % PARTITIONS, batch.clone());
+    }
+    let delivered = (RECORDS * batch.len()) as u64;
+    // The first size takes all partitions in one response.
+    for fetch_bytes in [50 << 20, 1 << 20] {
+        broker.restart();
+        for partition in 0..PARTITIONS {
+            fadvise(segment(&broker, partition), 0, None, Advice::DontNeed).unwrap();
+        }
+        let before = broker.io_counter("read_bytes");
+        let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
+        clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
+        let read = broker.io_counter("read_bytes") - before;
+        let located = broker.metric("fetch_located_bytes_total");
+        println!("{delivered} bytes delivered, {located} located, {read} read");
+        assert!((delivered..=delivered / 5 * 6).contains(&located));
+        // Without 512-byte sectors, the header that a partition begins with takes a block.
+        let headers = if has_small_sectors(&broker) {
+            0
+        } else {
+            PARTITIONS as u64 * 4096
+        };
+        let excess_max = delivered.div_ceil(fetch_bytes) * (256 << 10) + headers;
+        assert!(read <= delivered + excess_max);
+        assert!(read >= delivered / 10 * 9, "the page cache has served it");
+    }
+}
