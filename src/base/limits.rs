@@ -140,8 +140,8 @@ pub(crate) const FETCH_BYTES_SCARCE: usize = 16 << 10;
 pub(crate) const SEND_QUEUE_BYTES_MIN: usize = 32 << 10;
 pub(crate) const SEND_QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// With so many bytes of unsent replies no request of the core starts, and connections that have stopped reading are
-/// closed. The records of fetches take at most three quarters of it.
+/// With so many bytes of unsent replies no large request of the core starts, except Produce, and connections that have
+/// stopped reading are closed. The records of fetches take at most three quarters of it.
 pub const UNSENT_REPLY_BYTES_PER_CORE_END: usize = 2 * UNSENT_REPLY_BYTES_PER_CORE_MAX;
 
 /// Replies of one connection that are ready are sent together until they are so many bytes.

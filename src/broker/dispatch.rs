@@ -36,7 +36,7 @@ use crate::protocol::frame::{RequestHeader, encode_response};
 use crate::protocol::share::ShareRequest;
 use crate::protocol::{DecodeError, decode, versions};
 use crate::shard::messages::{ShardDisk, SharedFile};
-use postponed::Postponed;
+use postponed::{Postponed, is_repeatable};
 
 pub type BrokerOutcome = Outcome<SharedFile>;
 pub type BrokerStarted = Started<SharedFile>;
@@ -209,8 +209,7 @@ impl BrokerService {
                 let request = Request::new(&header, frame, charge.trace());
                 match answer(api, call, &request).await {
                     Ok(response)
-                        if request.is_repeatable(api)
-                            && !charge.admit_repeatable(response.len()) =>
+                        if is_repeatable(api) && !charge.admit_repeatable(response.len()) =>
                     {
                         // A copy, which pins no shared buffer.
                         let body = Bytes::copy_from_slice(&request.body);
@@ -479,7 +478,7 @@ fn at_once(
     encode(header, response, trace).map_or_else(close, done)
 }
 
-/// A response that may take a whole rebalance.
+/// A response that may take a whole rebalance. Until it is encoded, it shares its bytes with the coordinator.
 fn alone<R: Encodable + ErrorCodes>(
     header: RequestHeader,
     response: impl Future<Output = R> + 'static,
@@ -487,7 +486,10 @@ fn alone<R: Encodable + ErrorCodes>(
 ) -> BrokerStarted {
     charge.trace().allow_wait(Duration::MAX);
     Started::Alone(Box::pin(async move {
-        match encode(&header, &response.await, charge.trace()) {
+        let response = response.await;
+        let bytes = response.compute_size(header.api_version).unwrap_or(0);
+        let _first = charge.admit(bytes).await;
+        match encode(&header, &response, charge.trace()) {
             Ok(bytes) => Outcome::Reply(Reply::from_bytes(bytes)),
             Err(reason) => Outcome::Close(reason),
         }

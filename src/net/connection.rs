@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::poll_once;
+use kafka_protocol::messages::ApiKey;
 use tracing::debug;
 
 use super::frame_reader::{Frame, FrameError, FrameReader};
@@ -139,11 +140,11 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
             executor::yield_to_ring().await;
         }
         // A peer that has gone frees no room. What it has sent is read still.
-        let ended = async {
+        let ended = async || {
             socket.ended().await;
             outbound.finish();
         };
-        futures_lite::future::or(outbound.wait_for_room(unsent), ended).await;
+        futures_lite::future::or(outbound.wait_for_room(unsent), ended()).await;
         // A response may mute the connection while it waits here. A muted one must hold no shared memory.
         if let Err(end) = reader.wait_for_frame().await {
             break end;
@@ -159,6 +160,13 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         }
         let next = async {
             wait_until_unmuted(&socket, unsent).await?;
+            // It waits unread, so it holds none of the request memory that producers need.
+            if unsent.core().is_full()
+                && let Some(api_key) = reader.peek_large_request().await?
+                && api_key != ApiKey::Produce as i16
+            {
+                futures_lite::future::or(unsent.core().wait_while_full(), ended()).await;
+            }
             reader.next().await
         };
         let frame = match next.await {
@@ -267,7 +275,7 @@ impl<F: DiskFile> Outbound<F> {
         loop {
             let taken = self.taken.notified();
             if self.finished.get()
-                || (self.queue.borrow().len() < IN_FLIGHT_REQUESTS_MAX && unsent.has_room())
+                || (self.queue.borrow().len() < IN_FLIGHT_REQUESTS_MAX && unsent.is_within_limit())
             {
                 return;
             }

@@ -191,6 +191,21 @@ impl FrameReader {
         Ok(())
     }
 
+    /// The API key of the frame that has begun, if that is a large one. The frame stays unread.
+    pub(super) async fn peek_large_request(&mut self) -> Result<Option<i16>, FrameError> {
+        self.wait_for_frame().await?;
+        let len = usize::try_from((&self.buffer[..]).get_i32()).unwrap_or(0);
+        if len <= SMALL_FRAME_BYTES_MAX || len > self.frame_bytes_max {
+            return Ok(None);
+        }
+        while self.buffer.len() < 6 {
+            if self.fill().await? == 0 {
+                return Err(FrameError::ClosedInFrame);
+            }
+        }
+        Ok(Some((&self.buffer[4..]).get_i16()))
+    }
+
     async fn read_length(&mut self) -> Result<usize, FrameError> {
         self.wait_for_frame().await?;
         let announced = self.buffer.get_i32();

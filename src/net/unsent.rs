@@ -2,7 +2,8 @@
 //! peers that ask much and read little hold a bounded part of the memory.
 //!
 //! The records of fetches are [reserved](records) before they are read. All else is counted when it is there; a large
-//! response that can be made again then [waits its turn](ReplyCharge::admit_repeatable) while memory is short.
+//! response that can be made again, or later, then [waits its turn](ReplyCharge::admit_repeatable) while memory is short.
+//! Other responses grow with their requests, so large requests wait while the core is [full](CoreUnsent::is_full).
 
 mod records;
 
@@ -43,7 +44,7 @@ pub struct CoreUnsent {
     /// The [`Bounded`] parts of `held_bytes`.
     read_ahead_bytes: Cell<usize>,
     repeatable_bytes: Cell<usize>,
-    full_since: Cell<Option<Instant>>,
+    exhausted_since: Cell<Option<Instant>>,
     /// Each connection that is sending large responses holds a clone.
     bulk_senders: Rc<()>,
 }
@@ -67,7 +68,7 @@ impl CoreUnsent {
             resuming: Semaphore::new(1),
             read_ahead_bytes: Cell::new(0),
             repeatable_bytes: Cell::new(0),
-            full_since: Cell::new(None),
+            exhausted_since: Cell::new(None),
             bulk_senders: Rc::default(),
         }
     }
@@ -87,7 +88,7 @@ impl CoreUnsent {
         self.held_bytes.get() >= self.bytes_max
     }
 
-    /// No request may start: somebody has to go.
+    /// No large request may start, except Produce.
     pub fn is_full(&self) -> bool {
         // A single batch may be larger than all of the limit.
         let excess = self.records.bytes.get().saturating_sub(self.records_end());
@@ -95,13 +96,24 @@ impl CoreUnsent {
         self.held_bytes.get() - excess - bounded >= self.full_bytes()
     }
 
-    /// For how long no request could start. `None` unless it is full.
-    pub(crate) fn full_for(&self) -> Option<Duration> {
-        self.full_since.get().map(|it| it.elapsed())
+    pub(super) async fn wait_while_full(&self) {
+        while self.is_full() {
+            self.fullness_changed().await;
+        }
+    }
+
+    /// Responses that are neither reserved nor bounded have gone on growing although the core is full.
+    fn is_exhausted(&self) -> bool {
+        let bounded = self.read_ahead_bytes.get() + self.repeatable_bytes.get();
+        self.held_bytes.get() - self.records.bytes.get() - bounded >= self.full_bytes() / 2 * 3
+    }
+
+    pub(crate) fn exhausted_for(&self) -> Option<Duration> {
+        self.exhausted_since.get().map(|it| it.elapsed())
     }
 
     pub(crate) fn has_waiting_requests(&self) -> bool {
-        self.has_waiting_fetches() || self.turns.iter().any(|it| it.waiters() > 0)
+        self.is_full() || self.has_waiting_fetches() || self.turns.iter().any(|it| it.waiters() > 0)
     }
 
     /// An application's own metadata does not wait behind the listings of a whole cluster.
@@ -115,8 +127,11 @@ impl CoreUnsent {
         for total in [subtotal, &self.held_bytes] {
             total.update(|it| (it - before).saturating_add(after));
         }
+        if self.is_exhausted() != self.exhausted_since.get().is_some() {
+            self.exhausted_since
+                .set(self.is_exhausted().then(Instant::now));
+        }
         if fullness != (self.is_over(), self.is_full()) {
-            self.full_since.set(self.is_full().then(Instant::now));
             self.fullness_changed.notify_all();
         }
         if after < before && self.has_waiting_fetches() {
@@ -170,6 +185,10 @@ impl ConnectionUnsent {
         self.held_bytes.get()
     }
 
+    pub(super) fn core(&self) -> &CoreUnsent {
+        &self.core
+    }
+
     pub(crate) fn unreserved_bytes(&self) -> usize {
         self.unreserved_bytes.get()
     }
@@ -194,17 +213,19 @@ impl ConnectionUnsent {
         }
     }
 
-    /// Whether another request may start: the connection's bytes are below its limit, and while
-    /// the core's are above theirs, it holds none itself. So nobody waits for others who do not
-    /// read, unless the core is full.
+    /// Whether another request of any size may start.
     pub fn has_room(&self) -> bool {
+        self.is_within_limit() && !self.core.is_full()
+    }
+
+    /// The connection's bytes are below its limit, and while the core's are above theirs, it holds none itself. So
+    /// nobody waits here for others who do not read.
+    pub(super) fn is_within_limit(&self) -> bool {
         let bytes = self
             .held_bytes
             .get()
             .saturating_add(self.expected_bytes.get());
-        bytes < UNSENT_REPLY_BYTES_MAX
-            && (!self.core.is_over() || self.held_bytes.get() == 0)
-            && !self.core.is_full()
+        bytes < UNSENT_REPLY_BYTES_MAX && (!self.core.is_over() || self.held_bytes.get() == 0)
     }
 
     pub(crate) fn usage(&self) -> &ConnectionUsage {
@@ -332,8 +353,18 @@ impl ReplyCharge {
         futures_lite::future::or(turn, has_room).await
     }
 
+    /// For a response that takes no memory of its own until it is encoded. The caller keeps the result until then.
+    pub(crate) async fn admit(&self, bytes: usize) -> Option<Permit> {
+        let mut first = None;
+        while !self.admit_repeatable(bytes) {
+            drop(first);
+            first = self.wait_for_turn(bytes).await;
+        }
+        first
+    }
+
     /// Another charge of the same connection.
-    pub(super) fn sibling(&self) -> Self {
+    pub(crate) fn sibling(&self) -> Self {
         self.connection.charge()
     }
 
@@ -434,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_core_starts_no_request_until_somebody_has_gone() {
+    fn a_full_core_starts_no_large_request_until_responses_are_sent() {
         let core = Rc::new(CoreUnsent::default());
         let hoarder = ConnectionUnsent::new(core.clone());
         let other = ConnectionUnsent::new(core.clone());
@@ -442,9 +473,13 @@ mod tests {
         let changed = core.fullness_changed();
         hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_END);
         assert!(core.is_full() && changed.is_rung() && !other.has_room());
+        assert!(other.is_within_limit() && core.exhausted_for().is_none());
+        hoard.settle(UNSENT_REPLY_BYTES_PER_CORE_END / 2 * 3);
+        assert!(core.exhausted_for().is_some());
         let changed = core.fullness_changed();
         drop(hoard);
         assert!(!core.is_full() && changed.is_rung() && other.has_room());
+        assert_eq!(core.exhausted_for(), None);
     }
 
     #[test]

@@ -4,8 +4,10 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, FetchRequest};
+use kafka_protocol::protocol::Request;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustls::version::TLS13;
 
@@ -16,6 +18,7 @@ use crate::support::calls::{
     FETCH_BY_NAME, create_topic, create_topic_with, describe_topic, fetch_request, produce_ok, text,
 };
 use crate::support::certificates::Authority;
+use crate::support::groups;
 use crate::support::wire::{Wire, decode_response};
 use crate::support::{Broker, Settings, broker_binary, wait_until};
 
@@ -42,9 +45,13 @@ fn fill(wire: &mut Wire, partitions: i32, value_bytes: usize) {
 
 /// Each has begun to get a response, and has read nothing of it.
 fn stalled(count: usize, partitions: i32, connect: impl Fn() -> Wire) -> Vec<Consumer> {
-    let new = |number| Consumer::new(connect(), partitions, number % 2 == 0);
-    let mut consumers: Vec<_> = (0..count).map(new).collect();
-    consumers.iter_mut().for_each(|it| it.send(500));
+    let new = |number| {
+        let mut consumer = Consumer::new(connect(), partitions, number % 2 == 0);
+        // At once: a TLS connection that begins no handshake is closed after a while.
+        consumer.send(500);
+        consumer
+    };
+    let consumers: Vec<_> = (0..count).map(new).collect();
     consumers.iter().for_each(|it| it.wire.await_response());
     consumers
 }
@@ -192,16 +199,20 @@ fn large_listing(wire: &mut Wire) -> DescribeConfigsRequest {
         .with_include_documentation(true)
 }
 
-#[test]
-fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
-    let broker = Settings::default().config(&config(128 * MIB, 1)).start();
-    let mut other = broker.wire();
-    let request = large_listing(&mut other);
-    other.send(4, &request);
-    let response_bytes = other.read_frame().unwrap().len();
-    let slow_until = Instant::now() + Duration::from_secs(8);
+/// Asks for 64 MiB of responses, and reads each at 40 KB/s for a while. Meanwhile `work` runs again and again. Returns
+/// the most bytes that the broker held.
+fn beside_slow_readers<R: Request + Sync>(
+    broker: &Broker,
+    (version, request): (i16, &R),
+    slow_for: Duration,
+    mut work: impl FnMut(),
+) -> u64 {
+    let mut wire = broker.wire();
+    wire.send(version, request);
+    let response_bytes = wire.read_frame().unwrap().len();
+    let slow_until = Instant::now() + slow_for;
     let read_slowly = |mut wire: Wire| {
-        wire.send(4, &request);
+        wire.send(version, request);
         let mut response = vec![0; 4 + response_bytes];
         for part in response.chunks_mut(4_000) {
             wire.read_exact(part).unwrap();
@@ -210,22 +221,106 @@ fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
             }
         }
     };
+    let mut held_bytes = 0;
     thread::scope(|scope| {
         for _ in 0..64 * MIB as usize / response_bytes {
             let wire = broker.wire();
             scope.spawn(|| read_slowly(wire));
         }
-        let mut held_bytes = 0;
         while Instant::now() < slow_until {
-            assert_eq!(describe_topic(&mut other, "listed-0").error_code, 0);
-            produce_ok(&mut other, "listed-0", 0, Batch::of(&["a"]).build());
+            work();
             held_bytes = held_bytes.max(broker.metric("unsent_response_bytes"));
             thread::sleep(Duration::from_millis(100));
         }
-        println!("{held_bytes} bytes held of responses of {response_bytes}");
-        assert!((4 * MIB..16 * MIB).contains(&held_bytes));
     });
+    println!("{held_bytes} bytes held of responses of {response_bytes}");
     assert!(!broker.stderr().contains(CLOSED));
+    held_bytes
+}
+
+fn produce_and_fetch(wire: &mut Wire, topic: &str) {
+    assert_eq!(describe_topic(wire, topic).error_code, 0);
+    let offset = produce_ok(wire, topic, 0, Batch::of(&["a"]).build());
+    let response = wire.call(FETCH_BY_NAME, &fetch_request(topic, 0, offset));
+    assert_ne!(
+        response.responses[0].partitions[0].records,
+        Some(Bytes::new())
+    );
+}
+
+#[test]
+fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
+    let broker = Settings::default().config(&config(128 * MIB, 1)).start();
+    let mut other = broker.wire();
+    let small = large_listing(&mut other);
+    let mut large = small.clone();
+    let unknown = (0..4).map(|number| text(&format!("{number:030000}")));
+    let resource = small.resources[0].clone();
+    (large.resources).push(resource.with_configuration_keys(Some(unknown.collect())));
+    // Large requests count while they wait.
+    for (request, bytes_max) in [(small, 16 * MIB), (large, 24 * MIB)] {
+        let work = || produce_and_fetch(&mut other, "listed-0");
+        let held_bytes = beside_slow_readers(&broker, (4, &request), Duration::from_secs(8), work);
+        assert!((4 * MIB..bytes_max).contains(&held_bytes));
+    }
+}
+
+#[test]
+fn slow_readers_of_large_assignments_take_turns_and_stop_no_other_group() {
+    let broker = Settings::default().config(&config(256 * MIB, 2)).start();
+    let mut member = broker.wire();
+    create_topic(&mut member, TOPIC, 1);
+    groups::find_coordinator(&mut member, "g");
+    let joining = groups::join_request("g", "", TOPIC).with_session_timeout_ms(60_000);
+    let joined = groups::join(&mut member, 9, joining);
+    let mut request = groups::sync_request(&joined, "g");
+    request.assignments[0].assignment = vec![0; 900_000].into();
+    assert_eq!(member.call(5, &request).error_code, 0);
+    request.assignments.clear();
+    let mut rounds = 0;
+    let work = || {
+        produce_and_fetch(&mut member, TOPIC);
+        let (generation, id) = (joined.generation_id, &joined.member_id);
+        assert_eq!(groups::heartbeat(&mut member, "g", generation, id), 0);
+        rounds += 1;
+        groups::sole_member(&mut member, &format!("other-{rounds}"), TOPIC);
+    };
+    let held_bytes = beside_slow_readers(&broker, (5, &request), Duration::from_secs(14), work);
+    assert!((4 * MIB..40 * MIB).contains(&held_bytes));
+    assert!(rounds > 1, "they waited for the slow readers");
+}
+
+#[test]
+fn a_full_core_holds_back_large_requests_but_not_producers_and_consumers() {
+    let broker = Settings::default().config(&config(128 * MIB, 1)).start();
+    let mut other = broker.wire();
+    create_topic(&mut other, TOPIC, 1);
+    // Its response has no records, and about 300 bytes for each topic.
+    let wide = |topics: usize| {
+        let topic = |number| fetch_request(&format!("{number:0249}"), 0, 0).topics;
+        fetch_request(TOPIC, 0, 0).with_topics((0..topics).flat_map(topic).collect())
+    };
+    let (request, mut late, mut readers) = (wide(3_500), broker.wire(), Vec::new());
+    let id = loop {
+        assert!(readers.len() < 20, "the core is never full");
+        let mut reader = broker.wire();
+        reader.send(FETCH_BY_NAME, &request);
+        reader.await_response();
+        readers.push(reader);
+        let id = late.send(FETCH_BY_NAME, &wide(200));
+        if readers.len() < 10 {
+            late.read_frame().unwrap();
+        } else if late.is_silent() {
+            break id;
+        }
+    };
+    produce_ok(&mut other, TOPIC, 0, Batch::sized(1, 100_000).build());
+    produce_and_fetch(&mut other, TOPIC);
+    for reader in &mut readers {
+        assert!(reader.read_frame().unwrap().len() > 1_000_000);
+    }
+    let response = late.receive::<FetchRequest>(FETCH_BY_NAME, id);
+    assert_eq!(response.responses.len(), 200);
 }
 
 #[test]

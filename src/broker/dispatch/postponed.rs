@@ -7,14 +7,12 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
 use super::{BrokerOutcome, Request, answer};
+use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::broker::Broker;
 use crate::broker::authorization::Call;
 use crate::broker::context::RequestContext;
 use crate::net::{ConnectionContext, Outcome, Reply, ReplyCharge};
 use crate::protocol::frame::RequestHeader;
-
-/// A request waits outside of the network budget, which producers need.
-const BODY_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Postponed {
     pub broker: Rc<Broker>,
@@ -24,33 +22,31 @@ pub(super) struct Postponed {
     pub body: Bytes,
 }
 
-impl Request<'_> {
-    /// Whether serving it twice is the same as serving it once.
-    pub(super) fn is_repeatable(&self, api: ApiKey) -> bool {
-        self.body.len() <= BODY_BYTES_MAX
-            && matches!(
-                api,
-                ApiKey::ConsumerGroupDescribe
-                    | ApiKey::DescribeAcls
-                    | ApiKey::DescribeClientQuotas
-                    | ApiKey::DescribeConfigs
-                    | ApiKey::DescribeGroups
-                    | ApiKey::DescribeLogDirs
-                    | ApiKey::DescribeProducers
-                    | ApiKey::DescribeShareGroupOffsets
-                    | ApiKey::DescribeTopicPartitions
-                    | ApiKey::DescribeTransactions
-                    | ApiKey::DescribeUserScramCredentials
-                    | ApiKey::ListConfigResources
-                    | ApiKey::ListGroups
-                    | ApiKey::ListOffsets
-                    | ApiKey::ListPartitionReassignments
-                    | ApiKey::ListTransactions
-                    | ApiKey::Metadata
-                    | ApiKey::OffsetFetch
-                    | ApiKey::ShareGroupDescribe
-            )
-    }
+/// Whether serving it twice is the same as serving it once.
+pub(super) fn is_repeatable(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::ConsumerGroupDescribe
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::DescribeConfigs
+            | ApiKey::DescribeGroups
+            | ApiKey::DescribeLogDirs
+            | ApiKey::DescribeProducers
+            | ApiKey::DescribeShareGroupOffsets
+            | ApiKey::DescribeTopicPartitions
+            | ApiKey::DescribeTransactions
+            | ApiKey::DescribeUserScramCredentials
+            | ApiKey::FindCoordinator
+            | ApiKey::ListConfigResources
+            | ApiKey::ListGroups
+            | ApiKey::ListOffsets
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::ListTransactions
+            | ApiKey::Metadata
+            | ApiKey::OffsetFetch
+            | ApiKey::ShareGroupDescribe
+    )
 }
 
 impl Postponed {
@@ -61,6 +57,11 @@ impl Postponed {
         mut bytes: usize,
         charge: Rc<ReplyCharge>,
     ) -> BrokerOutcome {
+        // It waits outside of the network budget, which producers need. Large ones fill the core, which then reads no more.
+        let body_charge = charge.sibling();
+        if self.body.len() > SMALL_FRAME_BYTES_MAX {
+            body_charge.settle(self.body.len());
+        }
         let request = Request {
             header: &self.header,
             trace: charge.trace(),

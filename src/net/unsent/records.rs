@@ -120,8 +120,9 @@ impl CoreUnsent {
 
     /// A batch that is too large for the limit is admitted when little else is held.
     fn admits(&self, bytes: usize) -> bool {
-        // The slow reader of one huge listing must not stop the fetches.
-        let held = self.held_bytes() - self.repeatable_bytes.get().saturating_sub(self.bytes_max);
+        // Slow readers of other responses must not stop the fetches.
+        let of_fetches = self.records.bytes.get() + self.read_ahead_bytes.get();
+        let held = self.held_bytes().min(of_fetches + self.bytes_max);
         held + bytes <= self.records_end() || held <= self.bytes_max / 4
     }
 
@@ -245,12 +246,16 @@ mod tests {
     }
 
     #[test]
-    fn fetches_go_on_beside_a_listing_above_all_limits() {
+    fn fetches_go_on_beside_other_responses_above_all_limits() {
         let core = Rc::new(CoreUnsent::new(4 * MIB));
-        let listing = ConnectionUnsent::new(Rc::clone(&core)).charge();
+        let [listing, other] = [(); 2].map(|()| ConnectionUnsent::new(Rc::clone(&core)).charge());
         assert!(listing.admit_repeatable(20 * MIB));
         listing.settle(20 * MIB);
         assert!(try_reserve(&core, MIB).is_some());
+        other.settle(20 * MIB);
+        assert!(core.is_full());
+        let held: Vec<_> = std::iter::from_fn(|| try_reserve(&core, MIB)).collect();
+        assert_eq!(held.len(), 2);
     }
 
     #[test]

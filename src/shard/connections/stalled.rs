@@ -7,7 +7,7 @@ use std::time::Duration;
 use tracing::info;
 
 use super::{Connection, Connections};
-use crate::base::limits::{GATHERED_REPLY_BYTES_MAX, SEND_QUEUE_BYTES_MIN};
+use crate::base::limits::SEND_QUEUE_BYTES_MIN;
 use crate::io::disk::Disk;
 use crate::io::executor;
 use crate::net::Service;
@@ -16,23 +16,22 @@ use crate::shard::messages::ShardDisk;
 /// While fetches get small responses. Clients give up on a request before this by default.
 const STALL_MAX_WHILE_OVER: Duration = Duration::from_secs(60);
 const STALL_MAX_WHILE_REQUESTS_WAIT: Duration = Duration::from_secs(10);
-/// While no request starts. Only large responses that can be neither reserved nor made again can fill a core.
-const STALL_MAX_WHILE_FULL: Duration = Duration::from_millis(500);
-/// Clients that read those slowly may not stop the core for longer. Holders of small ones, such as consumers, get twice that.
-const FULL_TIME_MAX: Duration = Duration::from_secs(5);
+/// The last resort against running out of memory: a flood of requests whose responses are far larger than they are, and
+/// can be neither reserved nor postponed. Those who read such responses slowly go after the second time.
+const STALL_MAX_WHILE_EXHAUSTED: Duration = Duration::from_millis(500);
+const EXHAUSTED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
     /// Keeps unsent replies below what makes the core full.
     pub async fn bound_unsent(self: Rc<Self>) {
         let unsent = Rc::clone(self.shard.unsent());
         loop {
-            if let Some(full_for) = unsent.full_for() {
+            if let Some(exhausted_for) = unsent.exhausted_for() {
                 self.close_largest(|it| {
                     let bytes = it.unsent.unreserved_bytes();
-                    let is_large = bytes as u64 > GATHERED_REPLY_BYTES_MAX;
-                    let is_overdue = full_for > FULL_TIME_MAX * if is_large { 1 } else { 2 };
-                    (is_overdue || (is_large && it.is_stalled(STALL_MAX_WHILE_FULL)))
-                        .then_some(bytes)
+                    let is_due = exhausted_for > EXHAUSTED_TIME_MAX
+                        || it.is_stalled(STALL_MAX_WHILE_EXHAUSTED);
+                    (is_due && bytes > SEND_QUEUE_BYTES_MIN).then_some(bytes)
                 });
             }
             let stall_max = match unsent.has_waiting_requests() {
@@ -42,10 +41,15 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             if let Some(stall_max) = stall_max {
                 self.close_largest(|it| it.is_stalled(stall_max).then(|| it.unsent.held_bytes()));
             }
+            let held_max = if unsent.is_full() {
+                0
+            } else {
+                SEND_QUEUE_BYTES_MIN
+            };
             for Connection { socket, unsent, .. } in self.open.borrow().values() {
                 unsent.release_send_queue(|| socket.queued_bytes() == 0);
                 // They may be queued behind a fetch that waits for as long as its client likes.
-                if stall_max.is_some() && unsent.held_bytes() > SEND_QUEUE_BYTES_MIN {
+                if stall_max.is_some() && unsent.held_bytes() > held_max {
                     unsent.interrupt_fetches();
                 }
             }
