@@ -76,3 +76,34 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
         assert!(read >= delivered / 10 * 9, "the page cache has served it");
     }
 }
+
+/// A disk reads whole sectors and the kernel whole pages, so each range costs a little more, in whichever response it is.
+#[test]
+fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {
+    const PARTITIONS: i32 = 500;
+    if lacks_own_process(&current_test()) {
+        return;
+    }
+    let config = "ringmain.scrub.bytes.per.second = 0\nringmain.backlog.bytes = 0";
+    let mut broker = Settings::default().config(config).start();
+    let (mut wire, batch) = (broker.wire(), Batch::sized(1, 30_000).build());
+    create_topic(&mut wire, "t", PARTITIONS);
+    for partition in 0..PARTITIONS {
+        produce_ok(&mut wire, "t", partition, batch.clone());
+    }
+    for fetch_bytes in [50 << 20, 1 << 20] {
+        broker.restart();
+        let before = broker.io_counter("read_bytes");
+        let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
+        clients::consume(&consumer, PARTITIONS as usize, PATIENCE, |_| {});
+        let read = (broker.io_counter("read_bytes") - before) / PARTITIONS as u64;
+        let excess = read - batch.len() as u64;
+        println!("fetches of {fetch_bytes}: {excess} bytes more per partition");
+        let sector = if has_small_sectors(&broker) {
+            512
+        } else {
+            4096
+        };
+        assert!(excess <= 3 * sector);
+    }
+}
