@@ -8,6 +8,7 @@
 //!   it was used for a second without that           5 % more, and 2 % more each time
 //! ```
 //!
+//! A write also waits behind each single read, so reads shrink with the rate.
 //! Where more is written than read, it is not halved. Without such writes nobody is held up. Each disk has
 //! one rate, which all cores share.
 
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use super::device::Device;
 use super::executor;
-use crate::base::limits::SPLICED_BYTES_MIN;
+use crate::base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
 
 mod compat;
 #[cfg(test)]
@@ -58,6 +59,11 @@ impl ReadThrottle {
     pub(crate) async fn before_read(&self, bytes: usize) {
         DiskPace::of(self.0.as_ref()).before_read(bytes).await;
     }
+
+    /// See [`DiskPace::burst_bytes`].
+    pub(crate) fn burst_bytes(&self) -> Option<usize> {
+        DiskPace::of(self.0.as_ref()).burst_bytes()
+    }
 }
 
 impl PartialEq for ReadThrottle {
@@ -85,6 +91,11 @@ impl DiskPace {
     /// Whether small durable writes compete with the reads.
     pub fn is_throttling(&self) -> bool {
         self.tell(|pace, now| pace.is_throttling(now)) != Some(false)
+    }
+
+    /// The most that a reply should read at once, in whole blocks. `None` unless reads have delayed writes.
+    pub fn burst_bytes(&self) -> Option<usize> {
+        self.tell(|pace, now| pace.burst_bytes(now)).flatten()
     }
 
     /// So many bytes were written, flushed or not.
@@ -171,6 +182,12 @@ impl Pace {
 
     fn is_throttling(&self, now: Instant) -> bool {
         self.last_flush.is_some_and(|last| now <= last + WINDOW)
+    }
+
+    fn burst_bytes(&self, now: Instant) -> Option<usize> {
+        let fraction = self.bytes_per_second / RATE_AT_FIRST;
+        let bytes = (PIPE_BYTES as f64 * fraction) as usize;
+        (fraction < 1.0 && self.is_throttling(now)).then(|| 1 << bytes.ilog2())
     }
 
     fn read(&mut self, now: Instant, bytes: usize) -> Duration {

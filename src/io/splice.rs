@@ -202,12 +202,16 @@ async fn send_part(
 
 /// Brings a part of a file, or its beginning, into the empty pipe. Returns how many bytes.
 async fn fill(ring: Rc<Ring>, part: Part, pipe: Pipe) -> Filled {
-    DiskPace::of(part.source.descriptor.device.as_ref())
-        .before_read(part.len)
-        .await;
-    let len = u32::try_from(part.len).unwrap_or(u32::MAX);
+    let pace = DiskPace::of(part.source.descriptor.device.as_ref());
+    let (len, advice) = match pace.burst_bytes() {
+        // The kernel's read-ahead would add to the burst.
+        Some(bytes) => (part.len.min(bytes), Advice::Random),
+        None => (part.len, part.advice),
+    };
+    pace.before_read(len).await;
+    let len = u32::try_from(len).unwrap_or(u32::MAX);
     let splice = async |ticket: Ticket| {
-        part.source.set_read_ahead(part.advice);
+        part.source.set_read_ahead(advice);
         let source = ticket.with(part.source.clone());
         ring.splice(source, Some(part.position), pipe.writer(), len)
             .await

@@ -130,3 +130,19 @@ fn flushes_throttle_only_the_reads_of_their_own_disk() {
     assert_eq!(busy.tell(second_read_waits), Some(true));
     assert_eq!(other.tell(second_read_waits), Some(false));
 }
+
+#[test]
+fn reads_shrink_with_the_rate_and_only_beside_small_writes() {
+    let now = Instant::now();
+    let mut pace = Pace::new(now);
+    pace.flushed(now, USUAL_FLUSH);
+    for (rate, kib) in [
+        (RATE_AT_FIRST, None),
+        (300e6, Some(512)),
+        (RATE_MIN, Some(128)),
+    ] {
+        pace.bytes_per_second = rate;
+        assert_eq!(pace.burst_bytes(now).map(|it| it >> 10), kib, "{rate}");
+    }
+    assert_eq!(pace.burst_bytes(now + 2 * WINDOW), None);
+}

@@ -29,6 +29,8 @@ pub(super) struct ReadAhead<'a, F: DiskFile> {
     unstarted_bytes: u64,
     /// What each disk's throttle has allowed beyond the started reads.
     granted_bytes: Vec<(ReadThrottle, usize)>,
+    /// The most that is granted or read at once, as the last throttle has said.
+    burst_bytes: usize,
     /// With the sizes of their buffers. They are tasks, so that a read gives its place in the ring back even while
     /// the response waits for a slow client.
     started: VecDeque<(Task<io::Result<F::Bytes>>, usize)>,
@@ -47,6 +49,7 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
             skip: 0,
             unstarted_bytes: in_files.map(Extent::len).sum(),
             granted_bytes: Vec::new(),
+            burst_bytes: FILE_READ_BYTES,
             started: VecDeque::new(),
             held_bytes: 0,
             taken_bytes: 0,
@@ -78,9 +81,12 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
                     false => READ_AHEAD_BYTES_MAX,
                     true => READ_AHEAD_BYTES_SPARING,
                 });
+            if self.granted_bytes.is_empty() {
+                self.burst_bytes = burst_bytes(&F::read_throttle(file));
+            }
             let read_bytes_max = (window_bytes / 2)
                 .next_multiple_of(DISK_BLOCK_BYTES)
-                .min(FILE_READ_BYTES);
+                .min(self.burst_bytes);
             let head = (position % DISK_BLOCK_BYTES as u64) as usize;
             let len = left.min((read_bytes_max - head) as u64) as usize;
             let buffer_bytes = (head + len).next_multiple_of(DISK_BLOCK_BYTES);
@@ -108,8 +114,9 @@ impl<'a, F: DiskFile> ReadAhead<'a, F> {
         let mut granted = known.map_or(0, |at| self.granted_bytes.swap_remove(at).1);
         if granted < len {
             // For several reads at once, because the throttle lets small ones pass.
-            let wanted =
-                (self.unstarted_bytes - granted as u64).min(FILE_READ_BYTES as u64) as usize;
+            self.burst_bytes = burst_bytes(&throttle);
+            let wanted = (self.unstarted_bytes - granted as u64).min(self.burst_bytes as u64);
+            let wanted = (wanted as usize).max(len - granted);
             throttle.before_read(wanted).await;
             granted += wanted;
         }
@@ -146,6 +153,10 @@ impl<F: DiskFile> Drop for ReadAhead<'_, F> {
             self.charge.settle(0);
         }
     }
+}
+
+fn burst_bytes(throttle: &ReadThrottle) -> usize {
+    FILE_READ_BYTES.min(throttle.burst_bytes().unwrap_or(usize::MAX))
 }
 
 async fn read_exact<F: DiskFile>(file: &F, position: u64, len: usize) -> io::Result<F::Bytes> {
