@@ -166,6 +166,7 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
                 && api_key != ApiKey::Produce as i16
             {
                 futures_lite::future::or(unsent.core().wait_while_full(), ended()).await;
+                wait_until_unmuted(&socket, unsent).await?;
             }
             reader.next().await
         };

@@ -97,7 +97,7 @@ fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {
         let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
         clients::consume(&consumer, PARTITIONS as usize, PATIENCE, |_| {});
         let read = (broker.io_counter("read_bytes") - before) / PARTITIONS as u64;
-        let excess = read - batch.len() as u64;
+        let excess = (read.checked_sub(batch.len() as u64)).expect("the page cache has served it");
         println!("fetches of {fetch_bytes}: {excess} bytes more per partition");
         let sector = if has_small_sectors(&broker) {
             512

@@ -4,7 +4,6 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, FetchRequest};
 use kafka_protocol::protocol::Request;
@@ -242,10 +241,8 @@ fn produce_and_fetch(wire: &mut Wire, topic: &str) {
     assert_eq!(describe_topic(wire, topic).error_code, 0);
     let offset = produce_ok(wire, topic, 0, Batch::of(&["a"]).build());
     let response = wire.call(FETCH_BY_NAME, &fetch_request(topic, 0, offset));
-    assert_ne!(
-        response.responses[0].partitions[0].records,
-        Some(Bytes::new())
-    );
+    let records = response.responses[0].partitions[0].records.as_ref();
+    assert!(!records.unwrap().is_empty());
 }
 
 #[test]

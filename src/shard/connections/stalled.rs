@@ -22,7 +22,7 @@ const STALL_MAX_WHILE_EXHAUSTED: Duration = Duration::from_millis(500);
 const EXHAUSTED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
-    /// Keeps unsent replies below what makes the core full.
+    /// Frees the memory of unsent replies when it is short.
     pub async fn bound_unsent(self: Rc<Self>) {
         let unsent = Rc::clone(self.shard.unsent());
         loop {
