@@ -270,6 +270,50 @@ fn a_later_request_of_a_session_ends_the_wait_of_the_earlier_one() {
 }
 
 #[test]
+fn a_record_reaches_a_share_member_in_five_messages_and_its_acknowledgement_takes_four() {
+    const PARTITIONS: i32 = 16;
+    let broker = start(8, "");
+    let mut admin = broker.wire();
+    let topic = create_topic(&mut admin, TOPIC, PARTITIONS);
+    find_coordinator(&mut admin, "g");
+    let starts = [0; PARTITIONS as usize];
+    let reset = admin.call(0, &share::reset_request("g", TOPIC, &starts));
+    assert_eq!(reset.error_code, 0);
+    let mut member = broker.wire();
+    let mut request = share::fetch_request(("g", "m", 0), topic, 0).with_max_wait_ms(LONG_WAIT_MS);
+    let one = request.topics[0].partitions[0].clone();
+    let all = (0..PARTITIONS).map(|it| one.clone().with_partition_index(it));
+    request.topics[0].partitions = all.collect();
+    // The node's upkeep and the renewal of leases add messages now and then, so the best round of each partition counts.
+    let mut least = [[u64::MAX; 2]; PARTITIONS as usize];
+    for partition in 0..PARTITIONS {
+        for offset in 0..8 {
+            let delivery = growth(&broker, MESSAGES, || {
+                let id = member.send(1, &request);
+                broker.wait_parked(1);
+                produce_ok(&mut admin, TOPIC, partition, Batch::of(&["a"]).build());
+                let response = member.receive::<ShareFetchRequest>(1, id);
+                let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+                assert_eq!(partitions.flat_map(share::acquired).count(), 1);
+            });
+            let session = ("g", "m", request.share_session_epoch + 1);
+            let accept = [(offset, offset, share::ACCEPT)];
+            let accepting = share::acknowledge_request(session, topic, partition, &accept);
+            let acknowledgement = growth(&broker, MESSAGES, || {
+                let response = member.call(1, &accepting);
+                assert_eq!(response.responses[0].partitions[0].error_code, 0);
+            });
+            request.share_session_epoch += 2;
+            request.topics.clear();
+            let own = &mut least[partition as usize];
+            *own = [own[0].min(delivery), own[1].min(acknowledgement)];
+        }
+    }
+    println!("{least:?}");
+    assert!(least.iter().all(|it| it[0] <= 5 && it[1] <= 4));
+}
+
+#[test]
 fn idle_share_members_send_no_message_and_records_reach_those_that_fetch() {
     let broker = start(8, "");
     let mut admin = broker.wire();
