@@ -27,6 +27,8 @@ TAIL_CACHE_BYTES = 1 << 20
 # Ringmain throttles reads for a while after small writes. The backlog's write-back begins after 3 s.
 SETTLE_SECONDS = 1.2
 WARM_UP_RUN_SECONDS = 3
+# A virtual disk can stall for 400 ms some seconds after splices at full speed.
+RECOVERY_SECONDS = 4
 
 
 def compare(lineup: Lineup) -> None:
@@ -96,7 +98,12 @@ class CatchUp:
             run = self.cold(system, size, self.read_alone)
             self.lineup.record(CATCH_UP, catch_up_cell(source, size), system, run, f"{run[RATE]:.0f} MB/s")
         # Kafka's producers do not wait for the disk.
-        for size in sizes_mib if system.name != "kafka" else ():
+        if system.name == "kafka":
+            return
+        if source == "segments":
+            system.drop_page_cache()
+            time.sleep(RECOVERY_SECONDS)
+        for size in sizes_mib:
             self.record_latency(
                 catch_up_cell(source, size), system, self.cold(system, size, self.read_beside)
             )
