@@ -1,5 +1,6 @@
 # Three nodes on one machine. From this directory: docker compose up --build --wait
 # Clients on the host use localhost:19092, 29092 or 39092, and other containers ringmain-1:9092.
+# Where the engine blocks io_uring the nodes use epoll. compose.io-uring.yaml allows it.
 name: ringmain
 
 x-node: &node
@@ -10,12 +11,8 @@ x-node: &node
   # A node hands over its partitions for up to 35 s, and then flushes them.
   stop_grace_period: 2m
   security_opt:
-    # The engines' default profiles block io_uring.
-    - seccomp=./seccomp.json
     - no-new-privileges
   ulimits:
-    # io_uring's rings count as locked memory, of all containers with the same user together.
-    memlock: -1
     nofile: 65536
   cap_drop: [ALL]
   read_only: true
