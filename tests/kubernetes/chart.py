@@ -2,8 +2,10 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
+import tempfile
 import tomllib
 from pathlib import Path
 
@@ -36,11 +38,15 @@ REFUSED = [
     ({"tls": {"clientAuth": "required"}}, "needs tls.secretName"),
     ({"external": {"enabled": True, "type": "LoadBalancer"}}, "external.hosts or external.domain"),
     ({"external": {"enabled": True, "hosts": ["a.example.com"]}}, "each of the 3 brokers"),
-    ({"seccomp": {"type": "RuntimeDefault"}}, "Unconfined"),
+    ({"seccomp": {"type": "Default"}}, "Unconfined"),
+    ({"brokers": {"rackRequired": True}}, "needs brokers.rackLabel"),
+    ({"brokers": {"storage": {"extraDisks": [{"name": "b"}, {"name": "b"}]}}}, "a name twice"),
+    ({"brokers": {"storage": {"extraDisks": [{"name": "b,c"}]}}}, "extraDisks"),
+    ({"brokers": {"storage": {"extraDisks": [{"name": "b"}], "drainedDisks": ["b"]}}}, "in both"),
 ]
 
 
-def helm(*words: str | Path, values: dict) -> subprocess.CompletedProcess:
+def helm(*words: str | Path, values: dict, chart: Path = CHART) -> subprocess.CompletedProcess:
     program = shutil.which("helm") or TARGET / "helm/bin/helm"
     if not Path(program).exists():
         assert shutil.which("micromamba"), (
@@ -48,7 +54,7 @@ def helm(*words: str | Path, values: dict) -> subprocess.CompletedProcess:
         )
         create = ["micromamba", "create", "--quiet", "--yes", "--prefix", TARGET / "helm"]
         subprocess.run([*create, "--channel", "conda-forge", "kubernetes-helm"], check=True)
-    command = [program, *words, CHART, "--namespace", NAMESPACE, "--values", "-"]
+    command = [program, *words, chart, "--namespace", NAMESPACE, "--values", "-"]
     return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
 
 
@@ -61,6 +67,82 @@ def render(values: dict, release: str = RELEASE) -> dict[tuple[str, str], dict]:
 
 def selects(selector: dict, labels: dict) -> bool:
     return selector.items() <= labels.items()
+
+
+def render_upgrade(installed: dict, values: dict, *words: str) -> subprocess.CompletedProcess:
+    """`helm template` has no `lookup` and prints no notes, so this renders a copy that stands in for both."""
+    found: dict[str, dict] = {}
+    for (kind, name), it in installed.items():
+        found.setdefault(kind, {})[name] = it
+    with tempfile.TemporaryDirectory() as directory:
+        copy = shutil.copytree(CHART, Path(directory) / "ringmain")
+        (copy / "installed.json").write_text(json.dumps(found))
+        helpers = copy / "templates/_helpers.tpl"
+        lookup = r'lookup "[\w/]+" ("\w+") \.Release\.Namespace (\(.*?\)|\S+)'
+        stand_in = r'dig \1 \2 dict (.Files.Get "installed.json" | fromJson)'
+        helpers.write_text(re.sub(lookup, stand_in, helpers.read_text()))
+        notes = 'notes: {{ include "ringmain/templates/NOTES.txt" . | toJson }}'
+        (copy / "templates/notes.yaml").write_text(notes)
+        return helm("template", RELEASE, *words, values=values, chart=copy)
+
+
+def assert_upgrade(installed: dict, values: dict, refusal: str | None = None) -> None:
+    done = render_upgrade(installed, values)
+    assert refusal in done.stderr if refusal else done.returncode == 0, f"{values}: {done.stderr}"
+
+
+def check_disks() -> None:
+    def storage(**values: object) -> dict:
+        return {"brokers": {"storage": {"className": "nvme"} | values}}
+
+    def claim(name: str, size: str, class_name: str) -> dict:
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
+        return {"metadata": {"name": name}, "spec": spec | {"storageClassName": class_name}}
+
+    disks = [{"name": "b"}, {"name": "c", "size": "4Ti", "className": "hdd"}]
+    installed = render(storage(extraDisks=disks))
+    claims = [claim("data", "100Gi", "nvme"), claim("disk-b", "100Gi", "nvme"), claim("disk-c", "4Ti", "hdd")]
+    assert installed["StatefulSet", NAME]["spec"]["volumeClaimTemplates"] == claims
+    assert_upgrade(installed, storage(extraDisks=disks))
+    assert_upgrade(installed, storage(), "would drop disk b")
+    assert_upgrade(installed, storage(extraDisks=[*disks, {"name": "d"}]), "--cascade=orphan")
+    del installed["StatefulSet", NAME]
+    assert_upgrade(installed, storage(extraDisks=[disks[0], {"name": "d"}]), "would drop disk c")
+    assert_upgrade(installed, storage(extraDisks=[disks[0], {"name": "d"}], drainedDisks=["c"]))
+
+
+def check_upgrades() -> None:
+    installed = render({})
+    # Null removes a default, as --reuse-values does for the values that chart 0.2.0 lacked.
+    reused = {
+        "brokers": {"rackRequired": None, "storage": {"extraDisks": None, "drainedDisks": None}},
+        "preStop": {"quorumTimeoutSeconds": None},
+        "updateStrategy": None,
+    }
+    assert render(reused) == installed
+    brokers = installed["StatefulSet", NAME]
+    pod = brokers["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert {"name": "IO_BACKEND", "value": "io_uring"} in container["env"]
+    hook = container["lifecycle"]["preStop"]["exec"]["command"]
+    assert pod["terminationGracePeriodSeconds"] > sum(map(int, hook[2:])) > 365 * 86400
+    assert container["livenessProbe"]["terminationGracePeriodSeconds"] == 720
+
+    brokers["status"] = {"readyReplicas": 2}
+    assert_upgrade(installed, {})
+    hook.pop()  # as in chart 0.2.0
+    assert_upgrade(installed, {}, "updateStrategy=OnDelete")
+    assert_upgrade(installed, {"updateStrategy": "OnDelete"})
+    brokers["status"] = {"readyReplicas": 3}
+    assert_upgrade(installed, {})
+
+
+def check_rack_warning() -> None:
+    zone = "topology.kubernetes.io/zone"
+    for label, version, warns in ((zone, "1.34.3", True), (zone, "1.35.0", False), ("rack", "1.35.0", True)):
+        done = render_upgrade({}, {"brokers": {"rackLabel": label}}, "--kube-version", version)
+        assert done.returncode == 0, done.stderr
+        assert ("does not copy the label" in done.stdout) == warns, f"{label} on {version}"
 
 
 def check() -> None:
@@ -98,3 +180,9 @@ def check() -> None:
     assert three["template"] == five["template"], "adding brokers restarts the others"
     # A StatefulSet appends 11 characters to its name for a label, which may have 63.
     assert all(len(name) <= 52 for _, name in render(EVERYTHING, release="r" * 53))
+
+    restricted = json.dumps(list(render({"seccomp": {"type": "RuntimeDefault"}}).values()))
+    assert not any(it in restricted for it in ("hostPath", "localhostProfile", '"IO_BACKEND"'))
+    check_disks()
+    check_upgrades()
+    check_rack_warning()

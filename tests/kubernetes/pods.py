@@ -5,6 +5,7 @@ in a network namespace of its own. The machine's /usr stands in for the image. T
 network and mount namespaces: this module adds a bridge and replaces /etc/hosts.
 """
 
+import errno
 import http.client
 import itertools
 import json
@@ -25,6 +26,17 @@ DNS_DELAY_SECONDS = 4
 # The file keeps this size, so that no reader finds it empty.
 HOSTS_BYTES = 4096
 UNITS = {"m": 0.001, "Mi": 2**20, "Gi": 2**30}
+# The part of a runtime's default profile that matters to a node.
+RUNTIME_DEFAULT = {
+    "defaultAction": "SCMP_ACT_ALLOW",
+    "syscalls": [
+        {
+            "names": ["io_uring_setup", "io_uring_enter", "io_uring_register", "mbind", "set_mempolicy"],
+            "action": "SCMP_ACT_ERRNO",
+            "errnoRet": errno.EPERM,
+        }
+    ],
+}
 
 
 def run(*command: str | Path, stdin: str | None = None) -> str:
@@ -65,6 +77,7 @@ class Pod:
         self.log = cluster.home / f"{name}.log"
         self.runc = ["runc", "--root", str(cluster.home / "runc")]
         self.link = self.id.rpartition("-")[2]
+        self.is_terminating = False
 
     def start(self, ip: str) -> None:
         self.ip = ip
@@ -90,7 +103,11 @@ class Pod:
         fields |= {f"metadata.labels['{key}']": value for key, value in self.labels.items()}
         variables = ["PATH=/opt/bin:/usr/bin:/bin"]
         for it in self.container["env"]:
-            value = it["value"] if "value" in it else fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
+            if "value" in it:
+                value = it["value"]
+            else:
+                path = it["valueFrom"]["fieldRef"]["fieldPath"]
+                value = fields.get(path, "") if path.startswith("metadata.labels[") else fields[path]
             variables.append(f"{it['name']}={value}")
         return variables
 
@@ -111,7 +128,7 @@ class Pod:
             assert mount["name"] in [
                 it["metadata"]["name"] for it in self.owner["spec"]["volumeClaimTemplates"]
             ]
-            source = self.cluster.claim(self.name)
+            source = self.cluster.claim(self.name, mount["name"])
             (source / "lost+found").mkdir(0o700, parents=True, exist_ok=True)
             os.chown(source, 0, self.security["fsGroup"])
             source.chmod(0o2775)
@@ -138,6 +155,8 @@ class Pod:
             linux["resources"]["cpu"] = {"quota": int(quantity(limits["cpu"]) * 100_000), "period": 100_000}
         if profile := self.security["seccompProfile"].get("localhostProfile"):
             linux["seccomp"] = json.loads((self.cluster.profiles / profile).read_text())
+        elif self.security["seccompProfile"]["type"] == "RuntimeDefault":
+            linux["seccomp"] = RUNTIME_DEFAULT
         assert self.security["capabilities"] == {"drop": ["ALL"]}
         return {
             "ociVersion": "1.0.2",
@@ -233,17 +252,17 @@ class Cluster:
     def of_kind(self, kind: str) -> dict[str, dict]:
         return {name: it for (its_kind, name), it in self.objects.items() if its_kind == kind}
 
-    def claim(self, pod: str) -> Path:
-        return self.home / f"data-{pod}"
+    def claim(self, pod: str, volume: str = "data") -> Path:
+        return self.home / f"{volume}-{pod}"
 
     def owners(self) -> dict[str, dict]:
         """The StatefulSet of each pod that should exist."""
         sets = self.of_kind("StatefulSet").items()
         return {f"{name}-{n}": it for name, it in sets for n in range(it["spec"]["replicas"])}
 
-    def create(self, name: str, ip: str | None = None) -> Pod:
+    def create(self, name: str, ip: str | None = None, owner: dict | None = None) -> Pod:
         """At an address that no pod has had, unless one is given."""
-        pod = Pod(self, name, self.owners().get(name) or self.objects["DaemonSet", name])
+        pod = Pod(self, name, owner or self.owners().get(name) or self.objects["DaemonSet", name])
         try:
             pod.start(ip or next(self.addresses))
         except BaseException:
@@ -261,11 +280,11 @@ class Cluster:
 
     def names(self) -> str:
         """A service's name leads to its pods directly, without a virtual address."""
-        lines = ["127.0.0.1 localhost"]
+        lines = ["127.0.0.1 localhost", f"{HOST_IP} kubernetes.default.svc.cluster.local"]
         for name, service in self.of_kind("Service").items():
             for pod in self.endpoints(service):
                 is_ready = pod.get("admin", pod.container["readinessProbe"]["httpGet"]["path"], 1) is not None
-                if is_ready or service["spec"].get("publishNotReadyAddresses"):
+                if (is_ready and not pod.is_terminating) or service["spec"].get("publishNotReadyAddresses"):
                     lines.append(f"{pod.ip} {name}.{DOMAIN}")
                     if (
                         service["spec"].get("clusterIP") == "None"

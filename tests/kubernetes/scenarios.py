@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from chart import NAME, SECURED, render
-from pods import DOMAIN, HOST_IP, Cluster, Pod, run
+from pods import DOMAIN, HOST_IP, RUNTIME_DEFAULT, Cluster, Pod, run
+from statefulset import Controller
 from waiting import wait_for
 
 BOOTSTRAP = f"{NAME}.{DOMAIN}:9092"
@@ -55,10 +56,12 @@ def wait_in_sync(cluster: Cluster) -> None:
 def release(home: Path, binary: Path, values: dict, secrets: dict | None = None) -> Iterator[Cluster]:
     cluster = Cluster(home, binary, objects(values), secrets or {})
     try:
-        step("the seccomp installer, then the first start")
-        cluster.create(f"{NAME}-seccomp")
-        wait_for((cluster.profiles / "ringmain.json").exists, "the seccomp profile")
-        cluster.remove(f"{NAME}-seccomp")
+        if cluster.of_kind("DaemonSet"):
+            step("the seccomp installer")
+            cluster.create(f"{NAME}-seccomp")
+            wait_for((cluster.profiles / "ringmain.json").exists, "the seccomp profile")
+            cluster.remove(f"{NAME}-seccomp")
+        step("the first start")
         first, *others = cluster.owners()
         pod = cluster.create(first)
         wait_probe(pod, "startupProbe")
@@ -306,4 +309,106 @@ def single(home: Path, binary: Path) -> None:
         wait_in_sync(cluster)
 
 
-ALL = {it.__name__: it for it in (plain, secured, controllers, single)}
+def assert_held(controller: Controller, name: str, seconds: int) -> None:
+    pod = controller.cluster.pods[name]
+    for _ in range(seconds):
+        controller.sync()
+        assert pod.process.poll() is None, f"{name} was stopped, which lost the quorum"
+        time.sleep(1)
+    assert list(controller.hooks) == [name]
+
+
+def rollout(home: Path, binary: Path) -> None:
+    timeout = 8
+    values = {"preStop": {"timeoutSeconds": timeout}}
+    with release(home, binary, values) as cluster:
+        controller = Controller(cluster, NAME)
+        with Load(home, BOOTSTRAP) as load:
+            load.wait_progress()
+            step("an update begins while pod 0 is down, and pod 2 serves beyond its timeout")
+            controller.break_pod(BROKERS[0])
+            cluster.objects = objects(values | {"config": {"num.partitions": 2}})
+            assert_held(controller, BROKERS[2], 3 * timeout)
+            cluster.pods[BROKERS[1]].execute("ringmain", "topic", "create", "later", "--replicas", "2")
+            load.wait_progress()
+            cluster.pods[BROKERS[1]].execute("ringmain", "topic", "delete", "later", "--yes")
+
+            step("pod 0 is deleted and returns with the new template, and the update ends")
+            controller.delete(BROKERS[0])
+            controller.sync()
+            assert cluster.pods[BROKERS[0]].template == controller.wanted["spec"]["template"], "not updated"
+            wait_for(controller.sync, "the update")
+            wait_in_sync(cluster)
+
+        step("an operator ends the wait")
+        controller.break_pod(BROKERS[0])
+        pod = cluster.pods[BROKERS[2]]
+        hook = pod.pre_stop()
+        pod.execute("touch", "/run/ringmain/stop-now")
+        assert hook.wait(60) == 0
+        pod.execute("rm", "/run/ringmain/stop-now")
+
+        step("all pods are deleted while one is down, and before the services, as with their namespace")
+        for name in BROKERS:
+            controller.delete(name)
+        wait_for(controller.stop_pods, "the last pods to stop")
+
+
+def assert_start_refused(cluster: Cluster, name: str, values: dict, reason: str) -> None:
+    cluster.objects = objects(values)
+    pod = cluster.create(name)
+    assert pod.process.wait(60) != 0
+    output = pod.log.read_text().rpartition("---- starts at")[2]
+    assert reason in output, output
+    cluster.remove(name)
+
+
+def assert_epoll(cluster: Cluster) -> None:
+    for pod in cluster.pods.values():
+        assert json.loads(pod.get("admin", "/v1/status"))["io_backend"] == "epoll"
+
+
+def assert_io_uring_required(cluster: Cluster, name: str, brokers: dict) -> None:
+    step("under a Localhost profile that blocks io_uring, a node does not fall back")
+    cluster.profiles.mkdir(parents=True, exist_ok=True)
+    (cluster.profiles / "blocking.json").write_text(json.dumps(RUNTIME_DEFAULT))
+    values = {"brokers": brokers, "seccomp": {"localhostProfile": "blocking.json"}}
+    assert_start_refused(cluster, name, values, "io_uring")
+
+
+def restricted(home: Path, binary: Path) -> None:
+    brokers = {"rackLabel": "zone", "storage": {"extraDisks": [{"name": "b"}, {"name": "c"}]}}
+    values = {"seccomp": {"type": "RuntimeDefault"}, "brokers": brokers}
+    two_disks = values | {"brokers": brokers | {"storage": {"extraDisks": [{"name": "c"}]}}}
+    last = BROKERS[2]
+    with release(home, binary, values) as cluster, Load(home, BOOTSTRAP) as load:
+        step("RuntimeDefault, three disks, and no rack label")
+        assert_epoll(cluster)
+        load.wait_progress()
+        wait_in_sync(cluster)
+        for name, pod in cluster.pods.items():
+            assert "WARNING: the label zone (brokers.rackLabel) is missing" in pod.log.read_text()
+            for volume in ("data", "disk-b", "disk-c"):
+                assert any(cluster.claim(name, volume).glob("data/orders-*")), f"{volume} of {name} is unused"
+
+        step("a node refuses to start without a disk that has data, or without a required rack")
+        delete(cluster, last)
+        assert_start_refused(cluster, last, two_disks, "/var/lib/ringmain-b/data")
+        strict = values | {"brokers": brokers | {"rackRequired": True}}
+        assert_start_refused(cluster, last, strict | {"podLabels": {"zone": ""}}, "rackRequired is set")
+        assert_io_uring_required(cluster, last, brokers)
+
+        step("it starts with a rack, and then without a drained disk")
+        cluster.objects = objects(strict | {"podLabels": {"zone": "east"}})
+        pod = cluster.create(last)
+        wait_in_sync(cluster)
+        assert "broker.rack=east\n" in pod.execute("cat", "/run/ringmain/server.properties")
+        wait_for(lambda: f"{pod.ip} {last}." in Path("/etc/hosts").read_text(), "DNS")
+        pod.execute("ringmain", "disk", "drain", "/var/lib/ringmain-b/data", "--node", "2")
+        delete(cluster, last)
+        cluster.objects = objects(two_disks)
+        cluster.create(last)
+        wait_in_sync(cluster)
+
+
+ALL = {it.__name__: it for it in (plain, secured, controllers, single, rollout, restricted)}

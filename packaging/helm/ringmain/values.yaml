@@ -29,8 +29,16 @@ brokers:
     size: 100Gi
     # Default: the cluster's default class. It must give ext4 or XFS.
     className: ""
+    # Further volumes of each broker, such as [{name: b}, {name: c, size: 4Ti, className: hdd}]. The size and class
+    # default to those above. Each is mounted at /var/lib/ringmain-NAME.
+    extraDisks: []
+    # Names that an upgrade may take out of extraDisks, because `ringmain disk drain` has emptied them.
+    drainedDisks: []
   # The pod label whose value becomes broker.rack, such as topology.kubernetes.io/zone.
+  # Kubernetes copies that one from the machine to the pod only since 1.35.
   rackLabel: ""
+  # Whether a broker without that label refuses to start. Otherwise it warns, and has no rack.
+  rackRequired: false
   # Default: prefer a different machine for each pod.
   affinity: {}
   nodeSelector: {}
@@ -83,7 +91,8 @@ external:
 
 # The default profiles of container runtimes block io_uring.
 seccomp:
-  # Localhost uses files/seccomp.json. Unconfined filters no system calls.
+  # Localhost uses files/seccomp.json. Unconfined filters no system calls. With either, a node requires io_uring.
+  # RuntimeDefault needs nothing on the machines. Where it blocks io_uring, a node runs on epoll, which is slower.
   type: Localhost
   # The profile's path below the kubelet's seccomp directory.
   localhostProfile: ringmain.json
@@ -92,9 +101,14 @@ seccomp:
     enabled: true
     kubeletDirectory: /var/lib/kubelet
 
+# RollingUpdate, or OnDelete: an upgrade then replaces only the pods that you delete.
+updateStrategy: RollingUpdate
+
 preStop:
   # How long a pod waits until it can be stopped safely, before it stops anyway. 0 turns the wait off.
   timeoutSeconds: 600
+  # How much longer it waits while the quorum depends on it: a year. Both are part of the pod's grace period.
+  quorumTimeoutSeconds: 31536000
 
 disruptionBudget:
   enabled: true

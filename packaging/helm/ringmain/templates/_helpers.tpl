@@ -55,6 +55,15 @@ controller:
 {{- end }}
 {{- end }}
 
+{{- define "ringmain.voterComponent" -}}
+{{ ternary "controller" "broker" .Values.controllers.enabled }}
+{{- end }}
+
+{{/* Their names, separated by spaces. */}}
+{{- define "ringmain.extraDisks" -}}
+{{ range $index, $disk := .Values.brokers.storage.extraDisks }}{{ if $index }} {{ end }}{{ $disk.name }}{{ end }}
+{{- end }}
+
 {{/* controller.quorum.voters */}}
 {{- define "ringmain.voters" -}}
 {{- $components := include "ringmain.components" . | fromYaml -}}
@@ -84,6 +93,11 @@ controller:
 {{- if and .Values.sasl.superUsers (not .Values.sasl.secretName) -}}
 {{- fail "sasl.superUsers needs sasl.secretName" -}}
 {{- end -}}
+{{- if and .Values.brokers.rackRequired (not .Values.brokers.rackLabel) -}}
+{{- fail "brokers.rackRequired needs brokers.rackLabel" -}}
+{{- end -}}
+{{- include "ringmain.validateDisks" . -}}
+{{- include "ringmain.validateRollout" . -}}
 {{- if $external.enabled -}}
 {{- if and $external.hosts $external.domain -}}
 {{- fail "set only one of external.hosts and external.domain" -}}
@@ -101,5 +115,47 @@ controller:
 {{- $growsFromOne := and (not .Values.controllers.enabled) (hasPrefix (printf "%s," $before) $after) -}}
 {{- if and $before (ne $before $after) (not $growsFromOne) -}}
 {{- fail (printf "these values would change the voters from %s to %s; keep controllers.enabled, controllers.replicas and the first three brokers" $before $after) -}}
+{{- end -}}
+{{- end }}
+
+{{- define "ringmain.validateDisks" -}}
+{{- $name := include "ringmain.name" . -}}
+{{- $disks := include "ringmain.extraDisks" . | splitList " " | compact -}}
+{{- $drained := .Values.brokers.storage.drainedDisks | default list -}}
+{{- if ne (len $disks) (len (uniq $disks)) -}}
+{{- fail "brokers.storage.extraDisks has a name twice" -}}
+{{- end -}}
+{{- $wanted := list "data" -}}
+{{- range $disks -}}
+{{- if has . $drained -}}
+{{- fail (printf "disk %s is in both extraDisks and drainedDisks of brokers.storage" .) -}}
+{{- end -}}
+{{- $wanted = append $wanted (printf "disk-%s" .) -}}
+{{- end -}}
+{{- /* The ConfigMap remains while the StatefulSet is deleted for a change of its claims. */ -}}
+{{- range lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "extra-disks" "" | splitList " " | compact -}}
+{{- if not (has . (concat $disks $drained)) -}}
+{{- fail (printf "these values would drop disk %s, which may hold data; keep it in brokers.storage.extraDisks, or run `ringmain disk drain /var/lib/ringmain-%s/data --node N` for each broker and name it in brokers.storage.drainedDisks" . .) -}}
+{{- end -}}
+{{- end -}}
+{{- $claims := list -}}
+{{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "volumeClaimTemplates" list -}}
+{{- $claims = append $claims .metadata.name -}}
+{{- end -}}
+{{- if and $claims (not (deepEqual $claims $wanted)) -}}
+{{- fail (printf "the claims of a StatefulSet cannot change from %v to %v; run `kubectl --namespace %s delete statefulset %s --cascade=orphan`, which keeps the pods, and upgrade again; after adding a disk, delete the pods one at a time, from pod 0 upwards" $claims $wanted .Release.Namespace $name) -}}
+{{- end -}}
+{{- end }}
+
+{{/* A pod keeps the hook's arguments and the grace period that it was created with. Chart 0.2.0 gave one argument. */}}
+{{- define "ringmain.validateRollout" -}}
+{{- $set := get (include "ringmain.components" . | fromYaml) (include "ringmain.voterComponent" .) -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $set.name -}}
+{{- $ready := dig "status" "readyReplicas" 0 $installed | int -}}
+{{- $isDegraded := and (gt $ready 0) (lt $ready (dig "spec" "replicas" 0 $installed | int)) -}}
+{{- if and $isDegraded (ne (.Values.updateStrategy | default "") "OnDelete") -}}
+{{- if eq (first $installed.spec.template.spec.containers | dig "lifecycle" "preStop" "exec" "command" list | len) 3 -}}
+{{- fail (printf "a pod of %s is not ready, and the installed chart's pods would stop even if that loses the quorum; upgrade with updateStrategy=OnDelete, delete that pod, and set updateStrategy=RollingUpdate when all are ready" $set.name) -}}
+{{- end -}}
 {{- end -}}
 {{- end }}

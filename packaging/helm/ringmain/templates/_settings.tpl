@@ -34,7 +34,6 @@ listener.security.protocol.map: CLIENT:{{ $protocol }},CONTROLLER:{{ $protocol }
 controller.listener.names: CONTROLLER
 inter.broker.listener.name: INTERNAL
 controller.quorum.voters: {{ include "ringmain.voters" .root | quote }}
-log.dirs: /var/lib/ringmain/data
 {{- if $values.tls.secretName }}
 {{ include "ringmain.stores" . }}
 {{- range .set.listeners }}
@@ -75,7 +74,7 @@ authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 {{- include "ringmain.flatten" (dict "from" . "into" $settings "prefix" "") -}}
 {{- end -}}
 {{- $fixed := include "ringmain.fixedSettings" . | fromYaml -}}
-{{- $reserved := concat (keys $fixed) (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "metadata.log.dir" "controller.quorum.bootstrap.servers" "ringmain.admin.listener" "ringmain.admin.security.listener") -}}
+{{- $reserved := concat (keys $fixed) (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "log.dirs" "metadata.log.dir" "controller.quorum.bootstrap.servers" "ringmain.admin.listener" "ringmain.admin.security.listener") -}}
 {{- if .root.Values.sasl.secretName -}}
 {{- $reserved = append $reserved "ringmain.scram.initial.users" -}}
 {{- end -}}

@@ -21,8 +21,9 @@ data:
     sasl.mechanism=PLAIN
     {{- end }}
   external-hosts: {{ join "\n" .Values.external.hosts | quote }}
-  # An upgrade compares its voters with these.
+  # An upgrade compares its voters and disks with these.
   voters: {{ include "ringmain.voters" . | quote }}
+  extra-disks: {{ include "ringmain.extraDisks" . | quote }}
   start: |
     {{- .Files.Get "files/start" | trim | nindent 4 }}
   pre-stop: |

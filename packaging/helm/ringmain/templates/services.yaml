@@ -20,6 +20,23 @@ spec:
     - {name: internal, port: 9094, targetPort: internal}
     - {name: admin, port: 9644, targetPort: admin}
 ---
+# Has an address while a pod of the voters' StatefulSet is ready and not being deleted. The pre-stop hook looks it up.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-staying
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "ringmain.labels" . | nindent 4 }}
+    app.kubernetes.io/component: staying
+spec:
+  clusterIP: None
+  selector:
+    {{- include "ringmain.selector" . | nindent 4 }}
+    app.kubernetes.io/component: {{ include "ringmain.voterComponent" . }}
+  ports:
+    - {name: admin, port: 9644, targetPort: admin}
+---
 # The bootstrap address of clients in Kubernetes.
 apiVersion: v1
 kind: Service

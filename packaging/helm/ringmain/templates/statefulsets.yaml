@@ -5,6 +5,10 @@
 {{- $isExternal := and $isBroker $.Values.external.enabled }}
 {{- /* It is never safe to stop the only broker, or the only controller. */}}
 {{- $wait := ternary (int $.Values.preStop.timeoutSeconds) 0 (gt (int $own.replicas) 1) }}
+{{- $hasVoters := eq $component (include "ringmain.voterComponent" $) }}
+{{- /* `helm upgrade --reuse-values` does not add the defaults of values that an older chart lacked. */}}
+{{- $quorumWait := ternary (dig "quorumTimeoutSeconds" 31536000 $.Values.preStop | int) 0 (and $hasVoters (gt $wait 0)) }}
+{{- $extraDisks := $own.storage.extraDisks | default list }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -17,10 +21,17 @@ metadata:
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ $own.replicas }}
-  # No node is ready before the other voters run. Updates still replace one pod at a time.
+  # No node is ready before the other voters run. Under this policy an update deletes the last pod even while
+  # an earlier one is down, so the pre-stop hook guards the quorum.
   podManagementPolicy: Parallel
   updateStrategy:
+    {{- if eq ($.Values.updateStrategy | default "") "OnDelete" }}
+    type: OnDelete
+    {{- else }}
     type: RollingUpdate
+    # Without this, a broken pod that is deleted ahead of its turn returns with the former template.
+    rollingUpdate: {partition: 0}
+    {{- end }}
   selector:
     matchLabels:
       {{- include "ringmain.selector" $ | nindent 6 }}
@@ -36,7 +47,7 @@ spec:
         {{- include "ringmain.strings" $.Values.podAnnotations | indent 8 }}
     spec:
       # After the pre-stop hook, a node hands over its partitions for up to 35 s, and then flushes them.
-      terminationGracePeriodSeconds: {{ add $wait 120 }}
+      terminationGracePeriodSeconds: {{ add $wait $quorumWait 120 }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext: {{ toJson $.Values.podSecurityContext }}
@@ -89,7 +100,14 @@ spec:
             {{- if $isBroker }}
             - {name: RINGMAIN_COMMAND_CONFIG, value: /run/ringmain/client.properties}
             {{- end }}
+            {{- /* Not in the ConfigMap, which also reaches pods that have the former profile and volumes. */}}
+            {{- if ne $.Values.seccomp.type "RuntimeDefault" }}
+            - {name: IO_BACKEND, value: io_uring}
+            {{- end }}
+            - {name: DATA_DIRECTORIES, value: "/var/lib/ringmain/data{{ range $extraDisks }},/var/lib/ringmain-{{ .name }}/data{{ end }}"}
             {{- with $own.rackLabel }}
+            - {name: RACK_LABEL, value: {{ quote . }}}
+            - {name: RACK_REQUIRED, value: "{{ $own.rackRequired | default false }}"}
             - name: RACK
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}}
             {{- end }}
@@ -118,11 +136,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            terminationGracePeriodSeconds: {{ add $wait 120 }}
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A hung node must not get the pod's whole grace period.
+            terminationGracePeriodSeconds: {{ add $wait 120 }}
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 2
@@ -132,7 +153,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [bash, /etc/ringmain/chart/pre-stop, "{{ $wait }}"]
+                command: [bash, /etc/ringmain/chart/pre-stop, "{{ $wait }}", "{{ $quorumWait }}"]
           {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson $own.resources }}
@@ -147,6 +168,9 @@ spec:
               {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/ringmain}
+            {{- range $extraDisks }}
+            - {name: disk-{{ .name }}, mountPath: /var/lib/ringmain-{{ .name }}}
+            {{- end }}
             - {name: run, mountPath: /run/ringmain}
             - {name: chart, mountPath: /etc/ringmain/chart, readOnly: true}
             {{- if $.Values.tls.secretName }}
@@ -187,13 +211,15 @@ spec:
         - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
+    {{- range prepend $extraDisks dict }}
     - metadata:
-        name: data
+        name: {{ with .name }}disk-{{ . }}{{ else }}data{{ end }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $own.storage.className }}
+        {{- with .className | default $own.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: {storage: {{ $own.storage.size | quote }}}
+          requests: {storage: {{ .size | default $own.storage.size | quote }}}
+    {{- end }}
 {{- end }}
