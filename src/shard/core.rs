@@ -247,7 +247,11 @@ impl Shard {
     /// Has requests see the new picture. **Invariant:** all shards have opened their partitions: a producer that
     /// hears of one too early would send several batches, of which the first could be refused alone.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
-        *self.image.borrow_mut() = own_copy(image);
+        let former = self.image.replace(own_copy(image));
+        // Any earlier, a call could go to a core that has neither the partition nor the news of its deletion.
+        for key in former.topics_gone_in(image).flat_map(|topic| topic.keys()) {
+            self.router.routes().forget(key);
+        }
         self.update_layout();
         self.host_coordinators(image);
         let is_registered = self.partitions.own_id().is_some();

@@ -21,7 +21,6 @@ impl Partitions {
     pub(super) async fn drop_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         let keys = former.topics_gone_in(image).flat_map(|topic| topic.keys());
         self.drop_all(keys.inspect(|key| {
-            self.0.router.routes().forget(*key);
             (self.stores().iter()).for_each(|store| store.logs.forget_unassigned(*key));
         }))
         .await;
