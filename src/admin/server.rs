@@ -150,6 +150,8 @@ struct StatusBody {
     #[serde(flatten)]
     node: Status,
     is_dedicated_controller: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    io_backend: Option<&'static str>,
     /// On a dedicated controller, which serves no Metadata request.
     #[serde(skip_serializing_if = "Option::is_none")]
     brokers: Option<Vec<BrokerRow>>,
@@ -176,6 +178,7 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
     let is_dedicated_controller = !state.has_broker_role();
     Json(StatusBody {
         is_dedicated_controller,
+        io_backend: state.metrics().node().io_backend(),
         brokers: is_dedicated_controller.then(|| BrokerRow::all(&state.image())),
         pools,
         placement_warnings: warnings.into_iter().map(|it| it.text).collect(),

@@ -105,6 +105,8 @@ impl AdminState {
         state.0.config.get_or_init(|| config.clone());
         if !config.has_broker_role() {
             state.0.health.set(BROKER, "the controller is starting");
+        } else if let Some(backend) = config.io_backend() {
+            state.metrics().node().set_io_backend(backend);
         }
         state
     }

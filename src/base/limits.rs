@@ -31,6 +31,12 @@ pub(crate) const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
 /// Threads of one core for each lane of CPU-heavy work. Further jobs wait.
 pub(crate) const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 
+/// On epoll, the threads for one class of a disk's calls. The executors divide them, within the two bounds: the least lets a
+/// commit log keep all its groups in flight. Further calls wait.
+pub(crate) const DISK_THREADS_PER_PROCESS: usize = 64;
+pub(crate) const DISK_THREADS_PER_EXECUTOR_MIN: usize = 4;
+pub(crate) const DISK_THREADS_PER_EXECUTOR_MAX: usize = 32;
+
 /// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones
 /// count against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.
 pub(crate) const QUEUED_BATCH_BYTES_PER_CORE_MAX: usize = 256 << 20;

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
+use super::broker_settings::{self, BrokerSetting};
 use super::options::ConnectArgs;
 use super::output::{Column, Listing, counted, print_json, print_lines, printable, tell};
 use super::reassign::report::running_text;
@@ -18,6 +19,8 @@ use crate::client::reassignment_progress::{Move, progress};
 use crate::client::reassignments::Reassignments;
 use crate::client::{ClusterInfo, TopicInfo};
 use crate::config::flush::RelaxedFlush;
+use crate::config::io::IO_BACKEND;
+use crate::config::{flush, zookeeper};
 use admin_client::{AdminClient, locate};
 use cores::{AdminOffline, Node};
 pub(super) use placement::TopicCores;
@@ -131,6 +134,10 @@ struct Report {
     disk_problems: Vec<DiskProblem>,
     remote_problems: Vec<RemoteProblem>,
     relaxed_flush: RelaxedFlush,
+    /// The ids of the brokers on each.
+    io_backends: BTreeMap<String, Vec<i32>>,
+    /// About settings that do not do what they seem to.
+    warnings: Vec<String>,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
     /// None if the broker cannot list them.
@@ -208,7 +215,10 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     };
     let mut report = report(&info, node, offline, running.as_ref());
     report.nodes = nodes;
-    report.relaxed_flush = relaxed_flush::find(&mut cluster, &info);
+    let keys = [flush::BROKER_KEY, IO_BACKEND, zookeeper::IGNORED];
+    let settings = broker_settings::find(&cluster, &info.brokers, &keys);
+    report.relaxed_flush = relaxed_flush::find(&mut cluster, &info, &settings);
+    report.add_settings(settings);
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);
@@ -302,6 +312,8 @@ fn report(
         disk_problems: Vec::new(),
         remote_problems: Vec::new(),
         relaxed_flush: RelaxedFlush::default(),
+        io_backends: BTreeMap::new(),
+        warnings: Vec::new(),
         under_replicated_partitions: under_replicated,
         reassignments: None,
         node,
@@ -315,6 +327,20 @@ impl Report {
         match args.json {
             true => print_json(self),
             false => print_lines(&self.text(args.cores)),
+        }
+    }
+
+    fn add_settings(&mut self, settings: Vec<BrokerSetting>) {
+        for BrokerSetting { broker, key, value } in settings {
+            if key == IO_BACKEND {
+                self.io_backends.entry(value).or_default().push(broker);
+            } else if key == zookeeper::IGNORED && value == "true" {
+                self.warnings.push(format!(
+                    "{}. {}",
+                    zookeeper::summary(broker),
+                    zookeeper::ACTION
+                ));
+            }
         }
     }
 
@@ -362,7 +388,20 @@ impl Report {
         if let Some(replication) = &self.replication {
             text.push_str(&replication.text());
         }
-        for notice in self.relaxed_flush.notices() {
+        for (backend, brokers) in &self.io_backends {
+            let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+            text.push_str(&format!(
+                "\n\nI/O backend {}: broker {}",
+                printable(backend),
+                ids.join(", ")
+            ));
+        }
+        for notice in self
+            .relaxed_flush
+            .notices()
+            .into_iter()
+            .chain(self.warnings.clone())
+        {
             text.push_str(&format!("\n\n{}", printable(&notice)));
         }
         text.push_str(&disks::text(&self.disk_problems));

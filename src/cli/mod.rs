@@ -7,6 +7,7 @@
 //! JSON lines), [`units`], [`reassign`] (moving replicas), [`scratch`] (brokers as child processes).
 
 pub mod bench;
+mod broker_settings;
 pub mod cluster;
 pub mod consume;
 pub mod group;

@@ -16,7 +16,6 @@ use std::thread;
 use procfs_core::FromRead;
 use procfs_core::process::Status;
 use rustix::fs::{FlockOperation, flock};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -25,6 +24,7 @@ use super::Failure;
 use super::interrupt::die_of;
 use crate::client::error::io_reason;
 use crate::config::format_cores;
+use crate::io::features;
 
 const DIR_PREFIX: &str = "ringmain-scratch.";
 /// That of a deleted partition: in a data directory, its broker's next start removes what a kill left behind.
@@ -211,12 +211,10 @@ impl Process {
             let (reader, writer) = io::pipe()?;
             let mut live = live();
             // A child inherits the affinity of the thread that spawns it.
-            let before = sched_getaffinity(None)?;
-            let mut set = CpuSet::new();
-            cores.iter().for_each(|core| set.set(*core));
-            sched_setaffinity(None, &set)?;
+            let before = features::allowed_cores();
+            features::confine_to(cores)?;
             let spawned = command.stdout(writer).spawn();
-            let _ = sched_setaffinity(None, &before);
+            let _ = features::confine_to(&before);
             let child = spawned?;
             let id = child.id();
             live.children.insert(id, child);

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use clap::Args;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
-use rustix::thread::{CpuSet, sched_setaffinity};
 use tracing::{info, warn};
 
 use super::Failure;
 use super::output::{print_line, tell};
 use super::sizing::{Fitted, Host};
 use crate::cluster::quorum::is_single_node;
+use crate::config::io::{IO_BACKEND, IoBackend};
 use crate::config::load::ExtraSources;
 use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
 use crate::io::open_files::OpenFiles;
-use crate::io::{blocks, memlock, probe};
+use crate::io::{backend, blocks, features, probe};
 use crate::node::{Node, NodeError};
 use crate::observability::logging;
 
@@ -102,6 +102,14 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     for warning in warnings {
         warn!("{warning}");
     }
+    for listener in config.client_listeners() {
+        match listener.forwarding_notice() {
+            // Containers publish their ports under other numbers as a matter of course.
+            Some(notice) if args.kafka_env && listener.bind.is_wildcard() => info!("{notice}"),
+            Some(notice) => warn!("{notice}"),
+            None => {}
+        }
+    }
     let ended = run_node(&config);
     if let Err(Failure::Told { message, code }) = &ended {
         logging::exit(*code, message);
@@ -111,19 +119,15 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
 }
 
 fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<(), Failure> {
-    let mut problems = Vec::new();
+    let (mut problems, mut io_backend) = (Vec::new(), None);
     match loaded {
         Err(error) => problems.extend(error.problems.iter().map(ToString::to_string)),
         Ok((config, warnings)) => {
             for warning in warnings {
                 tell(&format!("warning: {warning}"));
             }
-            let fitted = Host::look(&config).and_then(|host| match config.has_broker_role() {
-                true => Ok(host.fit(&config)?.warning),
-                false => Ok(None),
-            });
-            match fitted {
-                Ok(Some(warning)) => tell(&format!("warning: {warning}")),
+            match check_host(&config) {
+                Ok(chosen) => io_backend = chosen,
                 Err(Failure::Told { message, .. }) => problems.push(message),
                 _ => {}
             }
@@ -134,10 +138,39 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
         }
     }
     let Some(last) = problems.pop() else {
+        if let Some(backend) = io_backend {
+            tell(&format!("the I/O backend is {backend}"));
+        }
         return print_line("the configuration is valid");
     };
     problems.iter().for_each(|it| tell(it));
     Err(Failure::usage(last))
+}
+
+/// Prints the warnings that depend on the host. Returns the backend, which a dedicated controller does not have.
+fn check_host(config: &BrokerConfig) -> Result<Option<IoBackend>, Failure> {
+    let host = Host::look(config)?;
+    if !config.has_broker_role() {
+        return Ok(None);
+    }
+    let fitted = host.fit(config)?;
+    let choice = choose_backend(&fitted)?;
+    let forwarded = config
+        .client_listeners()
+        .into_iter()
+        .map(|it| it.forwarding_notice());
+    for warning in forwarded
+        .chain([fitted.warning, choice.warning()])
+        .flatten()
+    {
+        tell(&format!("warning: {warning}"));
+    }
+    Ok(Some(choice.backend))
+}
+
+fn choose_backend(fitted: &Fitted) -> Result<backend::Choice, Failure> {
+    backend::choose(fitted.config.io_backend(), fitted.shards.len())
+        .map_err(|error| Failure::run(format!("{error}; or set {IO_BACKEND}=auto to run on epoll")))
 }
 
 fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
@@ -147,16 +180,20 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
     }
     let fitted = host.fit(config)?;
     if fitted.config.unpinned_shards().is_some() {
-        confine_to(&host.cores)?;
+        features::confine_to(&host.cores).map_err(Failure::run)?;
     }
     logging::start_thread().map_err(Failure::run)?;
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), fitted.shards.len());
     blocks::allow_advised_huge_pages();
-    memlock::plan(fitted.shards.len());
-    probe::probe_io_uring().map_err(Failure::run)?;
-    let ended = Node::open(fitted.config.clone(), fitted.shards.clone()).and_then(|node| {
+    let choice = choose_backend(&fitted)?;
+    let config = fitted.config.with_io_backend(choice.backend);
+    let ended = Node::open(config, fitted.shards.clone()).and_then(|node| {
         let Some(node) = node else { return Ok(()) };
         log_sizing(&host, &fitted);
+        match choice.warning() {
+            Some(warning) => warn!("{warning}"),
+            None => info!("using the {} I/O backend", choice.backend),
+        }
         node.run(open_files)
     });
     ended.map_err(node_failure)
@@ -164,7 +201,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
 
 /// It has no shards, so it needs neither io_uring nor their memory.
 fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
-    confine_to(&host.cores)?;
+    features::confine_to(&host.cores).map_err(Failure::run)?;
     logging::start_thread().map_err(Failure::run)?;
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), 1);
     let Some(node) = Node::open(config.clone(), Vec::new()).map_err(node_failure)? else {
@@ -206,13 +243,6 @@ fn warn_of_volatile_dirs(host: &Host) {
     }
 }
 
-/// Threads that start later inherit the cores.
-fn confine_to(cores: &[usize]) -> Result<(), Failure> {
-    let mut set = CpuSet::new();
-    cores.iter().for_each(|core| set.set(*core));
-    sched_setaffinity(None, &set).map_err(Failure::run)
-}
-
 /// A closed terminal sends SIGHUP, and so do tools that ask a daemon to reload.
 fn ignore_hangup() -> Result<(), Failure> {
     let handled = signal_hook::flag::register(signal_hook::consts::SIGHUP, Arc::default());
@@ -250,9 +280,7 @@ fn end_with_first_panic() {
 
 /// The cores that a broker with this configuration runs on, ascending.
 pub(super) fn cores_of(config: &BrokerConfig) -> Result<Vec<usize>, Failure> {
-    let available = core_affinity::get_core_ids().unwrap_or_default();
-    let available: Vec<usize> = available.into_iter().map(|core| core.id).collect();
-    let cores = config.cores.resolve(&available);
+    let cores = config.cores.resolve(&features::allowed_cores());
     cores.map_err(|error| Failure::usage(format!("`ringmain.cores`: {error}")))
 }
 

@@ -34,7 +34,7 @@ use super::sizing::Host;
 use crate::base::compact::SortCompact;
 use crate::cluster::quorum::is_single_node;
 use crate::config::{BrokerConfig, Overrides};
-use crate::io::probe;
+use crate::io::backend;
 use crate::node::check_apart;
 use check::{Directory, Plan};
 use finding::{Finding, Level};
@@ -195,9 +195,9 @@ impl BrokerArgs {
         let fitted = host.fit(&config)?;
         Ok(Plan {
             host,
-            shards: fitted.shards,
             directories,
-            io_uring: probe::check_ring(),
+            io_uring: backend::probe_for(fitted.shards.len()),
+            shards: fitted.shards,
             config: fitted.config,
             configured: config.settings.static_entries,
         })

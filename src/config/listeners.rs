@@ -1,5 +1,7 @@
 //! Named listeners: `listeners`, matched with `advertised.listeners` and `listener.security.protocol.map`.
 
+use std::net::{IpAddr, Ipv4Addr};
+
 use super::cluster::{
     ControllerListener, has_broker_role, has_controller_role, inter_broker_listener,
 };
@@ -27,6 +29,26 @@ impl ClientListener {
         let Endpoint { host, port } = self.advertised.as_ref().unwrap_or(&self.bind).clone();
         let port = if port == 0 { bound_port } else { port };
         Endpoint { host, port }
+    }
+
+    /// Says that clients are sent to an address on which it does not listen, as far as that shows without a DNS lookup.
+    pub fn forwarding_notice(&self) -> Option<String> {
+        let (name, bind, advertised) = (&self.name, &self.bind, self.advertised.as_ref()?);
+        let address_of = |it: &Endpoint| match it.host.eq_ignore_ascii_case("localhost") {
+            true => Some(IpAddr::from(Ipv4Addr::LOCALHOST)),
+            false => it.host.parse().ok(),
+        };
+        let is_other_host = !bind.is_wildcard()
+            && address_of(bind).is_some_and(|own| {
+                address_of(advertised).map_or(own.is_loopback(), |it| it != own)
+            });
+        let is_other_port = ![0, bind.port].contains(&advertised.port);
+        (is_other_host || is_other_port).then(|| {
+            format!(
+                "the listener {name} is advertised as {advertised}, but listens only on {bind}; unless a proxy or a \
+                 published port leads there, change `{LISTENERS}` or `{ADVERTISED}`"
+            )
+        })
     }
 }
 

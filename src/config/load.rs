@@ -4,6 +4,7 @@
 
 mod files;
 mod images;
+mod jaas_file;
 mod security;
 #[cfg(test)]
 mod security_tests;
@@ -90,9 +91,14 @@ impl BrokerConfig {
             loading.read_assignment(assignment);
         }
         loading.resolve_placeholders(&extra.environment);
-        if extra.reads_environment && overrides.listen.is_none() {
-            loading.apply_container_listeners();
-            loading.advertise_host_name(&extra.environment);
+        if overrides.listen.is_none() {
+            if extra.reads_environment {
+                loading.apply_container_listeners();
+            }
+            loading.advertise_host_name(&variables::host_name(extra));
+        }
+        if extra.reads_environment {
+            loading.read_jaas_file(&extra.environment);
         }
         loading.finish(overrides, is_single_node)
     }
@@ -356,7 +362,7 @@ impl Loading {
         is_single_node: impl Fn(&Path) -> bool,
     ) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
         self.apply_command_line(&overrides);
-        self.refuse_zookeeper_cluster();
+        self.check_zookeeper();
         self.keep_single_node_alone(&overrides, is_single_node);
         // A directory from the command line is one path, commas and all.
         if overrides.data_dir.is_some() {
@@ -378,6 +384,9 @@ impl Loading {
                 }
                 self.warn_of_cluster_settings(&config);
                 self.warn_of_security_settings(&config);
+                for topic in config.initial_topics() {
+                    self.warn_of(super::initial_topics::KEY, topic.err());
+                }
                 let interval = config.settings.static_entries.get(flush::BROKER_KEY);
                 let warning = interval.and_then(|it| flush::warning(flush::BROKER_KEY, it));
                 self.warn_of(flush::BROKER_KEY, warning);

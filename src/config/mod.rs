@@ -28,6 +28,9 @@ mod file;
 pub(crate) mod flush;
 pub(crate) mod group_overrides;
 mod groups;
+pub(crate) mod initial_topics;
+pub(crate) mod io;
+pub(crate) mod jaas;
 pub(crate) mod java_regex;
 pub mod layers;
 mod listener_keys;
@@ -53,6 +56,7 @@ mod transactions;
 pub(crate) mod units;
 pub mod validator;
 pub mod value;
+pub(crate) mod zookeeper;
 
 #[cfg(test)]
 mod tests;

@@ -53,6 +53,13 @@ impl BrokerConfig {
             .map(Duration::from_millis)
     }
 
+    pub(crate) fn shutdown_timeout(&self) -> Option<Duration> {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        Some(reader.unsigned("ringmain.shutdown.timeout.ms"))
+            .filter(|ms| *ms > 0)
+            .map(Duration::from_millis)
+    }
+
     pub(crate) fn console(&self) -> ConsoleConfig {
         let reader = Reader(|name: &str| self.settings.value(name));
         let hosts = reader.list("ringmain.console.allowed.hosts");

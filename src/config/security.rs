@@ -10,6 +10,7 @@ use crate::base::compact::CollectCompact;
 
 pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
 pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 pub(crate) const OAUTH_MODULE: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 
@@ -18,7 +19,15 @@ pub(super) fn jaas_entry<'a>(
     module: &str,
     options: impl Iterator<Item = (String, &'a str)>,
 ) -> String {
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
+    let quoted = |text: &str| {
+        format!(
+            "\"{}\"",
+            text.replace('\\', r"\\")
+                .replace('"', "\\\"")
+                .replace('\n', r"\n")
+                .replace('\r', r"\r")
+        )
+    };
     let options = options.map(|(name, value)| format!(" {}={}", quoted(&name), quoted(value)));
     format!("{module} required{};", options.collect::<String>())
 }

@@ -10,13 +10,14 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::disk::Space;
+use super::features::FALLOCATE;
 use crate::base::sync::lock;
 
 /// The file's size is a multiple of this.
@@ -69,8 +70,16 @@ impl Ballast {
                 })
             });
         let Some(need) = need else { return Ok(()) };
-        self.resize(|held_bytes, space| adjusted(held_bytes, space, need))
-            .map(drop)
+        // Writing it out must not hold the disk's helper thread for long.
+        let growth_max = if FALLOCATE.was_refused() {
+            BASE_BYTES_MAX
+        } else {
+            u64::MAX
+        };
+        self.resize(|held_bytes, space| {
+            adjusted(held_bytes, space, need).min(held_bytes.saturating_add(growth_max))
+        })
+        .map(drop)
     }
 
     /// For a deletion that has found no space. False if only the least that a startup needs is left.
@@ -112,18 +121,28 @@ impl Ballast {
         if size_bytes < held_bytes {
             // ext4 reuses freed blocks only after a commit of its journal.
             file.sync_all()?;
-        } else if let Err(errno) = fallocate(
-            &file,
-            FallocateFlags::empty(),
-            held_bytes,
-            size_bytes - held_bytes,
-        ) {
+        } else if let Err(error) = reserve(&file, held_bytes, size_bytes) {
             // It may have got a part.
             file.set_len(held_bytes)?;
-            return Err(errno.into());
+            return Err(error);
         }
         Ok(true)
     }
+}
+
+/// Takes the space between two positions, which are whole steps.
+fn reserve(file: &File, start: u64, end: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), start, end - start).map_err(io::Error::from) {
+        Err(error) if FALLOCATE.is_refusal(&error) => {}
+        allocated => return allocated,
+    }
+    // Zeros would take no space on a file system that compresses.
+    let mut step = vec![0_u8; STEP_BYTES as usize];
+    rand::fill(&mut step[..]);
+    for position in (start..end).step_by(step.len()) {
+        file.write_all_at(&step, position)?;
+    }
+    file.sync_data()
 }
 
 fn whole_steps(bytes: u64) -> u64 {

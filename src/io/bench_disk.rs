@@ -2,11 +2,12 @@
 //! several sizes and depths, a write and a flush one at a time. For `ringmain bench disk`.
 //! [`sweep`] searches for the best rates.
 //!
-//! A bare ring and nothing else: what is found are the device's limits, not ours.
+//! A bare ring, or without io_uring a thread for each call in flight: what is found are the device's limits, not ours.
 #![allow(unsafe_code)]
 
 mod compat;
 mod memory;
+mod queue;
 pub(crate) mod sweep;
 
 use std::fs::{self, File};
@@ -18,13 +19,14 @@ use std::time::{Duration, Instant};
 
 use core_affinity::CoreId;
 use hdrhistogram::Histogram;
-use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{IoUring, opcode, squeue};
 
+use super::features::is_unsupported;
+use super::ring::Call;
 use crate::base::limits::DISK_BLOCK_BYTES;
 #[allow(deprecated)]
 pub use compat::{DiskBenchError, measure};
 use memory::{Block, Memory};
+use queue::Queue;
 
 /// How the whole file is written and read: what devices do best.
 pub const WHOLE_FILE: Pieces = Pieces {
@@ -156,7 +158,7 @@ fn run_steps(
     };
     let no_flags = rustix::fs::FallocateFlags::empty();
     match rustix::fs::fallocate(&device.file, no_flags, 0, file_bytes) {
-        Err(rustix::io::Errno::OPNOTSUPP) => device.file.set_len(file_bytes)?,
+        Err(errno) if is_unsupported(errno) => device.file.set_len(file_bytes)?,
         other => other?,
     }
     let all_pieces = plan.pieces.iter().chain([&WHOLE_FILE]);
@@ -226,10 +228,10 @@ struct Span {
     ends_with_flush: bool,
 }
 
-/// A file open for direct I/O, and a ring.
+/// A file open for direct I/O, and a queue.
 struct Device {
     // Dropped before the file and before any memory that an operation names: nothing is in flight then.
-    ring: IoUring,
+    queue: Queue,
     file: File,
     /// The last value that made a block unique.
     stamp: u64,
@@ -263,7 +265,7 @@ fn create_and_unlink(dir: &Path) -> io::Result<File> {
 impl Device {
     fn new(file: &File) -> io::Result<Self> {
         Ok(Self {
-            ring: IoUring::new(DEPTH_MAX as u32)?,
+            queue: Queue::new()?,
             file: file.try_clone()?,
             stamp: rand::random(),
         })
@@ -299,21 +301,20 @@ impl Device {
                 && let Some(lane) = free.pop()
             {
                 let position = (first + next) % pieces_in_file * piece_bytes as u64;
-                let entry = self.access(span.access, buffers[lane], position);
+                let call = self.access(span.access, buffers[lane], position);
                 // SAFETY: the buffer is neither touched nor freed before its completion.
-                unsafe { self.push(&entry.user_data(lane as u64)) };
+                unsafe { self.queue.push(lane, call) };
                 next += 1;
             }
             if free.len() == buffers.len() {
                 break;
             }
-            self.wait();
-            for completion in self.ring.completion() {
-                free.push(completion.user_data() as usize);
-                if let Err(error) = check(completion.result(), piece_bytes) {
+            self.queue.wait(|lane, result| {
+                free.push(lane);
+                if let Err(error) = check(result, piece_bytes) {
                     failure = Some(error);
                 }
-            }
+            });
         }
         if let Some(error) = failure {
             return Err(error);
@@ -340,10 +341,10 @@ impl Device {
         let mut position = 0;
         let began = Instant::now();
         while latency.is_empty() || began.elapsed() < time {
-            let entry = self.access(Access::Write, buffer, position);
+            let call = self.access(Access::Write, buffer, position);
             let start = Instant::now();
             // SAFETY: the buffer lives until the completion, for which this waits.
-            check(unsafe { self.run(&entry) }, write_bytes)?;
+            check(unsafe { self.run(call) }, write_bytes)?;
             self.flush()?;
             let nanoseconds = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
             latency.saturating_record(nanoseconds);
@@ -357,14 +358,12 @@ impl Device {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let entry = opcode::Fsync::new(Fd(self.file.as_raw_fd()))
-            .flags(FsyncFlags::DATASYNC)
-            .build();
-        // SAFETY: the entry names no memory.
-        check(unsafe { self.run(&entry) }, 0)
+        let call = Call::SyncData(self.file.as_raw_fd());
+        // SAFETY: the call names no memory.
+        check(unsafe { self.run(call) }, 0)
     }
 
-    fn access(&mut self, access: Access, buffer: &mut [Block], position: u64) -> squeue::Entry {
+    fn access(&mut self, access: Access, buffer: &mut [Block], position: u64) -> Call {
         if access != Access::Read {
             // No two blocks are equal, so that deduplication saves nothing.
             for block in &mut *buffer {
@@ -372,48 +371,40 @@ impl Device {
                 block.0[..8].copy_from_slice(&self.stamp.to_le_bytes());
             }
         }
-        let fd = Fd(self.file.as_raw_fd());
+        let fd = self.file.as_raw_fd();
         let len = (buffer.len() * DISK_BLOCK_BYTES) as u32;
-        let start = buffer.as_mut_ptr().cast();
+        let start: *mut u8 = buffer.as_mut_ptr().cast();
         match access {
-            Access::Read => opcode::Read::new(fd, start, len).offset(position).build(),
-            Access::Write | Access::DurableWrite => {
-                opcode::Write::new(fd, start, len).offset(position).build()
-            }
+            Access::Read => Call::Read {
+                fd,
+                start,
+                len,
+                position,
+            },
+            Access::Write | Access::DurableWrite => Call::Write {
+                fd,
+                start,
+                len,
+                position,
+                is_durable: false,
+            },
         }
     }
 
     /// Carries out one operation, with none other in flight.
     ///
     /// # Safety
-    /// The memory that the entry names lives until this returns.
-    unsafe fn run(&mut self, entry: &squeue::Entry) -> i32 {
+    /// The memory that the call names lives until this returns.
+    unsafe fn run(&mut self, call: Call) -> i32 {
         // SAFETY: the caller's promise.
-        unsafe { self.push(entry) };
+        unsafe { self.queue.push(0, call) };
+        let mut result = None;
         loop {
-            self.wait();
-            if let Some(completion) = self.ring.completion().next() {
-                return completion.result();
+            self.queue.wait(|_, it| result = Some(it));
+            if let Some(result) = result {
+                return result;
             }
         }
-    }
-
-    /// Hands over what was pushed and waits for a completion. The kernel refuses only for want of
-    /// memory, which passes.
-    fn wait(&self) {
-        while let Err(error) = self.ring.submit_and_wait(1) {
-            if error.kind() != io::ErrorKind::Interrupted {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        }
-    }
-
-    /// # Safety
-    /// The memory that the entry names lives until its completion.
-    unsafe fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: the caller's promise.
-        let pushed = unsafe { self.ring.submission().push(entry) };
-        assert!(pushed.is_ok(), "no more is in flight than the queue holds");
     }
 }
 

@@ -286,7 +286,8 @@ impl Memory {
 }
 
 /// Blocks of the heap; their contents are arbitrary.
-struct HeapBlocks {
+#[derive(Debug)]
+pub(super) struct HeapBlocks {
     start: NonNull<u8>,
     layout: Layout,
 }
@@ -298,13 +299,24 @@ unsafe impl Sync for HeapBlocks {}
 
 impl HeapBlocks {
     /// At least one.
-    fn new(count: usize) -> Self {
+    pub fn new(count: usize) -> Self {
         let layout = Layout::array::<Block>(count.max(1))
             .unwrap_or_else(|_| panic!("{count} blocks are more than memory can be"));
         // SAFETY: the layout is of one block at least.
         let start = unsafe { alloc(layout) };
         let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout));
         Self { start, layout }
+    }
+
+    /// Its owner reads only what it, or the kernel, has written.
+    pub fn bytes(&self) -> &[u8] {
+        // SAFETY: the blocks are its own.
+        unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.layout.size()) }
+    }
+
+    pub fn bytes_mut(&mut self) -> &mut [u8] {
+        // SAFETY: as above, and the borrow is exclusive.
+        unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.layout.size()) }
     }
 }
 

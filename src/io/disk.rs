@@ -198,7 +198,7 @@ pub trait DiskFile: 'static {
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Self::Bytes>;
     /// Resolves when all writes that completed before the call, and the size, are on stable media.
     async fn sync_data(&self) -> io::Result<()>;
-    /// Reserves space and extends the size to `len` bytes; never shortens.
+    /// Reserves space and extends the size to `len` bytes; never shortens. May be [`io::ErrorKind::Unsupported`].
     async fn preallocate(&self, len: u64) -> io::Result<()>;
     /// Sets the size.
     async fn truncate(&self, len: u64) -> io::Result<()>;

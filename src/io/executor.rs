@@ -1,6 +1,6 @@
 //! The executor of one core: the only door to the runtime, so that it stays replaceable.
 //!
-//! One executor is one thread, pinned to one core, with its own io_uring. Its settings are fixed
+//! One executor is one thread, pinned to one core, with its own ring: glommio's on io_uring, or else [epoll]'s. Its settings are fixed
 //! by measurement and each is explained at its constant. Every executor carries a
 //! [heartbeat](HeartbeatPace): it bounds how long a runtime that parks although tasks are
 //! runnable can stay parked, and shows how late timers fire. A [thread beside them](watchdog) wakes
@@ -8,8 +8,9 @@
 //!
 //! Executors are made once per process: each life of one leaks an eventfd.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -17,16 +18,19 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use glommio::{BuilderErrorKind, GlommioError, Latency, LocalExecutorBuilder, Placement, Shares};
 use rustix::time::{ClockId, clock_gettime};
 
+use threads::ExecutorThread;
 use times::TimeAccount;
 use watchdog::{OnStall, Pulse};
 
-use super::memlock;
+use super::backend;
+use crate::config::io::IoBackend;
 use crate::observability::ExecutorUsage;
 
+mod epoll;
 mod running;
+mod threads;
 mod timers;
 mod times;
 mod watchdog;
@@ -44,14 +48,6 @@ pub mod tests;
 /// own 100 ms would make a message to a busy core wait that long; 1 ms makes the early park that
 /// the heartbeat repairs more likely.
 const PREEMPT_PERIOD: Duration = Duration::from_millis(10);
-
-/// The same for the first task of an executor, which has it watched: until that has run once, nothing
-/// would end an early park. Only a thread that is kept from its core for so long between two
-/// instructions could meet one.
-const FIRST_PREEMPT_PERIOD: Duration = Duration::from_secs(10);
-
-/// How long the runtime polls before it parks; each of its parks costs several system calls.
-const SPIN_BEFORE_PARK: Duration = Duration::from_micros(10);
 
 /// What an executor needs to be told.
 #[derive(Default)]
@@ -106,7 +102,8 @@ pub enum ExecutorError {
 /// A running executor.
 pub struct ExecutorHandle<T: Send + 'static> {
     name: String,
-    thread: glommio::ExecutorJoinHandle<Result<T, ExecutorError>>,
+    thread: ExecutorThread,
+    output: flume::Receiver<Result<T, ExecutorError>>,
 }
 
 impl<T: Send + 'static> ExecutorHandle<T> {
@@ -116,26 +113,10 @@ impl<T: Send + 'static> ExecutorHandle<T> {
     /// The executor could not start (too little lockable memory shows only here), or one of its
     /// tasks panicked.
     pub fn join(self) -> Result<T, ExecutorError> {
-        let name = self.name;
-        match self.thread.join() {
-            Ok(output) => output,
-            Err(GlommioError::BuilderError(BuilderErrorKind::ThreadPanic(payload))) => {
-                let reason = payload
-                    .downcast_ref::<&str>()
-                    .map(|text| (*text).to_owned())
-                    .or_else(|| payload.downcast_ref::<String>().cloned())
-                    .unwrap_or_else(|| "no message".to_owned());
-                Err(ExecutorError::Panicked { name, reason })
-            }
-            Err(GlommioError::IoError(error)) if error.kind() == io::ErrorKind::OutOfMemory => {
-                let reason = memlock::shortage();
-                Err(ExecutorError::Failed { name, reason })
-            }
-            Err(error) => Err(ExecutorError::Failed {
-                name,
-                reason: error.to_string(),
-            }),
-        }
+        self.thread.join(&self.name)?;
+        self.output
+            .try_recv()
+            .expect("an executor that did not fail ran its future to the end")
     }
 }
 
@@ -168,11 +149,19 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    spawn_with(settings, is_pinned, PREEMPT_PERIOD, true, make)
+    spawn_with(
+        settings,
+        backend::current(),
+        is_pinned,
+        PREEMPT_PERIOD,
+        true,
+        make,
+    )
 }
 
 fn spawn_with<G, F, T>(
     settings: ExecutorSettings,
+    backend: IoBackend,
     is_pinned: bool,
     preempt_period: Duration,
     with_heartbeat: bool,
@@ -184,13 +173,21 @@ where
     T: Send + 'static,
 {
     let make = Box::new(move || -> LocalFuture<T> { Box::pin(named(make())) });
-    spawn_boxed(settings, is_pinned, preempt_period, with_heartbeat, make)
+    spawn_boxed(
+        settings,
+        backend,
+        is_pinned,
+        preempt_period,
+        with_heartbeat,
+        make,
+    )
 }
 
 type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 fn spawn_boxed<T: Send + 'static>(
     settings: ExecutorSettings,
+    backend: IoBackend,
     is_pinned: bool,
     preempt_period: Duration,
     with_heartbeat: bool,
@@ -204,68 +201,42 @@ fn spawn_boxed<T: Send + 'static>(
         on_heartbeat,
         on_stall,
     } = settings;
-    let name_inside = name.clone();
     watchdog::start();
-    let placement = if is_pinned {
-        Placement::Fixed(core)
-    } else {
-        Placement::Unbound
-    };
-    let (starting, started) = flume::bounded::<()>(0);
-    let thread = LocalExecutorBuilder::new(placement)
-        .name(&name)
-        .io_memory(memlock::RUNTIME_BUFFER_BYTES)
-        .ring_depth(memlock::RUNTIME_RING_ENTRIES as usize)
-        .preempt_timer(FIRST_PREEMPT_PERIOD)
-        .spin_before_park(SPIN_BEFORE_PARK)
-        .spawn(move || async move {
-            if memlock::may_charge_rings() {
-                memlock::unregister_runtime_buffers();
+    let (sender, output) = flume::bounded(1);
+    let main = Box::new(move |first_task| -> LocalFuture<()> {
+        POLLING_TIME.set(poll);
+        let pulse = with_heartbeat.then(|| Pulse::new(first_task, on_stall));
+        let work = async move {
+            let on_heartbeat = Rc::new(RefCell::new(on_heartbeat));
+            if let Some(pulse) = pulse {
+                // It beats until the executor is gone: even its last step may park early.
+                spawn_local(beat(pulse, Rc::clone(&on_heartbeat))).detach();
             }
-            drop(starting);
-            POLLING_TIME.set(poll);
-            let mut pulse = None;
-            if with_heartbeat {
-                let this_task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-                pulse = Some(Pulse::new(this_task, on_stall));
+            if let Some(path) = first_file {
+                super::real_disk::check_direct_io(&path)
+                    .map_err(|source| ExecutorError::FirstFile { path, source })?;
             }
-            // Tasks inherit the queue of the task that starts them.
-            let queue = glommio::executor().create_task_queue(
-                Shares::default(),
-                Latency::Matters(preempt_period),
-                "work",
-            );
-            let work = async move {
-                let on_heartbeat = Rc::new(RefCell::new(on_heartbeat));
-                if let Some(pulse) = pulse {
-                    // It beats until the executor is gone: even its last step may park early.
-                    spawn_local(beat(pulse, Rc::clone(&on_heartbeat))).detach();
-                }
-                if let Some(path) = first_file {
-                    super::real_disk::check_direct_io(&path)
-                        .map_err(|source| ExecutorError::FirstFile { path, source })?;
-                }
-                let output = make().await;
-                super::ring::end().await;
-                on_heartbeat.take();
-                Ok(output)
-            };
-            match glommio::spawn_local_into(work, queue) {
-                Ok(work) => work.await,
-                Err(error) => Err(ExecutorError::Failed {
-                    name: name_inside,
-                    reason: error.to_string(),
-                }),
-            }
-        })
-        .map_err(|error| ExecutorError::Spawn {
-            name: name.clone(),
-            core,
-            reason: error.to_string(),
-        })?;
-    // One at a time, so that only one has its buffers locked.
-    let _ = started.recv();
-    Ok(ExecutorHandle { name, thread })
+            let output = make().await;
+            super::ring::end().await;
+            on_heartbeat.take();
+            Ok(output)
+        };
+        Box::pin(async move { drop(sender.send(work.await)) })
+    });
+    match ExecutorThread::start(
+        backend,
+        &name,
+        is_pinned.then_some(core),
+        preempt_period,
+        main,
+    ) {
+        Ok(thread) => Ok(ExecutorHandle {
+            name,
+            thread,
+            output,
+        }),
+        Err(reason) => Err(ExecutorError::Spawn { name, core, reason }),
+    }
 }
 
 // --- heartbeat -------------------------------------------------------------------------------
@@ -326,23 +297,44 @@ impl HeartbeatPace {
     }
 }
 
+/// What the runtime has counted since it was last asked. The times include waits in the ring.
+struct RuntimeStats {
+    /// In tasks.
+    busy: Duration,
+    /// In tasks and between them.
+    active: Duration,
+    task_runs: u64,
+}
+
+/// Unless `needs_times`, part of the time may be left for the next call.
+async fn take_runtime_stats(needs_times: bool) -> RuntimeStats {
+    if let Some(scheduler) = epoll::current() {
+        return scheduler.take_stats();
+    }
+    if needs_times {
+        // The runtime adds its times up only between two runs of the tasks. A shorter timer may not wait for that.
+        by_runtime(glommio::timer::sleep(Duration::from_micros(50))).await;
+    }
+    let stats = glommio::executor().executor_stats();
+    RuntimeStats {
+        busy: stats.executor_runtime(),
+        active: stats.total_runtime(),
+        task_runs: stats.tasks_executed(),
+    }
+}
+
 async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
     let mut now = Instant::now();
     let mut pace = HeartbeatPace::new(now);
     let mut time = TimeAccount::new();
     loop {
         let is_account_due = time.is_due();
-        if is_account_due {
-            // The runtime adds its times up only between two runs of the tasks. A shorter timer may not wait for that.
-            by_runtime(glommio::timer::sleep(Duration::from_micros(50))).await;
-        }
-        // The runtime counts anew from each of these calls.
-        let stats = glommio::executor().executor_stats();
-        time.add(stats.executor_runtime(), stats.total_runtime());
+        let stats = take_runtime_stats(is_account_due).await;
+        time.add(stats.busy, stats.active);
         if is_account_due {
             time.update(super::ring::waited());
         }
-        let period = pace.next_period(now, stats.tasks_executed());
+        let period = pace.next_period(now, stats.task_runs);
         timers::sleep_even_if_parked(now + period).await;
         pulse.beat();
         let woken = Instant::now();
@@ -366,17 +358,28 @@ async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
 
 /// A task of this executor. Awaiting gives its output; dropping it ends it.
 #[must_use = "a dropped task ends; call `detach` to let it run"]
-pub struct Task<T>(glommio::Task<T>);
+pub struct Task<T>(RuntimeTask<T>);
+
+enum RuntimeTask<T> {
+    Glommio(glommio::Task<T>),
+    Epoll(async_task::Task<T>),
+}
 
 impl<T: 'static> Task<T> {
     /// Lets it run on its own until it ends or the executor does.
     pub fn detach(self) {
-        drop(self.0.detach());
+        match self.0 {
+            RuntimeTask::Glommio(task) => drop(task.detach()),
+            RuntimeTask::Epoll(task) => task.detach(),
+        }
     }
 
     /// Ends the task and resolves when it has stopped; its output, if it had just finished.
     pub async fn cancel(self) -> Option<T> {
-        self.0.cancel().await
+        match self.0 {
+            RuntimeTask::Glommio(task) => task.cancel().await,
+            RuntimeTask::Epoll(task) => task.cancel().await,
+        }
     }
 }
 
@@ -384,7 +387,10 @@ impl<T> Future for Task<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        Pin::new(&mut self.0).poll(context)
+        match &mut self.0 {
+            RuntimeTask::Glommio(task) => Pin::new(task).poll(context),
+            RuntimeTask::Epoll(task) => Pin::new(task).poll(context),
+        }
     }
 }
 
@@ -392,19 +398,46 @@ impl<T> Future for Task<T> {
 /// run before this returns: hold no borrow that it takes, too.
 pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     // Boxed, so that the runtime's code for a task is compiled once for each output type.
-    let future: LocalFuture<T> = Box::pin(named(future));
-    Task(glommio::spawn_local(future))
+    spawn_task(Box::pin(named(future)))
+}
+
+fn spawn_task<T: 'static>(future: LocalFuture<T>) -> Task<T> {
+    Task(match epoll::current() {
+        Some(scheduler) => RuntimeTask::Epoll(scheduler.spawn(future)),
+        None => RuntimeTask::Glommio(glommio::spawn_local(future)),
+    })
 }
 
 /// [`spawn_local`] with one allocation less, for tasks that start with each request. Each use compiles the runtime's
 /// code for a task again.
 pub(crate) fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    Task(glommio::spawn_local(named(future)))
+    match is_glommio() {
+        true => Task(RuntimeTask::Glommio(glommio::spawn_local(named(future)))),
+        false => spawn_local(future),
+    }
 }
 
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    by_runtime(glommio::executor().spawn_blocking(work)).await
+    let output = run_boxed(Box::new(move || Box::new(work()))).await;
+    *output.downcast().expect("the output of this work")
+}
+
+async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
+    if is_glommio() {
+        return by_runtime(glommio::executor().spawn_blocking(work)).await;
+    }
+    let (sender, output) = flume::bounded(1);
+    epoll::run_blocking(Box::new(move || drop(sender.send(work()))));
+    output
+        .recv_async()
+        .await
+        .expect("the helper thread panicked")
+}
+
+/// False on an executor of the epoll backend.
+pub(super) fn is_glommio() -> bool {
+    epoll::current().is_none()
 }
 
 thread_local! {
@@ -444,7 +477,12 @@ pub(super) fn uses_runtime() -> bool {
 /// Lets others run if this task has had its share of time. Long loops call it once an extent or
 /// batch: a task whose I/O is always ready never yields by itself.
 pub async fn yield_if_needed() {
-    glommio::yield_if_needed().await;
+    let is_preempted = epoll::current().map(|it| it.take_preemption());
+    match is_preempted {
+        Some(true) => yield_now().await,
+        Some(false) => {}
+        None => glommio::yield_if_needed().await,
+    }
 }
 
 /// Lets all runnable tasks run and the ring have its turn, whatever this task's share of time: those
@@ -459,6 +497,9 @@ pub async fn yield_to_ring() {
 /// Lets the runtime look at its own rings, timers and messages of other threads, which it does when no
 /// task can run.
 pub(super) async fn yield_to_runtime() {
+    if !is_glommio() {
+        return yield_now().await;
+    }
     // Only a task that sleeps lets the runtime get as far.
     glommio::timer::sleep(Duration::from_micros(1)).await;
 }

@@ -4,9 +4,12 @@
 use std::io;
 use std::sync::OnceLock;
 
+use io_uring::IoUring;
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use rustix::param::page_size;
 
 use super::probe::MEMLOCK_BYTES_MIN;
+use super::ring::uring;
 
 /// Entries of each of glommio's rings. They carry only timers and wakeups; this many fit a 4 KiB page.
 pub(super) const RUNTIME_RING_ENTRIES: u32 = 64;
@@ -36,7 +39,7 @@ pub(super) struct RingSize {
 }
 
 impl RingSize {
-    const fn new(submissions: u32, completions: u32) -> Self {
+    pub const fn new(submissions: u32, completions: u32) -> Self {
         Self {
             submissions,
             completions,
@@ -76,13 +79,54 @@ pub(crate) fn needed_bytes(executors: usize) -> u64 {
 }
 
 /// Sizes the rings of so many executors to the limit, which it raises as far as allowed. Only the first call counts.
-pub(crate) fn plan(executors: usize) {
+pub(super) fn plan(executors: usize) {
     let size = choose(
         executors,
         super::probe::raise_memlock_limit(),
         page_size() as u64,
     );
     let _ = PLANNED.set((executors, size));
+}
+
+pub(super) fn planned_executors() -> usize {
+    PLANNED.get().map_or(1, |(executors, _)| *executors).max(1)
+}
+
+/// Fails unless the planned rings fit beside what the user's other processes have locked. `probe` has no buffers.
+#[allow(unsafe_code)]
+pub(super) fn check_room(probe: &IoUring) -> io::Result<()> {
+    if rustix::process::getrlimit(rustix::process::Resource::Memlock)
+        .current
+        .is_none()
+    {
+        return Ok(());
+    }
+    // Buffers are charged to the same limit as rings, but are released at once.
+    let page_bytes = page_size() as u64;
+    let bytes = total_bytes(planned_executors(), ring_size(), page_bytes);
+    let access = ProtFlags::READ | ProtFlags::WRITE;
+    // SAFETY: a new mapping. A shared one merges with no other, and so lies in no huge page, which would count as a whole.
+    let page = unsafe { mmap_anonymous(std::ptr::null_mut(), 1, access, MapFlags::SHARED)? };
+    let buffer = libc::iovec {
+        iov_base: page,
+        iov_len: 1,
+    };
+    // Each counts for a page, although all are the same one.
+    let buffers = vec![buffer; bytes.div_ceil(page_bytes) as usize];
+    // SAFETY: no operation uses the buffers, and nothing else the mapping.
+    let (registered, _) = unsafe {
+        (
+            probe.submitter().register_buffers(&buffers),
+            munmap(page, 1),
+        )
+    };
+    if registered.is_ok() {
+        return probe.submitter().unregister_buffers();
+    }
+    // If as many bytes of rings fit, this kernel does not charge them.
+    let [size, ..] = RING_SIZES;
+    let rings = (0..bytes.div_ceil(size.locked_bytes(page_bytes))).map(|_| uring::build(size));
+    rings.collect::<io::Result<Vec<IoUring>>>().map(drop)
 }
 
 pub(super) fn ring_size() -> RingSize {
@@ -99,7 +143,7 @@ pub(super) fn explain(error: io::Error) -> io::Error {
 
 /// What to tell the operator when a ring cannot be created for ENOMEM.
 pub(super) fn shortage() -> String {
-    let executors = PLANNED.get().map_or(1, |(executors, _)| *executors);
+    let executors = planned_executors();
     let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Memlock).current else {
         return "the kernel has no memory for an io_uring".to_owned();
     };

@@ -2,6 +2,7 @@
 //!
 //! Nothing above this module names glommio.
 
+pub(crate) mod backend;
 pub(crate) mod ballast;
 pub mod bench_disk;
 pub mod blocks;
@@ -10,6 +11,7 @@ pub(crate) mod device;
 pub mod disk;
 pub(crate) mod error;
 pub mod executor;
+pub(crate) mod features;
 pub(crate) mod link;
 pub mod local;
 pub(crate) mod memlock;
@@ -25,6 +27,7 @@ pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;
 pub mod splice;
+mod thread_pool;
 pub(crate) mod topology;
 pub(crate) mod workers;
 

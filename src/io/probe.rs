@@ -6,10 +6,14 @@ use std::io;
 use io_uring::{IoUring, Probe, opcode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::memlock::{self, RingSize};
+use super::ring::uring;
+
+mod seccomp;
 #[cfg(test)]
 mod tests;
 
-/// The oldest kernel that is supported, as (major, minor).
+/// The oldest long-term kernel that has all that the io_uring backend needs, as (major, minor). Older ones may have backports.
 pub const KERNEL_VERSION_MIN: (u32, u32) = (6, 1);
 
 /// The least lockable memory with which glommio starts, in bytes. Many executors need more.
@@ -47,7 +51,7 @@ const OPERATIONS: &[(&str, u8)] = &[
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
-    #[error("kernel {found} is too old: Linux {}.{} or newer is needed", KERNEL_VERSION_MIN.0, KERNEL_VERSION_MIN.1)]
+    #[error("the io_uring of kernel {found} is too old: Linux {}.{} or newer is needed", KERNEL_VERSION_MIN.0, KERNEL_VERSION_MIN.1)]
     KernelTooOld { found: String },
     #[error(
         "io_uring is not available in this kernel: use one built with CONFIG_IO_URING, or, in a container, a seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register (docker run --security-opt seccomp=unconfined)"
@@ -75,26 +79,24 @@ pub enum ProbeError {
     MemlockTooSmall { limit_bytes: u64 },
 }
 
-/// Checks that the executors can run here: kernel, io_uring and its operations, lockable memory
+/// Checks that the executors can run on io_uring here: its system calls, flags and operations, and lockable memory
 /// (whose soft limit is raised to the hard one where that helps).
 ///
 /// # Errors
 /// The first lack found.
 pub fn probe_io_uring() -> Result<(), ProbeError> {
-    let release = rustix::system::uname();
-    check_kernel(&release.release().to_string_lossy())?;
-    check_memlock()?;
-    check_ring()
+    // First, since the kernel may charge the probe's own ring.
+    let has_memlock = check_memlock();
+    match working_ring() {
+        Ok(ring) => has_memlock.and_then(|()| memlock::check_room(&ring).map_err(explain_setup)),
+        Err(broken @ ProbeError::IoUringBroken { .. }) => has_memlock.and(Err(broken)),
+        Err(error) => Err(error),
+    }
 }
 
-fn check_kernel(release: &str) -> Result<(), ProbeError> {
-    match parse_release(release) {
-        Some(version) if version < KERNEL_VERSION_MIN => Err(ProbeError::KernelTooOld {
-            found: release.to_owned(),
-        }),
-        // A release that does not read as a version is the builder's own: the operations decide.
-        _ => Ok(()),
-    }
+/// The I/O backend of this process's executors, for the reports of benchmarks.
+pub fn backend_name() -> &'static str {
+    super::backend::current().name()
 }
 
 /// `6.1.0-18-amd64` → (6, 1).
@@ -122,7 +124,26 @@ fn check_memlock() -> Result<(), ProbeError> {
 /// # Errors
 /// The kernel has no io_uring, does not allow it, or lacks operations.
 pub fn check_ring() -> Result<(), ProbeError> {
-    let ring = IoUring::new(8).map_err(explain_setup)?;
+    working_ring().map(drop)
+}
+
+fn working_ring() -> Result<IoUring, ProbeError> {
+    if seccomp::kills_for_io_uring() {
+        return Err(ProbeError::IoUringForbidden);
+    }
+    let ring = uring::build(RingSize::new(8, 16)).map_err(|error| match error.raw_os_error() {
+        Some(libc::EINVAL) => too_old(),
+        _ => explain_setup(error),
+    })?;
+    let features = ring.params();
+    if !(features.is_feature_nodrop()
+        && features.is_feature_ext_arg()
+        && features.is_feature_skip_cqe_on_success())
+    {
+        return Err(too_old());
+    }
+    // A filter may allow one of the three system calls and not the others.
+    ring.submit().map_err(explain_setup)?;
     let mut probe = Probe::new();
     ring.submitter()
         .register_probe(&mut probe)
@@ -133,10 +154,19 @@ pub fn check_ring() -> Result<(), ProbeError> {
         .map(|(name, _)| *name)
         .collect();
     if names.is_empty() {
-        Ok(())
+        Ok(ring)
     } else {
         Err(ProbeError::OperationsMissing { names })
     }
+}
+
+/// For a kernel that lacks a flag or a feature, whatever version it claims.
+fn too_old() -> ProbeError {
+    let found = rustix::system::uname()
+        .release()
+        .to_string_lossy()
+        .into_owned();
+    ProbeError::KernelTooOld { found }
 }
 
 fn explain_setup(source: io::Error) -> ProbeError {
@@ -154,7 +184,7 @@ fn explain_setup(source: io::Error) -> ProbeError {
             }
         }
         _ => ProbeError::IoUringBroken {
-            source: super::memlock::explain(source),
+            source: memlock::explain(source),
         },
     }
 }

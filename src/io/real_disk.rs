@@ -1,4 +1,4 @@
-//! The disk trait on the kernel: direct I/O through the executor's io_uring, and directory work on
+//! The disk trait on the kernel: direct I/O through the executor's ring, and directory work on
 //! the executor's helper thread, where it cannot stall the core. All flushes go through the ring, so that they
 //! overlap and the file system can merge them.
 //!
@@ -16,15 +16,16 @@ use rustix::fs::OFlags;
 use super::device::{self, Descriptor, Device, Kind, Ticket};
 use super::disk::{Disk, OpenMode, Space, is_gone, list_plain_files};
 use super::error::with_path;
+use super::executor;
 use super::workers::{self, Lane};
-use super::{executor, ring};
 use crate::base::TimestampMs;
-pub(crate) use file::check_direct_io;
+pub(super) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile};
 pub(super) use removed::FreeSpaceThread;
 use removed::Removed;
 pub use shared::RealShared;
 
+mod buffered;
 mod file;
 mod removed;
 mod shared;
@@ -90,7 +91,7 @@ impl RealDisk {
             true => Kind::Change,
             false => Kind::Lookup,
         };
-        let open = async |_ticket| ring::current()?.open(path, flags).await;
+        let open = async |ticket: Ticket| ticket.files()?.open(path, flags).await;
         let descriptor = device::submit(self.device(), kind, open).await?;
         Ok(Descriptor::new(descriptor, self.device.clone()))
     }
@@ -212,7 +213,7 @@ impl Disk for RealDisk {
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let synced = async {
             let dir = self.open_descriptor(path, OFlags::RDONLY).await?;
-            let sync = async |ticket: Ticket| ring::current()?.sync_all(ticket.with(dir)).await;
+            let sync = async |ticket: Ticket| ticket.files()?.sync_all(ticket.with(dir)).await;
             device::submit(self.device(), Kind::Write, sync).await
         };
         synced.await.map_err(|error| with_path(path, error))
@@ -240,7 +241,7 @@ impl Disk for RealDisk {
                 .blocking(Kind::Change, move || write_whole(&owned, &contents))
                 .await?;
             let file = Descriptor::new(file.into(), self.device.clone());
-            let sync = async |ticket: Ticket| ring::current()?.sync_data(ticket.with(file)).await;
+            let sync = async |ticket: Ticket| ticket.files()?.sync_data(ticket.with(file)).await;
             device::submit(self.device(), Kind::Write, sync).await
         };
         written.await.map_err(|error| with_path(path, error))

@@ -22,15 +22,17 @@
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
+use std::sync::Once;
 
 use rustix::fs::Advice;
 
 use super::device::{self, Kind, Ticket};
 use super::executor::{self, Task};
+use super::features::SPLICE;
 use super::local::Semaphore;
 use super::pace::DiskPace;
 use super::pipe::Pipe;
-use super::ring::{self, Ring};
+use super::ring;
 use super::socket::Socket;
 use crate::base::limits::{
     DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX, PIPES_PER_WIDE_REPLY_MAX,
@@ -47,6 +49,9 @@ pub use source::SpliceSource;
 
 /// More than a socket's buffers hold. A peer that has taken so much is reading, and may have more pipes for one range.
 const PROVEN_PEER_BYTES: u64 = 8 << 20;
+
+/// Once a splice has worked, a refusal is that of one file system or socket, and other responses still try.
+static FIRST_SUCCESS: Once = Once::new();
 
 /// Bytes of a file that fit a pipe.
 #[derive(Debug, Clone)]
@@ -110,42 +115,45 @@ impl Splicer {
     }
 
     /// Sends a planned stretch of `len` bytes, the next one. Returns how many bytes of it were sent:
-    /// fewer where no pipe can be had; the rest is no longer planned then.
+    /// fewer where no pipe can be had, or the system has no splice; the rest is no longer planned then.
     ///
     /// # Errors
     /// The connection broke, or the file is shorter than the stretch: the stream is in the middle
     /// of a frame.
     pub async fn send(&mut self, socket: &Rc<Socket>, len: u64) -> io::Result<u64> {
-        let Ok(ring) = ring::current() else {
-            self.forget(len);
-            return Ok(0);
-        };
-        let mut sent = 0;
-        while sent < len {
-            self.read_ahead(&ring);
+        let start = self.sent_bytes;
+        let end = start + len;
+        while self.sent_bytes < end {
+            self.read_ahead();
             let Some((part, filled)) = self.filling.pop_front() else {
-                self.forget(len - sent);
+                self.forget(end - self.sent_bytes);
                 break;
             };
-            let part_len = part.len as u64;
-            let more = sent + part_len < len;
-            send_part(&ring, socket, part, filled.await?, more).await?;
-            sent += part_len;
-            self.sent_bytes += part_len;
+            let more = self.sent_bytes + (part.len as u64) < end;
+            match send_part(socket, part, filled.await, more, &mut self.sent_bytes).await {
+                Err(error) if SPLICE.is_refusal(&error) => {
+                    self.filling.clear();
+                    self.planned.clear();
+                }
+                sent => sent?,
+            }
         }
-        Ok(sent)
+        Ok(self.sent_bytes - start)
     }
 
     /// Starts reading what is planned as far as there are pipes.
-    fn read_ahead(&mut self, ring: &Rc<Ring>) {
+    fn read_ahead(&mut self) {
+        if (SPLICE.was_refused() && !FIRST_SUCCESS.is_completed()) || ring::current().is_err() {
+            return;
+        }
         while self.planned.front().is_some_and(|it| self.may_start(it))
             && let Some(pipe) = Pipe::take()
             && let Some(part) = self.planned.pop_front()
         {
-            let (ring, first) = (Rc::clone(ring), part.clone());
+            let first = part.clone();
             let filling = async move {
                 let _turn = first.range.acquire(1).await;
-                fill(ring, first, pipe).await
+                fill(first, pipe).await
             };
             self.filling
                 .push_back((part, executor::spawn_local(filling)));
@@ -175,33 +183,34 @@ impl Splicer {
     }
 }
 
-/// Sends a part whose beginning is in the pipe.
+/// Sends a part whose beginning is in the pipe. Adds to `sent_bytes` what the socket took, also before an error.
 async fn send_part(
-    ring: &Rc<Ring>,
     socket: &Rc<Socket>,
     mut part: Part,
-    filled: (Pipe, usize),
+    filled: Filled,
     more: bool,
+    sent_bytes: &mut u64,
 ) -> io::Result<()> {
-    let (mut pipe, mut filled) = filled;
+    let (mut pipe, mut filled) = filled?;
     loop {
         let range = part.position..part.position + filled as u64;
         eviction::report_read(socket.peer(), &part.source, range);
         part.position += filled as u64;
         part.len -= filled;
-        drain(socket, &pipe, filled, more || part.len > 0).await?;
+        drain(socket, &pipe, filled, more || part.len > 0, sent_bytes).await?;
         if part.len == 0 {
             break;
         }
-        (pipe, filled) = fill(Rc::clone(ring), part.clone(), pipe).await?;
+        (pipe, filled) = fill(part.clone(), pipe).await?;
     }
     // After an error the pipe is not empty and is closed instead.
     pipe.put_back();
+    FIRST_SUCCESS.call_once(|| {});
     Ok(())
 }
 
 /// Brings a part of a file, or its beginning, into the empty pipe. Returns how many bytes.
-async fn fill(ring: Rc<Ring>, part: Part, pipe: Pipe) -> Filled {
+async fn fill(part: Part, pipe: Pipe) -> Filled {
     let pace = DiskPace::of(part.source.descriptor.device.as_ref());
     let (len, advice) = match pace.burst_bytes() {
         // The kernel's read-ahead would add to the burst.
@@ -212,8 +221,9 @@ async fn fill(ring: Rc<Ring>, part: Part, pipe: Pipe) -> Filled {
     let len = u32::try_from(len).unwrap_or(u32::MAX);
     let splice = async |ticket: Ticket| {
         part.source.set_read_ahead(advice);
-        let source = ticket.with(part.source.clone());
-        ring.splice(source, Some(part.position), pipe.writer(), len)
+        let (files, source) = (ticket.files()?, ticket.with(part.source.clone()));
+        files
+            .splice(source, Some(part.position), pipe.writer(), len)
             .await
     };
     let moved = device::submit(part.source.descriptor.device.as_ref(), Kind::Reply, splice).await?;
@@ -227,7 +237,13 @@ async fn fill(ring: Rc<Ring>, part: Part, pipe: Pipe) -> Filled {
 }
 
 /// Moves `len` bytes from the pipe to the socket, waiting while the socket takes none.
-async fn drain(socket: &Rc<Socket>, pipe: &Pipe, len: usize, more: bool) -> io::Result<()> {
+async fn drain(
+    socket: &Rc<Socket>,
+    pipe: &Pipe,
+    len: usize,
+    more: bool,
+    sent_bytes: &mut u64,
+) -> io::Result<()> {
     let reader = pipe.reader();
     let mut left = len;
     while left > 0 {
@@ -236,6 +252,7 @@ async fn drain(socket: &Rc<Socket>, pipe: &Pipe, len: usize, more: bool) -> io::
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(sent) => {
                 left = left.saturating_sub(sent);
+                *sent_bytes += sent as u64;
                 // A fast peer's socket is always writable: let the ring and the others have a turn.
                 executor::yield_to_ring().await;
             }

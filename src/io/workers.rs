@@ -5,14 +5,12 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::thread;
 use std::time::{Duration, Instant};
-
-use rustix::process::{getpriority_process, setpriority_process};
 
 use super::executor::spawn_local;
 use super::local::{Semaphore, oneshot};
 use super::ring::across_threads;
+use super::thread_pool::{Job, ThreadPool};
 use crate::base::limits::WORKER_THREADS_PER_LANE_MAX;
 
 /// Beside a saturated executor, one worker gets a quarter of the core.
@@ -33,13 +31,10 @@ pub(crate) enum Lane {
     PeerHandshake,
 }
 
-type Job = Box<dyn FnOnce() + Send>;
-
 struct Workers {
-    queue: (flume::Sender<Job>, flume::Receiver<Job>),
     /// One for each job in progress. Callers wait here, where a cancelled one leaves no work behind.
     permits: Semaphore,
-    threads: Cell<usize>,
+    threads: ThreadPool,
 }
 
 /// The time in which an executor had a job in progress.
@@ -57,9 +52,8 @@ thread_local! {
         updated_at: Instant::now(),
     });
     static LANES: [Workers; 5] = std::array::from_fn(|_| Workers {
-        queue: flume::unbounded(),
         permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
-        threads: Cell::new(0),
+        threads: ThreadPool::new("worker", NICE_INCREMENT),
     });
 }
 
@@ -122,28 +116,7 @@ fn count_jobs(change: isize) {
 
 impl Workers {
     fn submit(&self, job: Job) {
-        let (sender, receiver) = &self.queue;
-        if self.threads.get() < self.permits.capacity() - self.permits.free() {
-            let jobs = receiver.clone();
-            match thread::Builder::new()
-                .name("worker".into())
-                .spawn(move || serve(&jobs))
-            {
-                Ok(_) => self.threads.update(|threads| threads + 1),
-                Err(_) if self.threads.get() == 0 => return job(),
-                Err(_) => {}
-            }
-        }
-        // Cannot fail: `self` holds a receiver.
-        let _ = sender.send(job);
-    }
-}
-
-fn serve(jobs: &flume::Receiver<Job>) {
-    // On Linux this applies to the calling thread only. Where it is denied, the worker competes as an equal.
-    let _ =
-        getpriority_process(None).and_then(|nice| setpriority_process(None, nice + NICE_INCREMENT));
-    for job in jobs {
-        job();
+        let in_progress = self.permits.capacity() - self.permits.free();
+        self.threads.submit(in_progress, job);
     }
 }

@@ -17,7 +17,7 @@ use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
-use super::{NodeError, clean_stop, security, tiering};
+use super::{NodeError, clean_stop, initial_topics, security, tiering};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
 use crate::base::TopicId;
@@ -335,6 +335,9 @@ impl Service<'_> {
         let ready = async {
             self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
             security::store_initial_users(self.security, &self.quorum.control).await;
+            if let Some(config) = self.state.config().filter(BrokerConfig::has_broker_role) {
+                initial_topics::create(&config, &self.quorum.control).await;
+            }
         };
         tokio::select! {
             () = ready => {

@@ -13,6 +13,7 @@
 
 mod clean_stop;
 mod dedicated;
+mod initial_topics;
 mod lifecycle;
 mod listeners;
 mod log_dirs;
@@ -20,6 +21,7 @@ mod quorum_clients;
 mod quorum_thread;
 mod security;
 mod settings;
+mod shutdown_timeout;
 mod tiering;
 mod transport;
 mod waiting;
@@ -106,7 +108,13 @@ impl Node {
         let names = BindNames::new(&config)?;
         let runtime = runtime().map_err(NodeError::run)?;
         let mut signals = runtime
-            .block_on(async { Signals::new() })
+            .block_on(async {
+                let signals = Signals::new()?;
+                config
+                    .shutdown_timeout()
+                    .map_or(Ok(()), shutdown_timeout::enforce)
+                    .map(|()| signals)
+            })
             .map_err(|error| NodeError::run(format!("cannot handle signals: {error}")))?;
         let dirs = HeldDirs::open(&config)?;
         config.data_dir = dirs.metadata_dir.clone();

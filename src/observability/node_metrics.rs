@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use super::share::ShareMetrics;
 use super::snapshot::DiskSpace;
 use super::tier::TierMetrics;
 use super::traffic::TrafficTotals;
 use crate::base::sync::lock;
+use crate::config::io::IoBackend;
 use crate::config::observability::MetricsLimits;
 
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub(crate) struct NodeMetrics {
     tier: Arc<TierMetrics>,
     links: Mutex<BTreeMap<String, LinkMetrics>>,
     shares: ShareMetrics,
+    io_backend: OnceLock<IoBackend>,
 }
 
 /// This node's part of one link.
@@ -39,6 +41,15 @@ pub(crate) struct LinkMetrics {
 impl NodeMetrics {
     pub fn links(&self) -> MutexGuard<'_, BTreeMap<String, LinkMetrics>> {
         lock(&self.links)
+    }
+
+    /// `None` on a dedicated controller.
+    pub fn io_backend(&self) -> Option<&'static str> {
+        self.io_backend.get().map(|it| it.name())
+    }
+
+    pub fn set_io_backend(&self, backend: IoBackend) {
+        self.io_backend.get_or_init(|| backend);
     }
 
     pub fn shares(&self) -> &ShareMetrics {

@@ -54,7 +54,7 @@ pub struct ShardsSetup {
     pub listeners: Vec<BoundListener>,
     pub open_files: OpenFiles,
     pub metrics: Vec<Arc<ShardMetrics>>,
-    /// A file of the data directory, to check it for direct I/O.
+    /// Not used: shards also run without direct I/O.
     pub probe_file: PathBuf,
 }
 
@@ -260,7 +260,7 @@ impl Shards {
             let settings = ExecutorSettings {
                 name: format!("shard-{shard}"),
                 core: *core,
-                first_file: Some(setup.probe_file.clone()),
+                first_file: None,
                 poll: setup.config.of_core(metrics.core()).poll,
                 on_heartbeat: Some(Box::new(move |beat: Beat| {
                     beating.heartbeat(beat.late_by);

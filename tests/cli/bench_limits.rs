@@ -364,7 +364,7 @@ fn an_interrupted_measurement_leaves_no_file() {
                 && fs::metadata(it.path()).is_ok_and(|file| file.len() >= 4 << 20)
         })
     });
-    assert!(run(&format!("kill -TERM {pid}")).status.success());
+    crate::support::signal(pid, "TERM");
     assert!(!bench.0.wait().unwrap().success());
     assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
 }

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -20,10 +20,7 @@ use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_top
 /// Ctrl-C: it ends as by the signal.
 #[track_caller]
 fn interrupt(child: &mut Child) {
-    let killed = Command::new("kill")
-        .args(["-s", "INT", &child.id().to_string()])
-        .status();
-    assert!(killed.expect("kill runs").success());
+    crate::support::signal(child.id(), "INT");
     assert_eq!(wait(child, "after SIGINT"), None);
 }
 

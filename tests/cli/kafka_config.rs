@@ -8,7 +8,7 @@ use std::time::Duration;
 use kafka_protocol::messages::MetadataRequest;
 
 use crate::support::wire::Wire;
-use crate::support::{Ready, Settings, eventually, run_to_end, temp_dir};
+use crate::support::{Ready, Settings, eventually, http_get, run_to_end, temp_dir};
 
 const PROPERTIES: &str = "\
 # A combined node that is its own controller
@@ -47,8 +47,7 @@ fn serve(home: &Path, properties: &str) -> Command {
     command
 }
 
-/// The id and rack that the broker reports, and its log.
-fn start(home: &Path, command: &mut Command) -> (i32, String, String) {
+fn launch(home: &Path, command: &mut Command) -> (Running, Ready) {
     let output = |name| Stdio::from(File::create(home.join(name)).unwrap());
     let read = |name| fs::read_to_string(home.join(name)).unwrap();
     command.stdout(output("out")).stderr(output("log"));
@@ -57,11 +56,98 @@ fn start(home: &Path, command: &mut Command) -> (i32, String, String) {
         assert_eq!(broker.0.try_wait().unwrap(), None, "{}", read("log"));
         read("out").ends_with('\n')
     });
-    let address = Ready::parse(&read("out")).unwrap().kafka.parse().unwrap();
+    (broker, Ready::parse(&read("out")).unwrap())
+}
+
+/// The id and rack that the broker reports, and its log.
+fn start(home: &Path, command: &mut Command) -> (i32, String, String) {
+    let (_broker, ready) = launch(home, command);
+    let address = ready.kafka.parse().unwrap();
     let response = Wire::connect(address).call(12, &MetadataRequest::default());
     let own = &response.brokers[0];
     let rack = own.rack.as_ref().unwrap().to_string();
-    (own.node_id.0, rack, read("log"))
+    (
+        own.node_id.0,
+        rack,
+        fs::read_to_string(home.join("log")).unwrap(),
+    )
+}
+
+#[test]
+fn a_zookeeper_era_container_has_its_topics_at_once_and_says_that_it_runs_alone() {
+    let home = temp_dir();
+    let mut command = serve(home.path(), "ringmain.commit.log.bytes=16777216");
+    command.arg("--kafka-env").envs([
+        ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
+        (
+            "KAFKA_CREATE_TOPICS",
+            "wide:1:3,in:3:1,a/b:1:1,c:x,out:2:1:compact",
+        ),
+    ]);
+    for _startup in 0..2 {
+        let (_broker, ready) = launch(home.path(), &mut command);
+        let run = |words: &[&str]| {
+            crate::runner::run(&ready.kafka, words, b"")
+                .ok()
+                .text()
+                .to_owned()
+        };
+        let status = run(&["cluster", "status"]);
+        for part in [
+            "2 topics, 5 partitions",
+            "ignores zookeeper.connect and runs alone",
+        ] {
+            assert!(status.contains(part), "{status}");
+        }
+        assert!(run(&["topic", "describe", "out"]).contains("compact"));
+        assert!(
+            http_get(&ready.admin, "/v1/overview")
+                .1
+                .contains("zookeeper_ignored")
+        );
+        let log = fs::read_to_string(home.path().join("log")).unwrap();
+        for part in ["`wide`", "`a/b`", "`c:x` creates no topic"] {
+            assert!(log.contains(part), "{log}");
+        }
+        assert!(!log.contains("`in`"), "{log}");
+    }
+}
+
+#[test]
+fn the_users_of_a_jaas_file_log_in() {
+    let home = temp_dir();
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    fs::write(
+        home.path().join("jaas.conf"),
+        format!("KafkaServer {{\n{module} user_ops=\"right\";\n}};"),
+    )
+    .unwrap();
+    let properties = "listeners=SASL_PLAINTEXT://localhost:0\nsasl.enabled.mechanisms=PLAIN\nringmain.commit.log.bytes=16777216";
+    let mut command = serve(home.path(), properties);
+    command.arg("--kafka-env").current_dir(&home).env(
+        "KAFKA_OPTS",
+        "-Djava.security.auth.login.config=./jaas.conf",
+    );
+    let (_broker, ready) = launch(home.path(), &mut command);
+    for (password, code) in [("right", 0), ("wrong", 1)] {
+        let client = home.path().join("client.properties");
+        let login = format!("sasl.jaas.config={module} username=ops password={password};");
+        fs::write(
+            &client,
+            format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n{login}"),
+        )
+        .unwrap();
+        let words = [
+            "topic",
+            "list",
+            "--command-config",
+            client.to_str().unwrap(),
+        ];
+        assert_eq!(
+            crate::runner::run(&ready.kafka, &words, b"").code,
+            Some(code)
+        );
+    }
 }
 
 #[test]

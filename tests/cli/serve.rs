@@ -510,18 +510,35 @@ fn a_data_directory_that_cannot_be_written_is_named() {
     assert_refused(&ended, 1, &[&file.display().to_string()]);
 }
 
+const ONLY_IO_URING: &str = "ringmain.io.backend = \"io_uring\"";
+
 #[test]
-fn io_uring_that_is_denied_is_named_with_the_remedy() {
+fn io_uring_that_is_required_and_denied_is_named_with_the_remedy() {
     let home = temp_dir();
-    let mut command = Settings::default().command(&home.path().join("data"));
-    confine::deny_io_uring(&mut command);
-    assert_refused(&run_to_end(command), 1, &["io_uring", "seccomp"]);
+    let command = Settings::default()
+        .config(ONLY_IO_URING)
+        .command(&home.path().join("data"));
+    let missing = confine::deny(
+        libc::SYS_io_uring_setup,
+        libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32,
+    );
+    let ended = confine::with_filter(&[missing], || run_to_end(command));
+    assert_refused(
+        &ended,
+        1,
+        &["io_uring", "seccomp", "ringmain.io.backend=auto"],
+    );
 }
 
 #[test]
 fn too_little_locked_memory_is_named_with_the_remedy() {
+    if crate::support::skip::lacks_io_uring() {
+        return;
+    }
     let home = temp_dir();
-    let mut command = Settings::default().command(&home.path().join("data"));
+    let mut command = Settings::default()
+        .config(ONLY_IO_URING)
+        .command(&home.path().join("data"));
     confine::limit_memlock(&mut command, 256 * 1024);
     assert_refused(&run_to_end(command), 1, &["memlock", "512"]);
 }

@@ -7,7 +7,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 
 use crate::clients::{self, Deliveries};
 use crate::support::calls::create_topic;
-use crate::support::skip::current_test;
+use crate::support::skip::{current_test, lacks_io_uring};
 use crate::support::{Broker, Settings, lacks_own_process};
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -53,6 +53,8 @@ fn a_record_takes_at_most_five_messages_and_six_wakeups_on_any_number_of_shards(
         let (before, after) = (run(3 * PARTITIONS), run(RECORDS));
         let [messages, wakeups] = [0, 1].map(|it| (after[it] - before[it]) as f64 / RECORDS as f64);
         println!("{shards} shards: {messages} messages and {wakeups} wakeups per record");
-        assert!(messages > 0.0 && messages <= 5.0 && wakeups <= 6.0);
+        assert!(messages > 0.0 && messages <= 5.0);
+        // On epoll the same counter includes the writes to files, and their completions.
+        assert!(lacks_io_uring() || wakeups <= 6.0);
     }
 }

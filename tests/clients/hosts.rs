@@ -17,14 +17,14 @@ const MIB: u64 = 1 << 20;
 const COMMIT_LOG_BYTES: u64 = 4 * MIB;
 
 /// Without a tail cache, so that fetches read the segments.
-fn with_shards(count: usize) -> Settings {
+pub fn with_shards(count: usize) -> Settings {
     Settings::default().config(&format!(
         "ringmain.shards = {count}\nringmain.commit.log.bytes = {COMMIT_LOG_BYTES}\nringmain.tail.cache.bytes = 0"
     ))
 }
 
 /// Root is exempt from the limit unless it gives up CAP_IPC_LOCK.
-fn with_memlock(settings: Settings, bytes: u64) -> Settings {
+pub fn with_memlock(settings: Settings, bytes: u64) -> Settings {
     let limit = format!("--memlock={bytes}");
     match rustix::process::geteuid().is_root() {
         true => settings.wrapper(&["prlimit", &limit, "setpriv", "--bounding-set=-ipc_lock"]),
@@ -41,7 +41,7 @@ fn value(partition: i32, number: usize, len: usize) -> Vec<u8> {
 }
 
 /// Writes one record of each length to every partition.
-fn write(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
+pub fn write(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
     create_topic(&mut broker.wire(), topic, partitions);
     let deliveries = Deliveries::default();
     let mut config = clients::config(&broker.bootstrap());
@@ -60,7 +60,7 @@ fn write(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
     );
 }
 
-fn check(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
+pub fn check(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
     let consumer = clients::consumer(&broker.bootstrap(), topic, partitions);
     let mut counts = BTreeMap::<i32, usize>::new();
     clients::consume(
@@ -89,6 +89,11 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
     }
     let broker = with_memlock(with_shards(64), 8 * MIB).start();
     assert_eq!(broker.ready().cores, "0-63");
+    let status = broker.admin_get("/v1/status").1;
+    assert!(
+        skip::lacks_io_uring() || status.contains(r#""io_backend":"io_uring""#),
+        "{status}"
+    );
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     if ringmain::io::probe::parse_release(&release) >= Some((6, 12)) {
         // Also where the kernel charges no rings, so that the startup proves nothing.
@@ -114,11 +119,16 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
 
 #[test]
 fn too_little_locked_memory_for_the_shards_names_the_limit_needed() {
-    if lacks_own_process(&current_test()) {
+    if lacks_own_process(&current_test()) || skip::lacks_io_uring() {
         return;
     }
     let home = temp_dir();
-    let (data_dir, settings) = (home.path().join("data"), with_memlock(with_shards(64), MIB));
+    let (data_dir, mut settings) = (home.path().join("data"), with_memlock(with_shards(64), MIB));
+    settings
+        .config
+        .as_mut()
+        .unwrap()
+        .push_str("\nringmain.io.backend = 'io_uring'");
     let config = data_dir.with_extension("toml");
     let wrapper = settings.wrapper.clone();
     match settings.data_dir(&data_dir).try_start() {

@@ -6,6 +6,9 @@ mod support;
 #[path = "../support/clients.rs"]
 mod clients;
 
+#[path = "../support/confine.rs"]
+mod confine;
+
 mod consumers;
 mod cross_core;
 mod hosts;
@@ -13,4 +16,5 @@ mod librdkafka;
 mod moves;
 mod read_costs;
 mod rebalance;
+mod sandboxes;
 mod shared_reads;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::clients;
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, produce_ok};
-use crate::support::{Settings, lacks_own_process, unique_topic, wait_for};
+use crate::support::{Settings, lacks_own_process, skip, unique_topic, wait_for};
 
 const RECORDS: usize = 128;
 const RECORD_BYTES: usize = 500_000;
@@ -30,6 +30,9 @@ fn cached_bytes(segments: &[PathBuf]) -> u64 {
 fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
     if lacks_own_process("five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages") {
         return;
+    }
+    if Command::new("fincore").arg("--version").output().is_err() {
+        return skip::unsupported(&skip::current_test(), "it needs fincore, of util-linux");
     }
     let config = "ringmain.tail.cache.bytes = 0\nlog.segment.bytes = 33554432\n";
     let mut broker = Settings::default().config(config).start();

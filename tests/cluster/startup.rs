@@ -203,3 +203,23 @@ fn cluster_dev_runs_three_nodes_until_ctrl_c() {
         assert!(!Path::new("/proc").join(pid).exists(), "{pid} still runs");
     }
 }
+
+#[test]
+fn a_shutdown_that_waits_for_frozen_nodes_ends_at_its_timeout() {
+    let mut cluster = Cluster::start(&[("ringmain.shutdown.timeout.ms", "200")]);
+    cluster.run("topic create t -p 3 -r 3");
+    cluster.wait_healthy();
+    let stopped = cluster.controller() % 3 + 1;
+    for node in cluster.nodes.iter_mut().filter(|it| it.id != stopped) {
+        node.pause();
+    }
+    cluster[stopped].signal(libc::SIGTERM);
+    assert_eq!(cluster[stopped].wait_exit(), Some(1));
+    assert!(
+        cluster[stopped]
+            .log()
+            .contains("longer than ringmain.shutdown.timeout.ms=200")
+    );
+    cluster.revive();
+    cluster.wait_healthy();
+}

@@ -1,30 +1,51 @@
-//! Children with less than they ask for: no io_uring, or little locked memory.
+//! Children with less than they ask for: system calls that fail, or little locked memory.
 #![allow(dead_code)]
 
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// The same number on x86-64 and arm64.
-const IO_URING_SETUP: u32 = libc::SYS_io_uring_setup as u32;
+/// What container runtimes answer to a call that they block.
+pub const EPERM: u32 = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
 
-/// Makes `io_uring_setup` fail with EPERM in the child, as container runtimes do by default.
-pub fn deny_io_uring(command: &mut Command) {
-    let filter = move || {
-        let load_number = step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0);
-        let is_setup = step(
-            libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
-            0,
-            1,
-            IO_URING_SETUP,
-        );
-        let refuse = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
-        let mut steps = [
-            load_number,
-            is_setup,
-            step(libc::BPF_RET | libc::BPF_K, 0, 0, refuse),
-            step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
-        ];
+/// A system call that gets a seccomp action instead of running.
+#[derive(Debug, Clone, Copy)]
+pub struct Rule {
+    pub call: libc::c_long,
+    /// Only where its third argument has this value.
+    pub third_argument: Option<u32>,
+    pub action: u32,
+}
+
+pub fn deny(call: libc::c_long, action: u32) -> Rule {
+    Rule {
+        call,
+        third_argument: None,
+        action,
+    }
+}
+
+/// Runs `work` on a thread with a seccomp filter, which the processes that it starts inherit.
+pub fn with_filter<T: Send>(rules: &[Rule], work: impl FnOnce() -> T + Send) -> T {
+    // Offsets in `seccomp_data`, on a little-endian machine.
+    let [load_call, load_argument] =
+        [0, 32].map(|at| step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at));
+    let skip_unless =
+        |value, count| step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, count, value);
+    let answer = |action| step(libc::BPF_RET | libc::BPF_K, 0, 0, action);
+    let mut steps = Vec::new();
+    for rule in rules {
+        if let Some(value) = rule.third_argument {
+            steps.extend([load_argument, skip_unless(value, 3)]);
+        }
+        steps.extend([
+            load_call,
+            skip_unless(rule.call as u32, 1),
+            answer(rule.action),
+        ]);
+    }
+    steps.push(answer(libc::SECCOMP_RET_ALLOW));
+    let confined = move || {
         let program = libc::sock_fprog {
             len: steps.len() as u16,
             filter: steps.as_mut_ptr(),
@@ -34,14 +55,10 @@ pub fn deny_io_uring(command: &mut Command) {
             libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
                 && libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program) == 0
         };
-        if done {
-            Ok(())
-        } else {
-            Err(io::Error::last_os_error())
-        }
+        assert!(done, "{}", io::Error::last_os_error());
+        work()
     };
-    // SAFETY: between fork and exec the closure only makes two system calls; it allocates nothing.
-    unsafe { command.pre_exec(filter) };
+    std::thread::scope(|scope| scope.spawn(confined).join().unwrap())
 }
 
 fn step(code: u32, jump_true: u8, jump_false: u8, operand: u32) -> libc::sock_filter {

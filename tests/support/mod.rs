@@ -242,6 +242,14 @@ impl Settings {
     }
 }
 
+/// Through the shell, since a container may lack the program `kill`.
+pub fn signal(pid: u32, name: &str) {
+    let status = Command::new("sh")
+        .args(["-c", &format!("kill -s {name} {pid}")])
+        .status();
+    assert!(status.expect("sh runs").success(), "kill -s {name} failed");
+}
+
 /// How a process ended.
 #[derive(Debug)]
 pub struct Ended {
@@ -360,11 +368,7 @@ impl Broker {
 
     /// Sends a signal by its name, as kill(1) takes it.
     pub fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .args(["-s", name, &self.pid().to_string()])
-            .status()
-            .expect("kill runs");
-        assert!(status.success(), "kill -s {name} failed");
+        signal(self.pid(), name);
     }
 
     /// Waits for the end; the exit code, or a panic that shows the log.

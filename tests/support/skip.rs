@@ -26,6 +26,18 @@ pub fn lacks_open_files(count: u64) -> bool {
     is_too_low
 }
 
+/// True, with a report, if this process cannot use io_uring. That is no failure under `tests/sandbox`, which blocks it.
+pub fn lacks_io_uring() -> bool {
+    let Err(error) = ringmain::io::probe::probe_io_uring() else {
+        return false;
+    };
+    match std::env::var_os("RINGMAIN_TEST_SANDBOX") {
+        Some(_) => report(&current_test(), "the sandbox blocks io_uring"),
+        None => unsupported(&current_test(), &error.to_string()),
+    }
+    true
+}
+
 /// Reports a skip that is never a failure.
 pub fn report(test: &str, reason: &str) {
     // libtest captures `eprintln!`, but not writes to the handle.

@@ -102,6 +102,7 @@ fn overview(
         .flat_map(|it| it.iter());
     let summary = NodeStats {
         version: status.version.to_owned(),
+        io_backend: state.metrics().node().io_backend().map(str::to_owned),
         uptime_seconds: status.uptime_s,
         cores: status.cores.len(),
         load: mean(times.filter_map(|core| core.time).map(|it| it.busy)),
@@ -137,6 +138,7 @@ fn symptoms(
     growing.truncate(GROWING_LISTED_MAX);
     let cores = || status.shards.iter().enumerate();
     let offline = status.offline_partitions.iter().take(OFFLINE_LISTED_MAX);
+    let config = state.config();
     Symptoms {
         offline_partition_count: status.offline_partitions.len(),
         offline_partitions: offline
@@ -144,7 +146,8 @@ fn symptoms(
             .collect(),
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),
-        is_flush_relaxed: (state.config())
+        ignores_zookeeper: config.as_ref().is_some_and(|it| it.ignores_zookeeper()),
+        is_flush_relaxed: config
             .and_then(|it| it.settings.value(flush::BROKER_KEY)?.as_integer())
             .is_some_and(|it| it > 1),
         disk_problems: DiskProblem::all(state),

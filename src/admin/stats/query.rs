@@ -66,6 +66,8 @@ pub(crate) struct NodeOverview {
 #[serde(default)]
 pub(crate) struct NodeStats {
     pub version: String,
+    /// `None` from a release that has only io_uring.
+    pub io_backend: Option<String>,
     pub uptime_seconds: u64,
     pub cores: usize,
     pub load: f64,
@@ -108,6 +110,7 @@ pub(crate) struct Symptoms {
     pub is_disk_full: bool,
     /// Whether topics acknowledge before fsync by default.
     pub is_flush_relaxed: bool,
+    pub ignores_zookeeper: bool,
     pub disk_problems: Vec<DiskProblem>,
     pub remote_problems: Vec<RemoteProblem>,
     pub saturated_cores: Vec<usize>,

@@ -28,7 +28,7 @@ use crate::io::bench_disk::{
     Scratch, WHOLE_FILE, open_unnamed,
 };
 use crate::io::disk::Space;
-use crate::io::{mounts, probe};
+use crate::io::mounts;
 
 /// Of the scratch file, in bytes, unless the disk has too little space.
 pub(super) const FILE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -293,9 +293,6 @@ fn prepare(dir: &Path, plan: &Plan) -> Result<(Scratch, u64), Failure> {
 
 fn failed(dir: &Path, error: &io::Error) -> Failure {
     let reason = match error.raw_os_error() {
-        Some(libc::ENOSYS | libc::EPERM) if let Err(refusal) = probe::check_ring() => {
-            return Failure::run(refusal);
-        }
         Some(libc::EINVAL) => "its file system has no direct I/O (O_DIRECT)".to_owned(),
         _ => io_reason(error),
     };

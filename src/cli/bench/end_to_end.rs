@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::OutputArgs;
+use super::TargetArgs;
 use super::fetcher::FetchShape;
 use super::fetching::Cursor;
 use super::flights::Flights;
@@ -69,8 +69,8 @@ pub struct EndToEndArgs {
 }
 
 impl EndToEndArgs {
-    pub(super) fn output(&self) -> &OutputArgs {
-        &self.produce.target.output
+    pub(super) fn target(&self) -> &TargetArgs {
+        &self.produce.target
     }
 }
 

@@ -46,14 +46,17 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::Failure;
 use super::command_config::CommandConfigArgs;
+use super::{Failure, broker_settings};
 use crate::cli::units::parse_seconds;
 use crate::client::{ClientError, Cluster};
+use crate::config::io::IO_BACKEND;
+use crate::io::backend;
 pub use all::AllArgs;
 pub use consume::ConsumeArgs;
 pub use disk::DiskArgs;
@@ -142,6 +145,21 @@ impl TargetArgs {
         Cluster::connect_with(self.bootstrap(), &connector)
     }
 
+    /// Of the brokers that tell; both names if they differ.
+    fn io_backend(&self) -> Option<String> {
+        let mut cluster = self.connect().ok()?;
+        let info = cluster.metadata(Some(&[])).ok()?;
+        let mut names = BTreeSet::new();
+        names.extend(
+            broker_settings::find(&cluster, &info.brokers, &[IO_BACKEND])
+                .into_iter()
+                .map(|it| it.value),
+        );
+        names
+            .into_iter()
+            .reduce(|all, name| format!("{all}, {name}"))
+    }
+
     /// The broker's process, if it runs here.
     fn find_broker(&self) -> Option<u32> {
         self.broker_pid
@@ -166,15 +184,30 @@ struct OutputArgs {
 /// Runs a benchmark and prints its report.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
     match &args.command {
-        BenchCommand::Produce(args) => measure(&args.target.output, &|| produce::run(args, None)),
-        BenchCommand::Consume(args) => measure(&args.target.output, &|| consume::run(args, None)),
-        BenchCommand::EndToEnd(args) => measure(args.output(), &|| end_to_end::run(args, None)),
-        BenchCommand::Disk(args) => measure(&args.output, &|| disk::run(args)),
-        BenchCommand::Net(args) => measure(&args.output, &|| net::run(args)),
-        BenchCommand::All(args) => measure(&args.target.output, &|| all::run(args)),
+        BenchCommand::Produce(args) => measure_broker(&args.target, &|| produce::run(args, None)),
+        BenchCommand::Consume(args) => measure_broker(&args.target, &|| consume::run(args, None)),
+        BenchCommand::EndToEnd(args) => {
+            measure_broker(args.target(), &|| end_to_end::run(args, None))
+        }
+        BenchCommand::Disk(args) => measure(&args.output, &|| {
+            Ok(disk::run(args)?.with_io_backend(Some(backend::current().to_string())))
+        }),
+        BenchCommand::Net(args) => measure(&args.output, &|| {
+            Ok(net::run(args)?.with_io_backend(Some("blocking sockets".to_owned())))
+        }),
+        BenchCommand::All(args) => measure_broker(&args.target, &|| all::run(args)),
         BenchCommand::Scale(args) => scale::run(args),
         BenchCommand::Compare(args) => compare::run(args),
     }
+}
+
+fn measure_broker(
+    target: &TargetArgs,
+    run: &dyn Fn() -> Result<Report, Failure>,
+) -> Result<(), Failure> {
+    measure(&target.output, &|| {
+        Ok(run()?.with_io_backend(target.io_backend()))
+    })
 }
 
 fn measure(output: &OutputArgs, run: &dyn Fn() -> Result<Report, Failure>) -> Result<(), Failure> {

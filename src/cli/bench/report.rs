@@ -48,6 +48,18 @@ impl Report {
         self.json.insert(key.to_owned(), value.into());
     }
 
+    /// `None` for a broker that does not tell, such as Apache Kafka.
+    pub fn with_io_backend(mut self, backend: Option<String>) -> Self {
+        if let Some(backend) = &backend {
+            match self.lines.is_empty() {
+                true => self.show("I/O backend", backend.clone()),
+                false => self.lines.insert(1, format!("I/O backend: {backend}")),
+            }
+        }
+        self.set("io_backend", backend);
+        self
+    }
+
     /// A row for the table only.
     pub fn show(&mut self, label: &str, shown: String) {
         self.show_cells([label.to_owned(), shown]);

@@ -123,7 +123,6 @@ fn refuse_without_space(dir: &Path, needed_bytes: u64) -> Result<(), Failure> {
 fn complete_segments(dir: &Path) -> io::Result<Written> {
     let settings = ExecutorSettings {
         name: "write-back".to_owned(),
-        first_file: Some(dir.join("ringmain.json")),
         ..ExecutorSettings::default()
     };
     let reader = BacklogReader::new(dir, 1);

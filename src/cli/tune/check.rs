@@ -82,7 +82,10 @@ impl Seen<'_> {
         let open_files = self.limits().map(|it| it.max_open_files);
         let quota = process::processor_quota(self.plan.host.cpu_quota, &self.plan.shards);
         findings([
-            (points::KERNEL, release.map(|it| process::kernel(&it))),
+            (
+                points::KERNEL,
+                release.map(|it| process::kernel(&it, &self.plan.io_uring)),
+            ),
             (points::IO_URING, Ok(self.io_uring())),
             (points::LOCKED_MEMORY, self.lockable_memory()),
             (points::OPEN_FILES, open_files.map(process::open_files)),
@@ -172,12 +175,20 @@ impl Seen<'_> {
 
     fn io_uring(&self) -> Verdict {
         let disabled = self.machine.read("/proc/sys/kernel/io_uring_disabled");
-        process::io_uring(&self.plan.io_uring, disabled.ok().as_deref())
+        process::io_uring(
+            &self.plan.io_uring,
+            disabled.ok().as_deref(),
+            self.plan.config.io_backend(),
+        )
     }
 
     fn lockable_memory(&self) -> Result<Verdict, Unseen> {
         let limit = self.limits()?.max_locked_memory;
-        Ok(process::lockable_memory(limit, self.plan.shards.len()))
+        Ok(process::lockable_memory(
+            limit,
+            self.plan.shards.len(),
+            self.plan.config.io_backend(),
+        ))
     }
 
     fn cores(&self) -> Result<Verdict, Unseen> {

@@ -83,7 +83,7 @@ pub fn direct_io(is_there: bool) -> Verdict {
     } else {
         "not supported"
     };
-    Verdict::new(found, "supported").unless(is_there, Level::Problem)
+    Verdict::new(found, "supported").unless(is_there, Level::Advice)
 }
 
 /// `core_count` cores have a commit log of `log_bytes` in the directory. `other_bytes` is what is kept free beside them.

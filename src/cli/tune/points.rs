@@ -18,17 +18,17 @@ const fn point(id: &'static str, title: &'static str, why: &'static str) -> Poin
 pub const KERNEL: Point = point(
     "kernel",
     "kernel",
-    "Older kernels lack io_uring operations that the broker needs.",
+    "Older kernels lack io_uring operations that the broker uses.",
 );
 pub const IO_URING: Point = point(
     "io_uring",
     "io_uring",
-    "The broker uses io_uring for all disk and network I/O.",
+    "Without io_uring the broker runs on epoll and threads, which takes more CPU time.",
 );
 pub const LOCKED_MEMORY: Point = point(
     "lockable memory",
     "locked memory limit",
-    "io_uring's queues count toward this limit, and the broker cannot start without them.",
+    "io_uring's queues count toward this limit, and the broker cannot use io_uring without them.",
 );
 pub const OPEN_FILES: Point = point(
     "open files",
@@ -108,7 +108,7 @@ pub const DISCARDS: Point = point(
 pub const DIRECT_IO: Point = point(
     "direct I/O",
     "direct I/O",
-    "The broker writes segments and commit logs with O_DIRECT.",
+    "The broker writes segments and commit logs with O_DIRECT, or else more slowly through the page cache.",
 );
 pub const FREE_SPACE: Point = point(
     "free space",

@@ -8,31 +8,58 @@ use crate::base::limits::OPEN_SEGMENTS_PER_PROCESS_MAX;
 use crate::cli::output::{counted, grouped};
 use crate::cli::units::show_bytes;
 use crate::config::format_cores;
+use crate::config::io::IoBackend;
 use crate::io::memlock;
-use crate::io::probe::{KERNEL_VERSION_MIN, ProbeError, parse_release};
+use crate::io::probe::{KERNEL_VERSION_MIN, ProbeError};
 
 /// A quarter for segments, the rest for connections.
 pub const OPEN_FILES: u64 = 4 * OPEN_SEGMENTS_PER_PROCESS_MAX as u64;
 
 const IO_URING_DISABLED: &str = "/proc/sys/kernel/io_uring_disabled";
 
-pub fn kernel(release: &str) -> Verdict {
+/// The level of whatever keeps io_uring from a broker with this `ringmain.io.backend`.
+fn without_io_uring(required: Option<IoBackend>) -> Level {
+    match required {
+        Some(IoBackend::IoUring) => Level::Problem,
+        Some(IoBackend::Epoll) => Level::Ok,
+        None => Level::Advice,
+    }
+}
+
+/// Distributions backport features, so the version counts only where the probe has found one missing.
+pub fn kernel(release: &str, probed: &Result<(), ProbeError>) -> Verdict {
     let (major, minor) = KERNEL_VERSION_MIN;
-    // A release that does not read as a version is the builder's own: the operations decide.
-    let is_new = parse_release(release).is_none_or(|version| version >= KERNEL_VERSION_MIN);
-    Verdict::new(release, format!("{major}.{minor} or newer")).unless(is_new, Level::Problem)
+    let is_old = matches!(
+        probed,
+        Err(ProbeError::KernelTooOld { .. } | ProbeError::OperationsMissing { .. })
+    );
+    Verdict::new(release, format!("{major}.{minor} or newer")).unless(!is_old, Level::Advice)
 }
 
 /// `disabled` is the sysctl, which Linux has since 6.6.
-pub fn io_uring(probed: &Result<(), ProbeError>, disabled: Option<&str>) -> Verdict {
+pub fn io_uring(
+    probed: &Result<(), ProbeError>,
+    disabled: Option<&str>,
+    required: Option<IoBackend>,
+) -> Verdict {
     let wanted = "allowed";
-    let verdict = match (probed, disabled) {
-        (Err(error), _) => Verdict::new(error.to_string(), wanted).unless(false, Level::Problem),
-        (Ok(()), Some("1")) => {
-            let found = "allowed only for root and the group in kernel.io_uring_group";
+    let verdict = match (probed, disabled, required) {
+        (_, _, Some(IoBackend::Epoll)) => {
+            return Verdict::new("not used; the I/O backend is epoll", wanted);
+        }
+        (Err(error), ..) => {
+            let outcome = required.map_or(
+                "the I/O backend is epoll",
+                |_| "ringmain.io.backend requires it",
+            );
+            Verdict::new(format!("{error}; {outcome}"), wanted)
+                .unless(false, without_io_uring(required))
+        }
+        (Ok(()), Some("1"), _) => {
+            let found = "allowed only for root and the group in kernel.io_uring_group; their I/O backend is io_uring";
             Verdict::new(found, wanted).unless(false, Level::Advice)
         }
-        (Ok(()), _) => Verdict::new("allowed", wanted),
+        (Ok(()), ..) => Verdict::new("allowed; the I/O backend is io_uring", wanted),
     };
     match disabled {
         Some("1" | "2") => verdict.set(IO_URING_DISABLED, "0"),
@@ -41,14 +68,17 @@ pub fn io_uring(probed: &Result<(), ProbeError>, disabled: Option<&str>) -> Verd
 }
 
 /// The broker raises the soft limit to the hard one itself.
-pub fn lockable_memory(limit: Limit, shards: usize) -> Verdict {
+pub fn lockable_memory(limit: Limit, shards: usize, required: Option<IoBackend>) -> Verdict {
     let needed_bytes = memlock::needed_bytes(shards);
     let found = match limit.hard_limit {
         LimitValue::Value(bytes) => show_bytes(bytes),
         LimitValue::Unlimited => "unlimited".to_owned(),
     };
     Verdict::new(found, format!("{} or more", show_bytes(needed_bytes)))
-        .unless(at_least(limit.hard_limit, needed_bytes), Level::Problem)
+        .unless(
+            at_least(limit.hard_limit, needed_bytes),
+            without_io_uring(required),
+        )
         .run("prlimit --pid $$ --memlock=unlimited")
 }
 

@@ -33,7 +33,9 @@ use crate::client::error::io_reason;
 use crate::cluster::directory_check::{check_directory, check_further_directory};
 use crate::cluster::identity::is_one_of_several;
 use crate::config::Entries;
+use crate::config::io::IO_BACKEND;
 use crate::config::memory::COMMIT_LOG;
+use crate::io::{backend, features};
 use busy::Disturbance;
 use goal::{Candidate, Figure, Goal, Load};
 use text::Profile;
@@ -45,11 +47,12 @@ const COMMIT_LOG_BYTES_MAX: u64 = 64 << 20;
 const WRITTEN_BYTES_PER_S: f64 = 3e9;
 
 /// The beginnings of the configuration's keys that scratch brokers get too: those of the data path.
-const INHERITED: [&str; 9] = [
+const INHERITED: [&str; 10] = [
     "ringmain.backlog.",
     "ringmain.commit.",
     "ringmain.core.",
     "ringmain.direct.",
+    "ringmain.io.",
     "ringmain.memory.",
     "ringmain.network.",
     "ringmain.placement.connections.",
@@ -207,10 +210,12 @@ impl Bench {
             .copied()
             .take(plan.shards.len())
             .collect();
-        let allowed = core_affinity::get_core_ids().unwrap_or_default();
-        let allowed: Vec<usize> = allowed.into_iter().map(|core| core.id).collect();
+        let allowed = features::allowed_cores();
         let spare = without(&allowed, &cores);
         let mut settings = plan.configured.clone();
+        // Set, so that the profile names it.
+        let backend = plan.config.io_backend().unwrap_or_else(backend::current);
+        settings.insert(IO_BACKEND.to_owned(), backend.to_string());
         settings.retain(|key, _| INHERITED.iter().any(|start| key.starts_with(start)));
         let log_bytes = match settings.contains_key(COMMIT_LOG) {
             true => plan.config.commit_log_bytes,

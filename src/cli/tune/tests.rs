@@ -10,6 +10,7 @@ use super::finding::{Finding, Level, Unseen, Verdict};
 use super::network::{self, Interface};
 use super::topology::{Device, Interrupt, Placement, Topology};
 use super::{Report, points, process, system};
+use crate::config::io::IoBackend;
 use crate::io::probe::ProbeError;
 use fake::{FakeMachine, plan};
 
@@ -59,6 +60,7 @@ Unseen disk interrupts: the kernel lists none for this disk"
 fn a_container_is_told_what_cannot_be_seen() {
     let container = FakeMachine::container();
     let mut plan = plan();
+    plan.config = plan.config.with_io_backend(IoBackend::IoUring);
     plan.io_uring = Err(ProbeError::IoUringForbidden);
     plan.host.cpu_quota = Some(1.5);
     plan.host.memory_bytes = Some(1 << 30);
@@ -124,20 +126,43 @@ fn kernels_and_their_rings_are_judged() {
         })
     };
     let allow = "sysctl -w kernel.io_uring_disabled=0";
+    let old = Err(ProbeError::KernelTooOld {
+        found: "5.15".to_owned(),
+    });
+    let refused = |required| process::io_uring(&disabled(), Some("2"), required);
     assert_rows([
-        (process::kernel("6.1.0-37-amd64"), Level::Ok, "6.1.0"),
         (
-            process::kernel("5.14.0-570.el9.x86_64"),
-            Level::Problem,
+            process::kernel("6.1.0-37-amd64", &Ok(())),
+            Level::Ok,
+            "6.1.0",
+        ),
+        (
+            process::kernel("5.14.0-570.el9.x86_64", &Ok(())),
+            Level::Ok,
             "5.14",
         ),
-        (process::io_uring(&Ok(()), None), Level::Ok, "allowed"),
-        (process::io_uring(&Ok(()), Some("0")), Level::Ok, "allowed"),
-        (process::io_uring(&Ok(()), Some("1")), Level::Advice, allow),
+        (process::kernel("5.15", &old), Level::Advice, "5.15"),
         (
-            process::io_uring(&disabled(), Some("2")),
-            Level::Problem,
+            process::io_uring(&Ok(()), None, None),
+            Level::Ok,
+            "backend is io_uring",
+        ),
+        (
+            process::io_uring(&Ok(()), Some("0"), None),
+            Level::Ok,
+            "allowed",
+        ),
+        (
+            process::io_uring(&Ok(()), Some("1"), None),
+            Level::Advice,
             allow,
+        ),
+        (refused(Some(IoBackend::IoUring)), Level::Problem, allow),
+        (refused(None), Level::Advice, "backend is epoll"),
+        (
+            refused(Some(IoBackend::Epoll)),
+            Level::Ok,
+            "backend is epoll",
         ),
     ]);
 }
@@ -164,9 +189,9 @@ fn lockable_memory_is_judged_by_the_number_of_shards() {
         hard_limit: LimitValue::Value(1 << 20),
     };
     assert_rows([
-        (process::lockable_memory(limit, 1), Level::Ok, "1 MiB"),
+        (process::lockable_memory(limit, 1, None), Level::Ok, "1 MiB"),
         (
-            process::lockable_memory(limit, 64),
+            process::lockable_memory(limit, 64, Some(IoBackend::IoUring)),
             Level::Problem,
             "--memlock",
         ),

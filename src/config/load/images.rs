@@ -6,11 +6,12 @@ use super::{Loading, Place};
 use crate::config::environment::Variable;
 use crate::config::error::Problem;
 use crate::config::layers::BrokerSettings;
-use crate::config::listeners;
 use crate::config::security::{PLAIN_MODULE, jaas_entry};
+use crate::config::{initial_topics, listeners};
 
 const BIND_KEYS: [&str; 2] = ["host.name", "port"];
 const ADVERTISED_KEYS: [&str; 2] = ["advertised.host.name", "advertised.port"];
+const TOPIC_KEYS: [&str; 2] = ["create.topics", "create.topics.separator"];
 const BITNAMI_KEYS: [&str; 7] = [
     "client.passwords",
     "client.users",
@@ -31,6 +32,7 @@ impl ImageVariables {
             let key = it.key.as_str();
             BIND_KEYS.contains(&key)
                 || ADVERTISED_KEYS.contains(&key)
+                || TOPIC_KEYS.contains(&key)
                 || (is_bitnami && BITNAMI_KEYS.contains(&key))
         };
         Self(variables.extract_if(.., is_taken).collect())
@@ -65,6 +67,11 @@ impl Loading {
     pub(super) fn read_image_variables(&mut self, variables: &ImageVariables) {
         self.read_host_and_port(variables);
         self.read_bitnami_users(variables);
+        let [topics, separators] = TOPIC_KEYS.map(|key| variables.get(key));
+        if let Some((topics, place)) = topics.zip(variables.first_place(&TOPIC_KEYS)) {
+            let topics = initial_topics::with_commas(topics, separators.unwrap_or_default());
+            self.set_unless_given(initial_topics::KEY, topics, &place);
+        }
         if let Some((value, place)) = variables
             .get("tls.client.auth")
             .zip(variables.first_place(&["tls.client.auth"]))
@@ -159,7 +166,7 @@ impl Loading {
         }
     }
 
-    fn set_unless_given(&mut self, key: &str, value: String, place: &Place) {
+    pub(super) fn set_unless_given(&mut self, key: &str, value: String, place: &Place) {
         if !self.entries.contains_key(key) {
             self.accept(key, place.clone(), |_| Ok(value));
         }

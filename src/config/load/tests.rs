@@ -250,14 +250,14 @@ fn variables_of_other_programs_do_not_stop_the_broker() {
         ("KAFKA_PORT", "tcp://10.0.0.1:9092"),
         ("KAFKA_PORT_9092_TCP_ADDR", "10.0.0.1"),
         ("KAFKA_HEADLESS_SERVICE_HOST", "10.0.0.1"),
-        ("KAFKA_CREATE_TOPICS", "a:1:1"),
+        ("KAFKA_REST_URL", "a:1"),
         ("CLUSTER_ID", "MkU3OEVBNTcwNTJENDM2Qg"),
     ])
     .unwrap();
     assert_eq!(
         warnings,
         [
-            "KAFKA_CREATE_TOPICS: ignored, because `create.topics` is no setting",
+            "KAFKA_REST_URL: ignored, because `rest.url` is no setting",
             "CLUSTER_ID: has no effect: a cluster generates its id when it forms"
         ]
     );
@@ -284,6 +284,7 @@ fn a_zookeeper_era_broker_runs_alone_unless_it_needs_others() {
         ("KAFKA_PORT", "9094"),
     ])
     .unwrap();
+    assert!(config.ignores_zookeeper());
     assert_eq!(config.node_id.0, 7);
     assert_eq!(config.listen.to_string(), ":9094");
     assert_eq!(config.advertised.unwrap().to_string(), "kafka:9094");
@@ -294,7 +295,37 @@ fn a_zookeeper_era_broker_runs_alone_unless_it_needs_others() {
     let error = environment(&[zookeeper, factor]).unwrap_err();
     assert!(error.contains("`controller.quorum.voters`"), "{error}");
     let voters = ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@localhost:9093");
-    environment(&[zookeeper, factor, voters]).unwrap();
+    let (config, _) = environment(&[zookeeper, factor, voters]).unwrap();
+    assert!(!config.ignores_zookeeper());
+}
+
+#[test]
+fn a_files_listener_without_a_host_is_advertised_under_the_hosts_name() {
+    let (config, _) = properties("listeners=PLAINTEXT://:1").unwrap();
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    assert_eq!(config.listen.to_string(), ":1");
+    assert_eq!(
+        config.advertised.unwrap().host,
+        name.trim().replace("(none)", "localhost")
+    );
+}
+
+#[test]
+fn an_advertised_address_that_is_not_bound_is_noticed() {
+    for (bind, advertised, is_noticed) in [
+        ("127.0.0.1:1", "127.0.0.2:1", true),
+        ("localhost:1", "broker:1", true),
+        ("10.0.0.1:1", "localhost:1", true),
+        (":1", "broker:2", true),
+        ("127.0.0.1:1", "localhost:1", false),
+        ("10.0.0.1:1", "broker:0", false),
+        ("0.0.0.0:1", "10.0.0.1:1", false),
+    ] {
+        let text =
+            format!("listeners=PLAINTEXT://{bind}\nadvertised.listeners=PLAINTEXT://{advertised}");
+        let notice = properties(&text).unwrap().0.client_listeners()[0].forwarding_notice();
+        assert_eq!(notice.is_some(), is_noticed, "{text}");
+    }
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl Loading {
     }
 
     /// Brokers that found each other through ZooKeeper would each become a cluster of one.
-    pub(super) fn refuse_zookeeper_cluster(&mut self) {
+    pub(super) fn check_zookeeper(&mut self) {
         let is_set = |key: &str| self.entries.get(key).is_some_and(|it| !it.is_empty());
         let has_quorum =
             is_set("controller.quorum.voters") || is_set("controller.quorum.bootstrap.servers");
@@ -117,6 +117,9 @@ impl Loading {
                 Some(place),
                 Problem::unusable("zookeeper.connect", sentence),
             );
+        }
+        if self.zookeeper.is_some() && !has_quorum {
+            self.set(crate::config::zookeeper::IGNORED, true.to_string());
         }
     }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::images::ImageVariables;
 use super::unknown::{Origin, is_setting};
-use super::{Loading, Place, Warning};
-use crate::config::endpoint::parse_listeners;
+use super::{ExtraSources, Loading, Place, Warning};
+use crate::config::endpoint::{Endpoint, parse_listeners};
 use crate::config::environment::{self, BITNAMI_PREFIX, Variable};
 use crate::config::error::Problem;
 use crate::config::families::setting_of;
@@ -25,11 +25,26 @@ const SECRET_FILES: [(&str, &str); 5] = [
     ("ssl.truststore.filename", "ssl.truststore.location"),
 ];
 
+/// A container's engine sets `HOSTNAME`. Without `--kafka-env` the kernel is asked.
+pub(super) fn host_name(extra: &ExtraSources) -> String {
+    let system = rustix::system::uname();
+    let variable = extra
+        .environment
+        .iter()
+        .find(|(name, _)| name == "HOSTNAME");
+    let name = match extra.reads_environment {
+        true => variable.and_then(|(_, value)| value.to_str()),
+        false => system.nodename().to_str().ok(),
+    };
+    let is_usable = |it: &&str| !it.is_empty() && format!("{it}:0").parse::<Endpoint>().is_ok();
+    name.filter(is_usable).unwrap_or("localhost").to_owned()
+}
+
 impl Loading {
     pub(super) fn read_variables(&mut self, environment: &[(OsString, OsString)]) {
         let mut variables = environment::variables(environment);
         if variables.iter().any(Variable::is_bitnami) {
-            let warning = "read as by Bitnami's image, but without its mounted files and its directories under /bitnami";
+            let warning = "read as by Bitnami's image, but without its mounted files";
             let place = Place::named(format!("{BITNAMI_PREFIX}*"));
             self.warnings.push(place.locate(warning.to_owned()));
         }
@@ -111,7 +126,7 @@ impl Loading {
     }
 
     /// As in Kafka, a client listener without a host is advertised under the host's name.
-    pub(super) fn advertise_host_name(&mut self, environment: &[(OsString, OsString)]) {
+    pub(super) fn advertise_host_name(&mut self, host: &str) {
         let text = |key: &str| self.entries.get(key).map_or("", String::as_str);
         let (Ok(bound), Ok(mut advertised)) = (
             parse_listeners(text(LISTENERS)),
@@ -131,15 +146,10 @@ impl Loading {
         if advertised.iter().all(|it| !it.endpoint.host.is_empty()) {
             return;
         }
-        let host = environment.iter().find(|(name, _)| name == "HOSTNAME");
-        let host = host
-            .and_then(|(_, value)| value.to_str())
-            .filter(|it| !it.is_empty());
         let mut entries = Vec::new();
         for mut listener in advertised {
             if listener.endpoint.host.is_empty() {
-                host.unwrap_or("localhost")
-                    .clone_into(&mut listener.endpoint.host);
+                host.clone_into(&mut listener.endpoint.host);
             }
             entries.push(format!("{}://{}", listener.name, listener.endpoint));
         }

@@ -32,6 +32,12 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ClusterWide, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
        its segment, in bytes. It is four times as much while the partition writes to the backlog. `ringmain tune profile` recommends a value."],
+    ["ringmain.initial.topics", String, null, Any, Low, ReadOnly, Effective,
+      "Topics that the broker creates at each startup unless they exist, as NAME:PARTITIONS:REPLICAS with an optional \
+       :CLEANUP_POLICY, separated by commas."],
+    ["ringmain.io.backend", String, "auto", OneOfIgnoringCase(&["auto", "io_uring", "epoll"]), High, ReadOnly, Effective,
+      "How shards do I/O. `auto` uses io_uring, and falls back to epoll with a warning; `io_uring` refuses to start \
+       without it. A running broker reports the backend in use."],
     ["ringmain.links.enable", Boolean, "true", Any, Medium, ReadOnly, Effective,
       "Whether this node takes part in links. If false, it refuses `ringmain link create` and connects to no source."],
     ["ringmain.log.dir.io.timeout.ms", Int, "30000", AtLeast(1000), Low, ReadOnly, Effective,
@@ -85,6 +91,12 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.shards", Int, "0", Between(0, 1024), Low, ReadOnly, Effective,
       "The number of executors, which then share `ringmain.cores` without being pinned, and are shown \
        as cores 0 and up. 0 pins one to each core."],
+    ["ringmain.shutdown.timeout.ms", Long, "0", AtLeast(0), Low, ReadOnly, Effective,
+      "A node that is still running this many milliseconds after SIGTERM or SIGINT exits with code 1, and recovers \
+       at its next startup. 0 sets no limit."],
     ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), High, ClusterWide, Effective,
       "Size of each core's in-memory cache of recent records, in bytes."],
+    ["ringmain.zookeeper.ignored", Boolean, "false", Any, Low, ReadOnly, Effective,
+      "Whether the node was given `zookeeper.connect` and runs alone. The broker sets it, so that `ringmain cluster \
+       status` and the console warn of that."],
 };

@@ -12,6 +12,7 @@ use crate::admin::stats::shell_word;
 use crate::base::compact::SortCompact;
 use crate::base::text::{needs_escape, shortened_to};
 use crate::cluster::MetadataImage;
+use crate::config::zookeeper;
 use crate::security::acl::ResourceType;
 
 /// Partitions or cores that one problem names.
@@ -331,6 +332,14 @@ impl Finder<'_> {
             let summary = format!("Node {id} is not ready: {}", short(reason));
             let action = "Wait until it has started or stopped. If that takes long, read `journalctl -u ringmain` on its host.";
             self.add(Warning, "node_not_ready", summary, action.to_owned());
+        }
+        if symptoms.ignores_zookeeper {
+            self.add(
+                Warning,
+                "zookeeper_ignored",
+                zookeeper::summary(id),
+                zookeeper::ACTION.to_owned(),
+            );
         }
         let saturated = &symptoms.saturated_cores;
         if !saturated.is_empty() {

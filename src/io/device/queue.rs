@@ -1,12 +1,11 @@
 //! The operations that one executor has in flight on one device, and the task that times them.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::thread;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -15,7 +14,8 @@ use slab::Slab;
 use super::{Device, is_device_error, no_response};
 use crate::io::executor;
 use crate::io::local::{Notify, Permit, Semaphore, oneshot};
-use crate::io::ring::{self, across_threads};
+use crate::io::ring::{self, DiskQueue, Files, across_threads};
+use crate::io::thread_pool::{Job, ThreadPool};
 
 /// Times are counted in ticks, so that a pause of the process is not taken for one of the disk.
 const TICK: Duration = Duration::from_millis(100);
@@ -39,10 +39,9 @@ pub(in crate::io) enum Kind {
     Write,
 }
 
-type Job = Box<dyn FnOnce() + Send>;
-
 struct Queue {
     device: Arc<Device>,
+    disk: DiskQueue,
     permits: Semaphore,
     /// For [`Kind::Append`], and for the others.
     helpers: [Helper; 2],
@@ -78,7 +77,7 @@ impl Unchanged {
 
 /// A thread for blocking calls, started on demand.
 struct Helper {
-    jobs: OnceCell<Option<flume::Sender<Job>>>,
+    thread: ThreadPool,
     permit: Semaphore,
 }
 
@@ -149,12 +148,12 @@ impl Queue {
         if let Some(queue) = QUEUES.with_borrow(|all| all.iter().find(is_its).cloned()) {
             return Ok(queue);
         }
-        ring::current()?.add_device(OPERATIONS_MAX);
         let queue = Rc::new(Self {
             device: Arc::clone(device),
+            disk: ring::current()?.add_device(OPERATIONS_MAX),
             permits: Semaphore::new(OPERATIONS_MAX as usize),
             helpers: std::array::from_fn(|_| Helper {
-                jobs: OnceCell::new(),
+                thread: ThreadPool::new("disk", 0),
                 permit: Semaphore::new(1),
             }),
             in_flight: RefCell::default(),
@@ -198,15 +197,18 @@ impl Queue {
         let permit = helper.permit.acquire(1).await;
         self.device.check()?;
         let ticket = self.ticket(permit, kind, false);
-        let Some(jobs) = helper.jobs.get_or_init(start_helper) else {
+        if !helper.thread.grow(1) {
             executor::run_blocking(job).await;
             return Ok(());
-        };
+        }
         let (running, ended) = flume::bounded::<()>(0);
-        let _ = jobs.send(Box::new(move || {
-            job();
-            drop(running);
-        }));
+        helper.thread.submit(
+            1,
+            Box::new(move || {
+                job();
+                drop(running);
+            }),
+        );
         // The ticket is held until the job ends, even if the caller is cancelled.
         let (done, is_done) = oneshot();
         executor::spawn_local(async move {
@@ -277,14 +279,13 @@ impl Queue {
     }
 }
 
-fn start_helper() -> Option<flume::Sender<Job>> {
-    let (sender, jobs) = flume::unbounded::<Job>();
-    let thread = thread::Builder::new().name("disk".into());
-    let spawned = thread.spawn(move || jobs.into_iter().for_each(|job| job()));
-    spawned.is_ok().then_some(sender)
-}
-
 impl Ticket {
+    /// The ring's operations on its device.
+    pub fn files(&self) -> io::Result<Files> {
+        let disk = self.0.as_ref().map(|(queue, ..)| queue.disk);
+        Ok(Files::new(ring::current()?, disk.unwrap_or_default()))
+    }
+
     pub fn with<F>(self, descriptor: F) -> Ticketed<F> {
         Ticketed {
             descriptor,

@@ -3,17 +3,17 @@ use std::path::Path;
 use futures_lite::future::{poll_once, zip};
 
 use super::*;
+use crate::config::io::IoBackend;
 use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::executor::tests::{PATIENCE, on_an_executor, run};
-use crate::io::executor::{sleep, timeout};
+use crate::io::executor::tests::{PATIENCE, on_an_executor, run, run_on};
+use crate::io::executor::{sleep, spawn_local, timeout};
 use crate::io::real_disk::{RealDisk, RealFile};
-use crate::io::ring;
 
 /// A read of a pipe that nobody writes hangs as one of a dead disk does.
 async fn read(device: &Arc<Device>, kind: Kind, pipe: OwnedFd) -> io::Result<usize> {
     submit(Some(device), kind, async |ticket| {
-        let ring = ring::current()?;
-        ring.read_at(ticket.with(pipe), vec![0; 1], 0).await.0
+        let files = ticket.files()?;
+        files.read_at(ticket.with(pipe), vec![0; 1], 1, 0).await.0
     })
     .await
 }
@@ -48,6 +48,34 @@ fn a_hung_device_stalls_and_fails_while_another_works() {
         assert!(write_and_flush(&refused, &dir.join("b")).await.is_err());
         assert!(refused.create_dir_all(&dir.join("b")).await.is_err());
         assert!(!dir.join("b").exists());
+    });
+}
+
+#[test]
+fn on_epoll_hung_reads_hold_up_neither_writes_nor_another_device() {
+    let home = crate::io::test_dir();
+    let dir = home.path().to_owned();
+    run_on(IoBackend::Epoll, move || async move {
+        let (hung, healthy) = (Device::new(PATIENCE), Device::new(PATIENCE));
+        let (reader, writer) = rustix::pipe::pipe().unwrap();
+        let start_read = |_| {
+            let (hung, reader) = (hung.clone(), reader.try_clone().unwrap());
+            spawn_local(async move { read(&hung, Kind::Read, reader).await })
+        };
+        let reads: Vec<_> = (0..100).map(start_read).collect();
+        let path = dir.join("file");
+        write_and_flush(&RealDisk::on(Some(hung)), &path)
+            .await
+            .unwrap();
+        let file = RealDisk::on(Some(healthy))
+            .open(&path, OpenMode::Existing)
+            .await
+            .unwrap();
+        assert_eq!(file.read_at(0, 10).await.unwrap().len(), 10);
+        rustix::io::write(&writer, &[0; 100]).unwrap();
+        for read in reads {
+            assert_eq!(read.await.unwrap(), 1);
+        }
     });
 }
 

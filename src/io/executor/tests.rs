@@ -34,9 +34,24 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
-    spawn_pinned(settings("test", cores()[0]), make)
-        .and_then(ExecutorHandle::join)
-        .expect("the executor runs")
+    run_on(backend::current(), make)
+}
+
+pub(crate) fn run_on<F, T>(backend: IoBackend, make: impl FnOnce() -> F + Send + 'static) -> T
+where
+    F: Future<Output = T> + 'static,
+    T: Send + 'static,
+{
+    spawn_with(
+        settings("test", cores()[0]),
+        backend,
+        true,
+        PREEMPT_PERIOD,
+        true,
+        make,
+    )
+    .and_then(ExecutorHandle::join)
+    .expect("the executor runs")
 }
 
 /// Runs `test` on an executor, with a new directory that has a file `probe`.
@@ -75,6 +90,55 @@ fn tasks_are_awaited_cancelled_and_detached() {
         yield_now().await;
         assert!(ran.get());
     });
+}
+
+#[test]
+fn on_both_backends_a_new_task_runs_at_once_and_woken_ones_in_order() {
+    for backend in [backend::current(), IoBackend::Epoll] {
+        let order = run_on(backend, || async {
+            let order = Rc::new(RefCell::new(String::new()));
+            let tasks = ['a', 'b', 'c'].map(|name| {
+                let order = order.clone();
+                spawn_local(async move {
+                    order.borrow_mut().push(name);
+                    yield_now().await;
+                    order.borrow_mut().push(name);
+                })
+            });
+            order.borrow_mut().push('-');
+            let [_first, cancelled, last] = tasks;
+            drop(cancelled);
+            last.await;
+            order.take()
+        });
+        assert_eq!(order, "abc-ac", "{backend}");
+    }
+}
+
+/// Without the heartbeat no timer makes up for a lost wakeup.
+#[test]
+fn on_epoll_no_wakeup_from_another_thread_is_lost() {
+    let (done, is_done) = mpsc::channel();
+    let file = tempfile::tempfile().unwrap();
+    let work = move || async move {
+        let (ring, file) = (crate::io::ring::current().unwrap(), Rc::new(file));
+        for number in 0..2_000 {
+            assert_eq!(run_blocking(move || number).await, number);
+            let files = crate::io::ring::Files::new(ring.clone(), Default::default());
+            assert_eq!(files.write_at(file.clone(), vec![1], 0).await.0.unwrap(), 1);
+        }
+        done.send(()).unwrap();
+    };
+    let executor = spawn_with(
+        settings("woken", 0),
+        IoBackend::Epoll,
+        false,
+        PREEMPT_PERIOD,
+        false,
+        work,
+    );
+    is_done.recv_timeout(PATIENCE).unwrap();
+    executor.and_then(ExecutorHandle::join).unwrap();
 }
 
 #[test]
@@ -293,6 +357,7 @@ fn a_mailbox_between_cores_survives_contention() {
     let preempt = Duration::from_millis(2);
     let echo = spawn_with(
         settings("echo", cores[cores.len() - 1]),
+        backend::current(),
         true,
         preempt,
         with_heartbeat,
@@ -308,6 +373,7 @@ fn a_mailbox_between_cores_survives_contention() {
     let (counted, done) = (rounds.clone(), stop.clone());
     let caller = spawn_with(
         settings("caller", cores[0]),
+        backend::current(),
         true,
         preempt,
         with_heartbeat,

@@ -46,6 +46,10 @@ pub(super) async fn sleep_even_if_parked(at: Instant) {
 }
 
 async fn runtime_timer(at: Instant) {
+    if !super::is_glommio() {
+        // On epoll the driver runs for as long as the executor.
+        return std::future::pending().await;
+    }
     glommio::timer::sleep(at.saturating_duration_since(Instant::now())).await;
 }
 

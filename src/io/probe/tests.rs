@@ -3,11 +3,6 @@
 use super::*;
 
 #[test]
-fn this_machine_passes() {
-    probe_io_uring().expect("the tests need io_uring themselves");
-}
-
-#[test]
 fn releases_are_read_as_versions() {
     let table = [
         ("6.1.0-18-amd64", Some((6, 1))),
@@ -25,13 +20,16 @@ fn releases_are_read_as_versions() {
 }
 
 #[test]
-fn an_old_kernel_is_refused_by_name() {
-    let error = check_kernel("5.15.0-generic").expect_err("5.15 is too old");
-    assert_eq!(
-        error.to_string(),
-        "kernel 5.15.0-generic is too old: Linux 6.1 or newer is needed"
+fn a_kernel_is_too_old_if_it_refuses_the_flags_whatever_its_version() {
+    let probed = std::thread::spawn(|| {
+        forbid_io_uring(libc::EINVAL);
+        probe_io_uring()
+    });
+    let text = probed.join().unwrap().unwrap_err().to_string();
+    assert!(
+        text.ends_with("is too old: Linux 6.1 or newer is needed"),
+        "{text}"
     );
-    assert!(check_kernel("6.1.0").is_ok());
 }
 
 /// Makes `io_uring_setup` fail with `errno` on the calling thread, as a container's filter does.
@@ -84,7 +82,10 @@ fn a_seccomp_filter_is_explained_in_one_line() {
         .join()
         .expect("the probe does not panic");
         let text = error.to_string();
-        assert!(text.contains("seccomp"), "errno {errno}: {text}");
+        assert!(
+            text.contains("seccomp") || text.contains("io_uring_disabled"),
+            "errno {errno}: {text}"
+        );
         assert!(!text.contains('\n'), "errno {errno}: {text}");
     }
 }

@@ -19,14 +19,16 @@ use rustix::io::Errno;
 use super::shared::{RealShared, SharedFile};
 use super::{RealDisk, with_path};
 use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::blocks::HugeBlocks;
+use crate::io::blocks::{HeapBlocks, HugeBlocks};
 use crate::io::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
 use crate::io::disk::{DiskFile, OpenMode};
+use crate::io::executor;
+use crate::io::features::{DIRECT_IO, FALLOCATE};
 use crate::io::pace::{DiskPace, ReadThrottle};
-use crate::io::ring::{self, StableBytes, StableBytesMut};
+use crate::io::ring::{StableBytes, StableBytesMut};
 use crate::io::splice::SpliceSource;
 
-/// A segment file, opened with O_DIRECT.
+/// A segment file, opened with O_DIRECT where its file system has that.
 #[derive(Debug)]
 pub struct RealFile {
     file: Arc<SharedFile>,
@@ -41,12 +43,14 @@ impl RealFile {
         };
         let opened = async {
             let descriptor = disk.open_descriptor(path, flags).await?;
-            bypass_page_cache(descriptor.as_fd())?;
-            Ok(descriptor)
+            let is_direct = match bypass_page_cache(descriptor.as_fd()) {
+                Err(error) if !DIRECT_IO.is_refusal(&error) => return Err(error),
+                bypassed => bypassed.is_ok(),
+            };
+            Ok(SharedFile::new(descriptor, is_direct))
         };
-        let descriptor = opened.await.map_err(|error| with_path(path, error))?;
         Ok(Self {
-            file: SharedFile::new(descriptor),
+            file: opened.await.map_err(|error| with_path(path, error))?,
             read_kind: Kind::Read,
         })
     }
@@ -64,9 +68,12 @@ impl RealFile {
         position: u64,
     ) -> io::Result<()> {
         let wanted = pieces.iter().map(Bytes::len).sum();
-        let ring = ring::current()?;
-        let (written, _) = ring.writev_at(descriptor, pieces, position).await;
-        self.check_written(written?, wanted, position)
+        let write = async |ticket: Ticket| {
+            let (files, descriptor) = (ticket.files()?, ticket.with(descriptor));
+            files.writev_at(descriptor, pieces, position).await.0
+        };
+        let written = submit(self.device(), Kind::Write, write).await?;
+        self.check_written(written, wanted, position)
     }
 
     fn check_written(&self, written: usize, wanted: usize, position: u64) -> io::Result<()> {
@@ -91,7 +98,7 @@ impl RealFile {
 }
 
 /// Fails unless the file exists and can be read directly. Blocks.
-pub(crate) fn check_direct_io(path: &Path) -> io::Result<()> {
+pub(in crate::io) fn check_direct_io(path: &Path) -> io::Result<()> {
     bypass_page_cache(std::fs::File::open(path)?.as_fd())
 }
 
@@ -118,6 +125,7 @@ pub struct RealBuffer(Memory);
 #[derive(Debug)]
 enum Memory {
     Runtime(DmaBuffer),
+    Heap(HeapBlocks),
     /// I/O with small pages has a segment for each, which halves the rate of some disks.
     Huge(HugeBlocks),
 }
@@ -128,6 +136,7 @@ impl Deref for RealBuffer {
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Memory::Runtime(buffer) => buffer.as_bytes(),
+            Memory::Heap(blocks) => blocks.bytes(),
             Memory::Huge(blocks) => blocks.bytes(),
         }
     }
@@ -137,13 +146,14 @@ impl DerefMut for RealBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         match &mut self.0 {
             Memory::Runtime(buffer) => buffer.as_bytes_mut(),
+            Memory::Heap(blocks) => blocks.bytes_mut(),
             Memory::Huge(blocks) => blocks.bytes_mut(),
         }
     }
 }
 
 #[allow(unsafe_code)]
-// SAFETY: the bytes are the runtime's or a pool's, outside of the buffer's handle.
+// SAFETY: the bytes are the runtime's, the heap's or a pool's, outside of the buffer's handle.
 unsafe impl StableBytes for RealBuffer {
     fn stable_bytes(&self) -> (*const u8, usize) {
         (self.as_ptr(), self.len())
@@ -182,7 +192,10 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, len: usize) -> RealBuffer {
         debug_assert_eq!(len % DISK_BLOCK_BYTES, 0);
-        RealBuffer(Memory::Runtime(glommio::allocate_dma_buffer(len)))
+        RealBuffer(match executor::is_glommio() {
+            true => Memory::Runtime(glommio::allocate_dma_buffer(len)),
+            false => Memory::Heap(HeapBlocks::new(len / DISK_BLOCK_BYTES)),
+        })
     }
 
     fn allocate_reused(&self, len: usize) -> RealBuffer {
@@ -192,8 +205,8 @@ impl DiskFile for RealFile {
     async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {
         let wanted = buffer.len();
         let write = async |ticket: Ticket| {
-            let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
-            ring.write_at(descriptor, buffer, position).await.0
+            let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
+            files.write_at(descriptor, buffer, position).await.0
         };
         let written = submit(self.device(), Kind::Write, write).await?;
         self.check_written(written, wanted, position)
@@ -206,11 +219,17 @@ impl DiskFile for RealFile {
         position: u64,
     ) -> io::Result<Duration> {
         let write = async |ticket: Ticket| {
-            let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
             let started = Instant::now();
-            let (written, _) = ring
-                .write_durably_at(descriptor, buffer, len, position)
-                .await;
+            let written = if let Some(syncs) = &self.file.buffered_syncs {
+                Box::pin(syncs.write_durably(ticket, &self.file.descriptor, buffer, len, position))
+                    .await
+            } else {
+                let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
+                files
+                    .write_durably_at(descriptor, buffer, len, position)
+                    .await
+                    .0
+            };
             let took = started.elapsed();
             DiskPace::of(self.device()).flushed(len, took);
             self.check_written(written?, len, position)?;
@@ -220,11 +239,7 @@ impl DiskFile for RealFile {
     }
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
-        let write = async |ticket: Ticket| {
-            self.write_pieces(ticket.with(self.descriptor()), pieces, position)
-                .await
-        };
-        submit(self.device(), Kind::Write, write).await
+        self.write_pieces(self.descriptor(), pieces, position).await
     }
 
     async fn write_cached_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
@@ -251,8 +266,8 @@ impl DiskFile for RealFile {
         let buffer =
             (huge.flatten()).map_or_else(|| self.allocate(size), |it| RealBuffer(Memory::Huge(it)));
         let read = async |ticket: Ticket| {
-            let (ring, descriptor) = (ring::current()?, ticket.with(self.descriptor()));
-            let (read, blocks) = ring.read_part_at(descriptor, buffer, read_len, first).await;
+            let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
+            let (read, blocks) = files.read_at(descriptor, buffer, read_len, first).await;
             Ok((read?, blocks))
         };
         let (read, blocks) = submit(self.device(), self.read_kind, read).await?;
@@ -265,21 +280,32 @@ impl DiskFile for RealFile {
     }
 
     async fn sync_data(&self) -> io::Result<()> {
-        let sync = async |ticket: Ticket| {
-            let descriptor = ticket.with(self.descriptor());
-            ring::current()?.sync_data(descriptor).await
+        let sync = async |ticket: Ticket| match &self.file.buffered_syncs {
+            Some(syncs) => Box::pin(syncs.sync_data(ticket, &self.file.descriptor)).await,
+            None => {
+                ticket
+                    .files()?
+                    .sync_data(ticket.with(self.descriptor()))
+                    .await
+            }
         };
         submit(self.device(), Kind::Write, sync).await
     }
 
     async fn preallocate(&self, len: u64) -> io::Result<()> {
         let descriptor = self.descriptor();
-        if self.device().is_none() {
-            return ring::current()?.allocate(descriptor, len).await;
-        }
-        // Not in the ring, for the reason in `write_cached_at`.
-        let allocate = move || Ok(fallocate(descriptor, FallocateFlags::empty(), 0, len)?);
-        blocking(self.device(), Kind::Append, allocate).await
+        let allocated = if self.device().is_none() {
+            let allocate = async |ticket: Ticket| ticket.files()?.allocate(descriptor, len).await;
+            submit(None, Kind::Append, allocate).await
+        } else {
+            // Not in the ring, for the reason in `write_cached_at`.
+            let allocate = move || Ok(fallocate(descriptor, FallocateFlags::empty(), 0, len)?);
+            blocking(self.device(), Kind::Append, allocate).await
+        };
+        allocated.map_err(|error| match FALLOCATE.is_refusal(&error) {
+            true => io::Error::new(io::ErrorKind::Unsupported, error),
+            false => error,
+        })
     }
 
     async fn truncate(&self, len: u64) -> io::Result<()> {

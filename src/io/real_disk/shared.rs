@@ -10,6 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock, Weak};
 
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, statx};
 
+use super::buffered::BufferedSyncs;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::sync::lock;
 use crate::io::device::Descriptor;
@@ -60,6 +61,8 @@ impl Drop for RealShared {
 #[derive(Debug)]
 pub(super) struct SharedFile {
     pub descriptor: Arc<Descriptor>,
+    /// For a file without direct I/O.
+    pub buffered_syncs: Option<BufferedSyncs>,
     /// Opened at the first use; nothing where that failed.
     cached: OnceLock<Option<SpliceSource>>,
     /// Its [`RealShared`]s.
@@ -68,9 +71,10 @@ pub(super) struct SharedFile {
 }
 
 impl SharedFile {
-    pub fn new(descriptor: Arc<Descriptor>) -> Arc<Self> {
+    pub fn new(descriptor: Arc<Descriptor>, is_direct: bool) -> Arc<Self> {
         Arc::new(Self {
             descriptor,
+            buffered_syncs: (!is_direct).then(BufferedSyncs::new),
             cached: OnceLock::new(),
             handles: AtomicUsize::new(0),
             read_alignment: OnceLock::new(),

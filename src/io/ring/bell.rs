@@ -101,7 +101,7 @@ impl Bell {
         is_empty
     }
 
-    fn ring(&self, task: &Waker) {
+    pub fn ring(&self, task: &Waker) {
         let mut shared = self.lock();
         let driver = shared.driver.take();
         if driver.is_some() {
@@ -122,6 +122,13 @@ impl Bell {
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Wakes only the driver.
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.ring(Waker::noop());
     }
 }
 

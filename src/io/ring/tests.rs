@@ -1,13 +1,18 @@
+#![allow(deprecated)] // the released operations lead to the live ones
+
 use super::*;
 
 use std::future::poll_fn;
 use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
 
-use crate::io::executor::tests::{run, wait_until};
+use crate::base::limits::DISK_THREADS_PER_EXECUTOR_MAX;
+use crate::config::io::IoBackend;
+use crate::io::executor::tests::{run, run_on, wait_until};
 
 fn file() -> Rc<std::fs::File> {
     Rc::new(tempfile::tempfile().expect("a file in the temporary directory"))
@@ -145,6 +150,33 @@ fn a_dropped_operation_keeps_its_memory_until_the_kernel_has_let_it_go() {
         assert!(!freed.get(), "the kernel has not answered yet");
         wait_until("the buffer is freed", || freed.get()).await;
         assert_eq!(ring.in_flight(), 0);
+    });
+}
+
+#[test]
+fn on_epoll_a_dropped_call_never_starts_or_keeps_what_it_owns_until_it_returns() {
+    run_on(IoBackend::Epoll, || async {
+        let ring = current().unwrap();
+        let (reader, writer) = rustix::pipe::pipe().unwrap();
+        let reader = Rc::new(reader);
+        let mut reads = Vec::new();
+        for _ in 0..100 {
+            let mut read = Box::pin(ring.read_at(reader.clone(), vec![0], u64::MAX));
+            assert!(futures_lite::future::poll_once(&mut read).await.is_none());
+            reads.push(read);
+        }
+        ring.next_turn().await;
+        drop(reads);
+        ring.next_turn().await;
+        let running = DISK_THREADS_PER_EXECUTOR_MAX;
+        assert_eq!(
+            (ring.in_flight(), Rc::strong_count(&reader)),
+            (running, running + 1)
+        );
+
+        rustix::io::write(&writer, &[0; 100]).unwrap();
+        wait_until("the calls have returned", || Rc::strong_count(&reader) == 1).await;
+        assert_eq!(rustix::io::read(&reader, &mut [0; 100]), Ok(100 - running));
     });
 }
 

@@ -2,16 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use io_uring::types::Fd;
-use io_uring::{opcode, squeue};
 use rustix::event::PollFlags;
 
 use super::Ring;
-use super::state::Slot;
 
 /// Tells the executor of each change of a socket. Its user tries first, and says where the kernel had
 /// nothing: only then it is worth waiting.
@@ -24,7 +21,7 @@ pub struct Watch {
 }
 
 pub(super) struct Watched {
-    descriptor: Rc<OwnedFd>,
+    pub descriptor: Rc<OwnedFd>,
     input: Direction,
     output: Direction,
     /// The peer has sent its end, or the connection is broken: that does not change any more.
@@ -52,8 +49,7 @@ impl Watch {
         });
         watched.input.is_ready.set(true);
         watched.output.is_ready.set(true);
-        let slot = Slot::Watching(Rc::clone(&watched));
-        let key = ring.state.borrow_mut().enter(&watched.entry(), slot);
+        let key = ring.state.borrow_mut().watch(&watched);
         ring.wake_driver();
         Self { ring, key, watched }
     }
@@ -109,13 +105,6 @@ impl Drop for Watch {
 }
 
 impl Watched {
-    pub fn entry(&self) -> squeue::Entry {
-        let events = PollFlags::IN | PollFlags::OUT | PollFlags::RDHUP;
-        opcode::PollAdd::new(Fd(self.descriptor.as_raw_fd()), u32::from(events.bits()))
-            .multi(true)
-            .build()
-    }
-
     /// Notes what the kernel told; gives those to wake.
     pub fn note(&self, result: i32) -> impl Iterator<Item = Waker> {
         // A mask of 16 bits, or an error.

@@ -164,7 +164,7 @@ fn ranges_are_read_side_by_side_and_so_is_a_long_one_once_its_peer_has_read() {
                 splicer.send(&socket, sent_first).await.unwrap();
                 wait_until("the end of earlier reads", || ring.in_flight() == 0).await;
                 let filled = splicer.filling.len();
-                splicer.read_ahead(&ring);
+                splicer.read_ahead();
                 let in_flight = filled + ring.in_flight();
                 splicer.send(&socket, 20 * PART - sent_first).await.unwrap();
                 in_flight
@@ -279,7 +279,8 @@ fn bytes_written_directly_into_a_cached_block_are_what_the_next_splice_sends() {
             for round in 0..ROUNDS {
                 // A pipe holds the pages from before the write.
                 let holding = Pipe::take().unwrap();
-                ring.splice(source.clone(), Some(0), holding.writer(), 1 << 20)
+                ring::Files::new(ring.clone(), Default::default())
+                    .splice(source.clone(), Some(0), holding.writer(), 1 << 20)
                     .await
                     .unwrap();
                 let end = (round + 1) * STEP;

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::{Locks, lock_direct};
+use super::{Locks, lock_checked};
 use crate::admin::AdminState;
 use crate::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use crate::base::sync::lock;
@@ -187,7 +187,7 @@ impl Forgetter {
 
     async fn lock_replacement(&self, former: &LogDir) -> Result<(LogDir, fs::File), ForgetError> {
         let path = former.path.clone();
-        let locking = move || lock_direct(&path).map_err(io::Error::other);
+        let locking = move || lock_checked(&path).map_err(io::Error::other);
         let held = run(PATH_WAIT_MAX, locking).await.map_err(|error| {
             ForgetError::Refused(format!(
                 "the empty directory at the disk's path cannot be used ({error}); correct that, or remove the directory \

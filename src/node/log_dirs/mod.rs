@@ -16,7 +16,7 @@ mod watching;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,7 +27,6 @@ use crate::cluster::log_dirs::file::StoredDirs;
 use crate::cluster::log_dirs::survey::{Content, Role};
 use crate::config::BrokerConfig;
 use crate::io::device::within;
-use crate::io::real_disk::check_direct_io;
 
 pub(crate) use checks::check_apart;
 pub(super) use cordons::report_cordons;
@@ -104,7 +103,7 @@ impl Listed {
             return Ok(None);
         }
         let path = self.path.clone();
-        let locked = within(timeout, move || lock_direct(&path)).unwrap_or_else(|error| {
+        let locked = within(timeout, move || lock_checked(&path)).unwrap_or_else(|error| {
             let path = self.path.clone();
             Err(DataDirectoryError::NotWritable { path, error })
         });
@@ -128,14 +127,4 @@ impl Listed {
     fn has_failed(&self) -> bool {
         matches!(self.role, Role::Failed { .. })
     }
-}
-
-fn lock_direct(path: &Path) -> Result<File, DataDirectoryError> {
-    let lock = lock_checked(path)?;
-    check_direct_io(&path.join(".lock")).map_err(|error| DataDirectoryError::Io {
-        action: "use direct I/O (O_DIRECT) in",
-        path: path.to_owned(),
-        error,
-    })?;
-    Ok(lock)
 }

@@ -30,7 +30,10 @@ pub(super) fn register(
     started: Instant,
 ) {
     registry.register_collector(Box::new(cores::Cores(shards.to_vec())));
-    registry.register_collector(Box::new(process::Process { started }));
+    registry.register_collector(Box::new(process::Process {
+        started,
+        node: Arc::clone(node),
+    }));
     registry.register_collector(Box::new(requests::Requests(shards.to_vec())));
     let sources = || Sources {
         shards: shards.to_vec(),

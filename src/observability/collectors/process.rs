@@ -1,6 +1,7 @@
 //! The process as the kernel sees it, its uptime and its version.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Instant;
 
 use prometheus_client::collector::Collector;
@@ -9,11 +10,13 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::observability::node_metrics::NodeMetrics;
 use crate::observability::process::ProcessUsage;
 
 #[derive(Debug)]
 pub(super) struct Process {
     pub started: Instant,
+    pub node: Arc<NodeMetrics>,
 }
 
 impl Collector for Process {
@@ -52,6 +55,12 @@ impl Collector for Process {
                 MetricType::Counter,
             )?;
             ConstCounter::new(cpu_s).encode(counter)?;
+        }
+        if let Some(backend) = self.node.io_backend() {
+            let help = "Always 1; the label says how the shards do I/O";
+            let mut family =
+                encoder.encode_descriptor("io_backend_info", help, None, MetricType::Gauge)?;
+            ConstGauge::new(1_i64).encode(family.encode_family(&[("backend", backend)])?)?;
         }
         let help = "Always 1; the labels say what runs";
         let mut family = encoder.encode_descriptor("build_info", help, None, MetricType::Gauge)?;

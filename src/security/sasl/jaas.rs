@@ -1,21 +1,17 @@
 //! The value of `sasl.jaas.config`: `MODULE FLAG NAME=VALUE ...;`. Errors never quote it, since it holds passwords.
 
 use std::collections::BTreeMap;
-use std::iter::Peekable;
-use std::str::Chars;
 
 use super::Mechanism;
-use crate::config::security::{OAUTH_MODULE, PLAIN_MODULE, SecuritySettings};
+pub(super) use crate::config::jaas::KEY;
+use crate::config::jaas::{LoginEntry, parse_entry};
+use crate::config::security::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings};
 use crate::security::SecurityError;
-
-pub(super) const KEY: &str = "sasl.jaas.config";
-
-const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 pub(super) fn login_module(mechanism: Mechanism) -> &'static str {
     match mechanism {
         Mechanism::Plain => PLAIN_MODULE,
-        Mechanism::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
+        Mechanism::Scram(_) => SCRAM_MODULE,
         Mechanism::OAuthBearer => OAUTH_MODULE,
     }
 }
@@ -56,130 +52,9 @@ impl Entry {
     }
 
     fn parse(text: &str) -> Result<Self, &'static str> {
-        // Java reads these as letters. They come with text that is copied from a web page.
-        let has_unicode_space = text.contains(|it: char| it.is_whitespace() && !it.is_ascii());
-        Self::parse_tokens(text).map_err(|problem| match has_unicode_space {
-            true => "it is malformed, and has a no-break or other Unicode space; use plain spaces between its parts",
-            false => problem,
-        })
+        let LoginEntry { module, options } = parse_entry(text)?;
+        Ok(Self { module, options })
     }
-
-    fn parse_tokens(text: &str) -> Result<Self, &'static str> {
-        let mut tokens = Tokens(text.chars().peekable());
-        let Some(Token::Text(module)) = tokens.read()? else {
-            return Err("it must start with the name of a login module");
-        };
-        match tokens.read()? {
-            Some(Token::Text(flag)) if FLAGS.iter().any(|it| it.eq_ignore_ascii_case(&flag)) => {}
-            _ => {
-                return Err(
-                    "the login module must be followed by required, requisite, sufficient or optional",
-                );
-            }
-        }
-        let mut options = BTreeMap::new();
-        loop {
-            let name = match tokens.read()? {
-                Some(Token::Semicolon) => break,
-                None => return Err("it must end with a semicolon"),
-                name => name,
-            };
-            match (name, tokens.read()?, tokens.read()?) {
-                (Some(Token::Text(name)), Some(Token::Equals), Some(Token::Text(value))) => {
-                    options.insert(name, value);
-                }
-                _ => return Err("an option has no value; write each as NAME=\"VALUE\""),
-            }
-        }
-        match tokens.read()? {
-            None => Ok(Self { module, options }),
-            Some(_) => Err("text follows the semicolon; give exactly one login module"),
-        }
-    }
-}
-
-enum Token {
-    Text(String),
-    Equals,
-    Semicolon,
-}
-
-/// The tokens of Java's `StreamTokenizer`, except that a word may start with a digit, and that a lone `/` and an
-/// unclosed quote are errors: in Java they silently cut a password short.
-struct Tokens<'a>(Peekable<Chars<'a>>);
-
-impl Tokens<'_> {
-    fn read(&mut self) -> Result<Option<Token>, &'static str> {
-        while let Some(first) = self.0.next() {
-            let token = match first {
-                '\0'..=' ' => continue,
-                '/' if self.0.next_if_eq(&'/').is_some() => {
-                    self.0.find(|it| matches!(it, '\n' | '\r'));
-                    continue;
-                }
-                '/' if self.0.next_if_eq(&'*').is_some() => {
-                    self.skip_block_comment();
-                    continue;
-                }
-                '=' => Token::Equals,
-                ';' => Token::Semicolon,
-                '"' | '\'' => Token::Text(
-                    self.quoted(first)
-                        .ok_or("a quote is not closed on its line")?,
-                ),
-                _ if is_word(&first) => {
-                    let mut word = String::from(first);
-                    word.extend(std::iter::from_fn(|| self.0.next_if(is_word)));
-                    Token::Text(word)
-                }
-                _ => {
-                    return Err("a name or value has a special character; put it in double quotes");
-                }
-            };
-            return Ok(Some(token));
-        }
-        Ok(None)
-    }
-
-    fn skip_block_comment(&mut self) {
-        while self.0.any(|it| it == '*') && self.0.next_if_eq(&'/').is_none() {}
-    }
-
-    fn quoted(&mut self, quote: char) -> Option<String> {
-        let mut text = String::new();
-        loop {
-            match self.0.next()? {
-                '\n' | '\r' => return None,
-                '\\' => text.push(self.escaped()?),
-                character if character == quote => return Some(text),
-                character => text.push(character),
-            }
-        }
-    }
-
-    fn escaped(&mut self) -> Option<char> {
-        Some(match self.0.next()? {
-            'a' => '\x07',
-            'b' => '\x08',
-            'f' => '\x0c',
-            'n' => '\n',
-            'r' => '\r',
-            't' => '\t',
-            'v' => '\x0b',
-            first @ '0'..='7' => {
-                // An octal escape ends before it would exceed 255.
-                let more_digits = if first <= '3' { 2 } else { 1 };
-                let rest = std::iter::from_fn(|| self.0.next_if(|it| it.is_digit(8)));
-                let digits = std::iter::once(first).chain(rest.take(more_digits));
-                char::from(digits.fold(0, |code, digit| code * 8 + (digit as u8 - b'0')))
-            }
-            other => other,
-        })
-    }
-}
-
-fn is_word(character: &char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '.' | '-' | '_' | '$' | '\u{a0}'..)
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl Users {
         if users.is_empty() {
             let prefix = settings.name_of("");
             return Err(SecurityError(format!(
-                "PLAIN has no users, and JAAS files are not read; set {prefix}{} to `{} required user_NAME=\"PASSWORD\";`",
+                "PLAIN has no users; set {prefix}{} to `{} required user_NAME=\"PASSWORD\";`, or name a JAAS file in KAFKA_OPTS and pass --kafka-env",
                 jaas::KEY,
                 jaas::login_module(Mechanism::Plain)
             )));

@@ -106,7 +106,10 @@ impl<D: Disk> CoreBacklog<D> {
             }
             let handle = self.disk.open(&node.path(&file), OpenMode::Create).await?;
             match handle.preallocate(setup.file_bytes).await {
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+                // By its full size, a startup tells it from a file that was cut short.
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    handle.truncate(setup.file_bytes).await?;
+                }
                 allocated => allocated?,
             }
             handle.sync_data().await?;

@@ -59,7 +59,10 @@ async fn write_header<F: DiskFile>(file: &F, header: FileHeader) -> io::Result<(
 
 async fn write_zeros<F: DiskFile>(file: &F, file_bytes: u64) -> io::Result<()> {
     file.truncate(0).await?;
-    file.preallocate(file_bytes).await?;
+    match file.preallocate(file_bytes).await {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+        allocated => allocated?,
+    }
     let mut position = 0;
     while position < file_bytes {
         let len = (file_bytes - position).min(PREWRITE_BYTES as u64);

@@ -69,7 +69,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             Ok(()) => segment.allocated_bytes.set(size_bytes),
             // It may have got a part, in which the write may find room.
             Err(error) if is_full(&error) => segment.allocated_bytes.set(file.size().await?),
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                /// Small, since a hole reserves nothing: the free space is checked again after it.
+                const SPARSE_STEP_BYTES_MAX: u64 = 1 << 20;
+                let size_bytes = size_bytes
+                    .min(end + SPARSE_STEP_BYTES_MAX)
+                    .max(file.size().await?);
+                file.truncate(size_bytes).await?;
+                segment.allocated_bytes.set(size_bytes);
+            }
             Err(error) => return Err(error),
         }
         Ok(())

@@ -179,9 +179,7 @@ fn a_stderr_that_nobody_reads_stalls_nothing_and_gets_its_lines_later() {
     // The stop ends the pipe, so that missing lines fail the test instead of blocking it.
     let stderr = process.0.stderr.take().unwrap();
     let reader = std::thread::spawn(|| std::io::read_to_string(stderr).unwrap());
-    let pid = process.0.id().to_string();
-    let stop = std::process::Command::new("kill").arg(pid).status();
-    assert!(stop.unwrap().success());
+    crate::support::signal(process.0.id(), "TERM");
     let log = reader.join().unwrap();
     assert_eq!(events(&log, "config_changed", &[]).len(), GROUPS);
     assert_eq!(events(&log, "topic_created", &["topic"]), [json!(["last"])]);

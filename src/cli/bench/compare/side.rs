@@ -166,6 +166,8 @@ impl Side {
         if let Some(host) = json.get("host") {
             self.add_host(&Host::deserialize(host).map_err(damaged)?);
         }
+        let backend = json["io_backend"].as_str().unwrap_or_default();
+        self.add_fact(Class::Identity, "", "I/O backend", backend.to_owned());
         match kind(json) {
             "scale" => self.add_scaling(&Scaling::deserialize(json).map_err(damaged)?)?,
             "all" => {

@@ -25,10 +25,12 @@ pub fn page(run: &Run, report: &Report) -> Page {
             verdict_badge(&load.verdict),
         ))
     });
+    let mut setup = setup(run);
+    setup.push(("I/O backend".to_owned(), report.text("/io_backend")));
     let mut sections = vec![
         stats(headlines),
         warnings(&run.warnings),
-        facts("Hardware and setup", &setup(run)),
+        facts("Hardware and setup", &setup),
     ];
     sections.extend(run.loads.iter().map(load_card));
     if let Some(Value::Object(delivered)) = report.json().get("end_to_end") {

@@ -24,6 +24,7 @@ use crate::config::CoreSelection;
 use crate::io::cgroup::CgroupLimits;
 use crate::io::disk::Space;
 use crate::io::mounts;
+use crate::io::{backend, features};
 use plan::{Placement, Topology};
 use results::{Load, Sample, Scaling, Step};
 
@@ -81,8 +82,7 @@ pub fn run(args: &ScaleArgs) -> Result<(), Failure> {
 }
 
 fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
-    let available = core_affinity::get_core_ids().unwrap_or_default();
-    let available: Vec<usize> = available.into_iter().map(|core| core.id).collect();
+    let available = features::allowed_cores();
     let resolve = |option: &str, list: &str| {
         let cores = CoreSelection::parse(list).and_then(|it| it.resolve(&available));
         cores.map_err(|error| Failure::usage(format!("{option}: {error}")))
@@ -135,6 +135,7 @@ fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_at_ms,
         host: this_host(),
+        io_backend: backend::current().to_string(),
         data_dir: dir.display().to_string(),
         load,
         steps,

@@ -38,8 +38,8 @@ pub fn text(scaling: &Scaling) -> String {
         .collect();
     let mut lines = vec![
         printable(&format!(
-            "scale: produce with fsync over loopback, in {}",
-            scaling.data_dir
+            "scale: produce with fsync over loopback, in {}, on {}",
+            scaling.data_dir, scaling.io_backend
         )),
         printable(&load.join(", ")),
         format!(
@@ -179,6 +179,7 @@ pub fn page(scaling: &Scaling) -> Page {
     sections.extend(scaling.steps.iter().map(step_card));
     let mut setup = host_facts(&scaling.host);
     setup.push(("Data directory".to_owned(), scaling.data_dir.clone()));
+    setup.push(("I/O backend".to_owned(), scaling.io_backend.clone()));
     setup.push(("Network".to_owned(), "loopback".to_owned()));
     setup.extend(
         scaling

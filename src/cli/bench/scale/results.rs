@@ -21,6 +21,7 @@ pub struct Scaling {
     pub version: String,
     pub started_at_ms: i64,
     pub host: Host,
+    pub io_backend: String,
     pub data_dir: String,
     pub load: Load,
     pub steps: Vec<Step>,

@@ -51,6 +51,8 @@ export interface NodeSummary {
   error: string | null;
   stats: {
     version: string;
+    /** Null from a release that has only io_uring. */
+    io_backend: "io_uring" | "epoll" | null;
     uptime_seconds: number;
     cores: number;
     /** 0 to 1, the mean of its cores. */

@@ -25,6 +25,7 @@ function describe({ address, rack, stats }: NodeSummary): string {
     address,
     rack && `rack ${rack}`,
     stats && `version ${stats.version}`,
+    stats?.io_backend && `I/O backend ${stats.io_backend}`,
     stats && `up ${duration(stats.uptime_seconds)}`,
   ];
   return facts.filter(Boolean).join(" · ");

@@ -39,6 +39,7 @@ const COLUMNS: Column<NodeSummary>[] = [
           Node {node.id}
         </a>
         <NodeState node={node} />
+        {node.stats?.io_backend === "epoll" && <Badge>epoll</Badge>}
       </span>
     ),
   },

@@ -1,0 +1,38 @@
+//! Asks each broker for a few settings, for reports that can do without them.
+
+use std::time::Duration;
+
+use crate::client::Cluster;
+use crate::client::configs::Resource;
+use crate::client::metadata::BrokerInfo;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct BrokerSetting {
+    pub broker: i32,
+    pub key: String,
+    pub value: String,
+}
+
+/// Leaves out a broker that is slow to respond, and what it does not have or the user may not describe.
+pub(super) fn find(cluster: &Cluster, brokers: &[BrokerInfo], keys: &[&str]) -> Vec<BrokerSetting> {
+    let connector = cluster.connector().with_timeout(TIMEOUT);
+    let mut found = Vec::new();
+    for BrokerInfo { id, address, .. } in brokers {
+        let configs = connector
+            .connect(address)
+            .and_then(|mut it| it.describe_configs(Resource::Broker(*id), Some(keys)));
+        let asked = configs
+            .into_iter()
+            .flatten()
+            .filter(|it| keys.contains(&&*it.name));
+        found.extend(asked.filter_map(|it| {
+            Some(BrokerSetting {
+                broker: *id,
+                key: it.name,
+                value: it.value?,
+            })
+        }));
+    }
+    found
+}

@@ -1,0 +1,48 @@
+//! `ringmain.io.backend`.
+
+use std::fmt;
+
+use super::BrokerConfig;
+use super::layers::{Entries, Reader};
+
+pub(crate) const IO_BACKEND: &str = "ringmain.io.backend";
+
+/// How executors reach sockets and files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IoBackend {
+    IoUring,
+    Epoll,
+}
+
+impl IoBackend {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::IoUring => "io_uring",
+            Self::Epoll => "epoll",
+        }
+    }
+}
+
+impl fmt::Display for IoBackend {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name())
+    }
+}
+
+impl BrokerConfig {
+    /// Records the choice, so that DescribeConfigs, status and metrics show it.
+    pub(crate) fn with_io_backend(&self, backend: IoBackend) -> Self {
+        self.with_static(&Entries::from([(
+            IO_BACKEND.to_owned(),
+            backend.to_string(),
+        )]))
+    }
+
+    /// `None` for `auto`, until the broker has chosen.
+    pub(crate) fn io_backend(&self) -> Option<IoBackend> {
+        let text = Reader(|name: &str| self.settings.value(name)).text(IO_BACKEND)?;
+        [IoBackend::IoUring, IoBackend::Epoll]
+            .into_iter()
+            .find(|it| text.eq_ignore_ascii_case(it.name()))
+    }
+}

@@ -1,0 +1,88 @@
+//! Keeps calls in flight on the process's backend, without an executor.
+
+use std::io;
+use std::time::Duration;
+
+use io_uring::IoUring;
+
+use super::DEPTH_MAX;
+use crate::config::io::IoBackend;
+use crate::io::backend;
+use crate::io::ring::Call;
+use crate::io::thread_pool::ThreadPool;
+
+/// A call's key and result.
+type Completion = (usize, i32);
+
+pub(super) enum Queue {
+    Uring(Box<IoUring>),
+    Threads {
+        threads: ThreadPool,
+        in_flight: usize,
+        completions: (flume::Sender<Completion>, flume::Receiver<Completion>),
+    },
+}
+
+impl Queue {
+    pub fn new() -> io::Result<Self> {
+        Ok(match backend::current() {
+            IoBackend::IoUring => Self::Uring(Box::new(IoUring::new(DEPTH_MAX as u32)?)),
+            IoBackend::Epoll => Self::Threads {
+                threads: ThreadPool::new("disk", 0),
+                in_flight: 0,
+                completions: flume::unbounded(),
+            },
+        })
+    }
+
+    /// # Safety
+    /// What the call names stays valid until its completion.
+    pub unsafe fn push(&mut self, key: usize, call: Call) {
+        match self {
+            Self::Uring(ring) => {
+                // SAFETY: the caller's promise.
+                let pushed = unsafe { ring.submission().push(&call.entry().user_data(key as u64)) };
+                assert!(pushed.is_ok(), "no more is in flight than the queue holds");
+            }
+            Self::Threads {
+                threads,
+                in_flight,
+                completions,
+            } => {
+                let completions = completions.0.clone();
+                let job = move || {
+                    // SAFETY: the caller's promise.
+                    let _ = completions.send((key, unsafe { call.execute() }));
+                };
+                *in_flight += 1;
+                threads.submit(*in_flight, Box::new(job));
+            }
+        }
+    }
+
+    /// Submits what was pushed, waits for a completion, and reports all that there are.
+    pub fn wait(&mut self, mut report: impl FnMut(usize, i32)) {
+        match self {
+            Self::Uring(ring) => {
+                // The kernel refuses only for want of memory, which passes.
+                while let Err(error) = ring.submit_and_wait(1) {
+                    if error.kind() != io::ErrorKind::Interrupted {
+                        std::thread::sleep(Duration::from_millis(1));
+                    }
+                }
+                ring.completion()
+                    .for_each(|it| report(it.user_data() as usize, it.result()));
+            }
+            Self::Threads {
+                in_flight,
+                completions: (_, completions),
+                ..
+            } => {
+                for (key, result) in completions.iter().take(1).chain(completions.try_iter()) {
+                    *in_flight -= 1;
+                    report(key, result);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Who takes the ring's turns: on io_uring a task of glommio, on epoll the executor's own loop.
+#![allow(unsafe_code)]
+
+use std::io;
+use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use glommio::io::BufferedFile;
+use rustix::event::EventfdFlags;
+
+use super::epoll::Epoll;
+use super::uring::Uring;
+use super::{Bell, CURRENT, Ring, WAIT_MAX, Watch};
+use crate::io::executor::{self, Timers};
+
+/// How often a busy executor has the runtime look for ended operations.
+const RUNTIME_LOOK_PERIOD: Duration = Duration::from_micros(200);
+
+/// Everything wakes an executor on epoll, so this only keeps the timeout in range.
+const EPOLL_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The ring and the timers of an executor on epoll, for all of its life.
+pub(in crate::io) struct EpollDriver {
+    ring: Rc<Ring>,
+    timers: Timers,
+    _bell: Watch,
+}
+
+impl EpollDriver {
+    pub fn new() -> io::Result<Self> {
+        let bell = Arc::new(Bell::new()?);
+        let ring = Ring::new(Box::new(Epoll::new(Arc::clone(&bell))?), bell);
+        let bell = Watch::new(Rc::clone(&ring), Rc::new(ring.bell.descriptor()?));
+        CURRENT.set(Some(Rc::clone(&ring)));
+        Ok(Self {
+            ring,
+            timers: Timers::take_over(),
+            _bell: bell,
+        })
+    }
+
+    /// Ends the sleep of the current or the next turn, from any thread.
+    pub fn waker(&self) -> Waker {
+        Arc::clone(&self.ring.bell).into()
+    }
+
+    /// Wakes the tasks whose events have come. An idle executor first sleeps until there is one. Returns the time.
+    pub fn turn(&self, is_idle: bool) -> Instant {
+        if is_idle && self.ring.turned.waiters() == 0 {
+            self.ring.wait(self.timers.next_due(), EPOLL_WAIT_MAX);
+        }
+        let now = Instant::now();
+        self.ring.turn();
+        self.timers.fire(now);
+        now
+    }
+}
+
+impl Drop for EpollDriver {
+    fn drop(&mut self) {
+        self.ring.bell.close();
+    }
+}
+
+/// Makes a ring on io_uring, and starts its driver.
+pub(super) fn start_on_glommio() -> io::Result<Rc<Ring>> {
+    // Blocking, so that the runtime's read waits in the kernel instead of failing.
+    let eventfd = rustix::event::eventfd(0, EventfdFlags::CLOEXEC)?;
+    let ring = Ring::new(Box::new(Uring::new(&eventfd)?), Arc::new(Bell::new()?));
+    let (reader, bell) = (eventfd.try_clone()?, ring.bell.descriptor()?);
+    executor::spawn_local(drive(Rc::clone(&ring), eventfd, reader, bell)).detach();
+    Ok(ring)
+}
+
+/// Takes the ring's turns until the executor ends. `reader` is a duplicate of its `eventfd`.
+async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd) {
+    struct EndNotice(Rc<Ring>);
+    impl Drop for EndNotice {
+        fn drop(&mut self) {
+            self.0.is_driven.set(false);
+            self.0.bell.close();
+            self.0.driver_ended.notify_all();
+        }
+    }
+    let ring = EndNotice(ring);
+    let ring = &ring.0;
+    // SAFETY: the descriptor is owned and given up here.
+    let file = Rc::new(unsafe { BufferedFile::from_raw_fd(reader.into_raw_fd()) });
+    let bell = Watch::new(Rc::clone(ring), Rc::new(bell));
+    let mut signal = Box::pin(read_signal(Rc::clone(&file)));
+    let mut looked_at = Instant::now();
+    let mut is_idle = false;
+    let timers = Timers::take_over();
+    while !ring.ends.get() {
+        let now = Instant::now();
+        if executor::uses_runtime() && (is_idle || now - looked_at > RUNTIME_LOOK_PERIOD) {
+            executor::yield_to_runtime().await;
+            looked_at = now;
+        }
+        let has_work = ring.turn();
+        // After the completions, so that a timeout does not overtake what it waits for.
+        timers.fire(now);
+        is_idle = !executor::let_others_run().await && !has_work;
+        if !is_idle || (!executor::uses_runtime() && ring.wait(timers.next_due(), WAIT_MAX)) {
+            continue;
+        }
+        let entered = ring.entered.notified();
+        ring.driver_sleeps.set(true);
+        // What completed until now gives no signal, and who wakes a driver that is awake does nothing.
+        if ring.ends.get() || ring.state.borrow_mut().ask_for_signal() {
+            ring.driver_sleeps.set(false);
+            continue;
+        }
+        let signalled = async { Some((&mut signal).await) };
+        let woken = or(signalled, async {
+            or(or(entered, ring.bell.rung()), timers.fire_when_due()).await;
+            None
+        });
+        match woken.await {
+            Some(Ok(())) => signal = Box::pin(read_signal(Rc::clone(&file))),
+            Some(Err(error)) => {
+                tracing::error!(%error, "the eventfd of an executor's ring cannot be read");
+                return;
+            }
+            None => {}
+        }
+        ring.driver_sleeps.set(false);
+        ring.state.borrow_mut().reactor.set_signal(false);
+    }
+    drop((bell, timers));
+    // The runtime has the eventfd until its read is over.
+    let one = 1_u64.to_ne_bytes();
+    if rustix::io::write(&eventfd, &one).is_ok() && signal.await.is_ok() {
+        drop(file);
+    }
+}
+
+/// Waits in the kernel until the eventfd is signalled.
+async fn read_signal(file: Rc<BufferedFile>) -> io::Result<()> {
+    const COUNTER_BYTES: usize = 8;
+    file.read_at(0, COUNTER_BYTES).await?;
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! What a backend does for the ring: it starts calls and watches under the ring's keys, and reports their completions.
+#![allow(unsafe_code)]
+
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use super::Call;
+
+/// Where the calls for a disk wait in one ring. The default stands for files that belong to no [device](crate::io::device).
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::io) struct DiskQueue {
+    pub(super) disk: usize,
+    /// Producers wait for these calls, whatever their kind.
+    pub(super) is_for_commits: bool,
+}
+
+impl DiskQueue {
+    pub(super) fn new(disk: usize) -> Self {
+        Self {
+            disk,
+            is_for_commits: false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Completion {
+    pub key: usize,
+    /// Of a call, as [`Call::execute`]; of a watch, a mask of poll(2) or a negated errno.
+    pub result: i32,
+    /// No other follows under this key.
+    pub is_last: bool,
+}
+
+impl Completion {
+    pub fn last(key: usize, result: i32) -> Self {
+        Self {
+            key,
+            result,
+            is_last: true,
+        }
+    }
+}
+
+/// What was submitted since the start.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct HandedOver {
+    /// Batches of operations.
+    pub submissions: u64,
+    pub operations: u64,
+}
+
+impl HandedOver {
+    pub fn add(&mut self, operations: usize) {
+        self.submissions += u64::from(operations > 0);
+        self.operations += operations as u64;
+    }
+}
+
+pub(super) trait Reactor {
+    /// Queues a call for the next [`turn`](Self::turn).
+    ///
+    /// # Safety
+    /// What the call names stays valid until its completion, or for good if none comes.
+    unsafe fn start(&mut self, key: usize, call: Call, disk: DiskQueue);
+
+    /// Completes the call early if it can. Otherwise it runs to its end.
+    fn cancel(&mut self, key: usize);
+
+    /// Completes at each change of the socket's readiness. The socket stays open until the last completion.
+    fn watch(&mut self, key: usize, socket: BorrowedFd<'_>);
+
+    fn unwatch(&mut self, key: usize, socket: BorrowedFd<'_>);
+
+    /// Adds a disk whose calls may hang, and must not hold up others then. All such disks together keep at most
+    /// `operations` in flight.
+    fn add_disk(&mut self, operations: u32) -> DiskQueue;
+
+    /// Submits what is queued and appends the completions, without waiting. True if anything was queued.
+    fn turn(&mut self, completions: &mut Vec<Completion>) -> bool;
+
+    /// Whether a turn would do something.
+    fn has_news(&mut self) -> bool;
+
+    /// Submits what is queued, and sleeps until there is a completion. False if none came in time.
+    fn sleep(&mut self, time_max: Duration) -> bool;
+
+    /// Whether completions are to signal the eventfd on which the runtime parks, if it has one.
+    fn set_signal(&mut self, _is_wanted: bool) {}
+
+    fn handed_over(&self) -> HandedOver;
+}

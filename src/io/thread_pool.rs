@@ -1,0 +1,61 @@
+//! Threads that one executor starts on demand for blocking jobs. They inherit its CPU affinity, and end with the pool.
+
+use std::cell::Cell;
+use std::thread;
+
+use rustix::process::{getpriority_process, setpriority_process};
+
+pub(super) type Job = Box<dyn FnOnce() + Send>;
+
+/// Its owner bounds the threads, by the jobs that it has in progress.
+pub(super) struct ThreadPool {
+    name: &'static str,
+    nice_increment: i32,
+    queue: (flume::Sender<Job>, flume::Receiver<Job>),
+    threads: Cell<usize>,
+}
+
+impl ThreadPool {
+    pub fn new(name: &'static str, nice_increment: i32) -> Self {
+        Self {
+            name,
+            nice_increment,
+            queue: flume::unbounded(),
+            threads: Cell::new(0),
+        }
+    }
+
+    /// Starts another thread if there are fewer than `threads_wanted`. Where the system grants none at all, the job runs
+    /// in this call.
+    pub fn submit(&self, threads_wanted: usize, job: Job) {
+        match self.grow(threads_wanted) {
+            // Cannot fail: `self` holds a receiver.
+            true => drop(self.queue.0.send(job)),
+            false => job(),
+        }
+    }
+
+    /// True if it has a thread afterwards.
+    pub fn grow(&self, threads_wanted: usize) -> bool {
+        if self.threads.get() < threads_wanted {
+            let (jobs, nice_increment) = (self.queue.1.clone(), self.nice_increment);
+            let thread = thread::Builder::new().name(self.name.into());
+            match thread.spawn(move || serve(&jobs, nice_increment)) {
+                Ok(_) => self.threads.update(|threads| threads + 1),
+                Err(error) => super::features::THREADS.note_refusal(&error),
+            }
+        }
+        self.threads.get() > 0
+    }
+}
+
+fn serve(jobs: &flume::Receiver<Job>, nice_increment: i32) {
+    if nice_increment != 0 {
+        // On Linux this applies to the calling thread only. Where it is denied, the thread competes as an equal.
+        let _ = getpriority_process(None)
+            .and_then(|nice| setpriority_process(None, nice + nice_increment));
+    }
+    for job in jobs {
+        job();
+    }
+}
