@@ -97,7 +97,8 @@ class Container:
         self.runc = ["runc", "--root", engine.home / "runc"]
         self.enter = ["nsenter", f"--net={self.bundle}/network"]
         self.root, self.ports = overlay(self.bundle, *self.image["layers"]), dict(ports)
-        self.mounts = {self.image["VOLUME"]: engine.volume(), "/etc/hosts": engine.hosts} | dict(mounts)
+        anonymous = engine.home / f"{self.number:064x}"
+        self.mounts = {self.image["VOLUME"]: anonymous, "/etc/hosts": engine.hosts} | dict(mounts)
         for path, volume in self.mounts.items():
             if not volume.exists():
                 run("cp", "-a", self.root / path[1:], volume)

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import tempfile
 import tomllib
+from copy import deepcopy
 from pathlib import Path
 
 import yaml
@@ -128,13 +129,16 @@ def check_upgrades() -> None:
     assert pod["terminationGracePeriodSeconds"] > sum(map(int, hook[2:])) > 365 * 86400
     assert container["livenessProbe"]["terminationGracePeriodSeconds"] == 720
 
-    brokers["status"] = {"readyReplicas": 2}
+    ready = {"spec": deepcopy(pod), "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+    installed |= {("Pod", f"{NAME}-{it}"): ready for it in (1, 2)}
     assert_upgrade(installed, {})
-    hook.pop()  # as in chart 0.2.0
+    # Pods of chart 0.2.0, whether or not their template has been upgraded.
+    ready["spec"]["containers"][0]["lifecycle"]["preStop"]["exec"]["command"].pop()
     assert_upgrade(installed, {}, "updateStrategy=OnDelete")
     assert_upgrade(installed, {"updateStrategy": "OnDelete"})
-    brokers["status"] = {"readyReplicas": 3}
-    assert_upgrade(installed, {})
+    assert_upgrade(installed | {("Pod", f"{NAME}-0"): ready}, {})
+    del installed["StatefulSet", NAME]
+    assert_upgrade(installed, {}, "updateStrategy=OnDelete")
 
 
 def check_rack_warning() -> None:

@@ -150,11 +150,28 @@ controller:
 {{/* A pod keeps the hook's arguments and the grace period that it was created with. Chart 0.2.0 gave one argument. */}}
 {{- define "ringmain.validateRollout" -}}
 {{- $set := get (include "ringmain.components" . | fromYaml) (include "ringmain.voterComponent" .) -}}
+{{- $replicas := int (get .Values $set.values).replicas -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $set.name -}}
-{{- $ready := dig "status" "readyReplicas" 0 $installed | int -}}
-{{- $isDegraded := and (gt $ready 0) (lt $ready (dig "spec" "replicas" 0 $installed | int)) -}}
-{{- if and $isDegraded (ne (.Values.updateStrategy | default "") "OnDelete") -}}
-{{- if eq (first $installed.spec.template.spec.containers | dig "lifecycle" "preStop" "exec" "command" list | len) 3 -}}
+{{- $replicas = dig "spec" "replicas" $replicas $installed | int -}}
+{{- $ready := 0 -}}
+{{- $hasShortHook := false -}}
+{{- range $ordinal := until $replicas -}}
+{{- with $ -}}
+{{- $pod := lookup "v1" "Pod" .Release.Namespace (printf "%s-%d" $set.name $ordinal) -}}
+{{- range dig "status" "conditions" list $pod -}}
+{{- if and (eq .type "Ready") (eq .status "True") -}}
+{{- $ready = add1 $ready -}}
+{{- range $pod.spec.containers -}}
+{{- if and (eq .name "ringmain") (eq (dig "lifecycle" "preStop" "exec" "command" list . | len) 3) -}}
+{{- $hasShortHook = true -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if and $hasShortHook (lt $ready $replicas) -}}
+{{- if ne (.Values.updateStrategy | default "") "OnDelete" -}}
 {{- fail (printf "a pod of %s is not ready, and the installed chart's pods would stop even if that loses the quorum; upgrade with updateStrategy=OnDelete, delete that pod, and set updateStrategy=RollingUpdate when all are ready" $set.name) -}}
 {{- end -}}
 {{- end -}}
