@@ -68,6 +68,7 @@ const WAYS: [(Way, &str); 3] = [
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let options = Options::parse();
+    println!("I/O backend: {}\n", ringmain::io::probe::backend_name());
     println!(
         "| record | partitions | way | appends/s | MB/s | CPU-s a million | p50 / p99 ms | written / appended |"
     );

@@ -65,6 +65,7 @@ struct Options {
 
 fn main() -> Result<(), Failure> {
     let options = Options::parse();
+    println!("I/O backend: {}\n", ringmain::io::probe::backend_name());
     let dir = tempfile::tempdir_in(&options.data_dir)?;
     let path = dir.path().to_owned();
     let first_file = path.join("first");

@@ -1,6 +1,7 @@
 """The machine, the broker and other programs, as the scripts beside this file measure them."""
 
 import dataclasses
+import functools
 import json
 import os
 import platform
@@ -9,6 +10,7 @@ import signal
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.request
 from pathlib import Path
@@ -88,7 +90,19 @@ def output(*command: str) -> str:
     return done.stdout.strip()
 
 
-def environment() -> dict:
+@functools.cache
+def io_backend(binary: Path) -> str:
+    """The one that this binary chooses on this machine."""
+    with tempfile.TemporaryDirectory() as home:
+        command = [str(binary), "serve", "--check", "--data-dir", home]
+        checked = subprocess.run(command, capture_output=True, text=True, check=False)
+    # Older releases have only io_uring, and do not name it.
+    backend = "epoll" if "the I/O backend is epoll" in checked.stderr else "io_uring"
+    progress(f"{binary} uses the {backend} I/O backend by default")
+    return backend
+
+
+def environment(binary: Path) -> dict:
     model = ""
     with open("/proc/cpuinfo", encoding="utf-8") as file:
         for line in file:
@@ -97,6 +111,7 @@ def environment() -> dict:
                 break
     return {
         "revision": output("git", "describe", "--always", "--dirty"),
+        "io_backend": io_backend(binary),
         "kernel": platform.release(),
         "processor": model,
         "cores": os.cpu_count(),
@@ -203,6 +218,7 @@ class Broker(Server):
 
     def __init__(self, binary: Path, directory: Path, cores: str, settings: dict | None = None):
         self.directory = directory
+        io_backend(binary)
         config = directory.with_suffix(".toml")
         lines = [f"{key} = {value}\n" for key, value in (settings or {}).items()]
         config.write_text("".join(lines), encoding="ascii")

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from failover import FAULTS
-from tables import CPU, MEMORY, RATE, Runs, middle, short
+from tables import CPU, MEMORY, RATE, Runs, backends, middle, short
 
 PART = "cluster"
 SINGLE_NODE = "ringmain-single"
@@ -69,7 +69,8 @@ def markdown(path: Path) -> str:
     runs = Runs.read(path)
     machine = runs.environment
     head = (
-        f"{machine['date'][:10]}, revision {machine['revision']}, Apache Kafka {machine['kafka']}, "
+        f"{machine['date'][:10]}, revision {machine['revision']} "
+        f"on {machine.get('io_backend', 'io_uring')}, Apache Kafka {machine['kafka']}, "
         f"librdkafka {machine['librdkafka']}, {machine['cores']} cores of {machine['processor']}."
     )
     if steal := [100 * run["steal_share"] for run in runs.all() if "steal_share" in run]:
@@ -81,6 +82,8 @@ def markdown(path: Path) -> str:
         "|---|---|---|---|---|",
     ]
     lines += filter(None, (line(runs, row) for row in ROWS))
+    if len(compared := backends(runs)) > 2:
+        lines += ["", *compared]
     for _, load in runs.by_cell:
         costs = [] if load in FAULTS else runs.values(PART, load, "kafka", CPU)
         if costs and costs[-1] < 0.85 * costs[0]:

@@ -61,7 +61,7 @@ class Replicated(DefaultCluster):
     def servers(self) -> list[Server]:
         hosts = {f"{self.subnet}.{node}": process for node, process in self.processes.items()}
         return [
-            Node(process, f"{host}:{CLIENT}", f"{host}:{ADMIN}" if self.name == "ringmain" else None)
+            Node(process, f"{host}:{CLIENT}", f"{host}:{ADMIN}" if self.name != "kafka" else None)
             for host, process in hosts.items()
         ]
 
@@ -145,6 +145,13 @@ class RingmainCluster(Replicated):
 
     def controller(self) -> int:
         return int(self.status(1)["quorum"]["controller"])
+
+
+class EpollCluster(RingmainCluster):
+    name = "epoll"
+
+    def settings(self, node: int) -> dict[str, object]:
+        return super().settings(node) | {"ringmain.io.backend": "epoll"}
 
 
 class KafkaCluster(Replicated):

@@ -7,7 +7,7 @@ import signal
 from collections import defaultdict
 
 import jvm
-from measuring import Driven, Machine
+from measuring import Driven, Machine, io_backend
 from results import Run
 from systems import System, Tools
 from tls import Tls
@@ -93,5 +93,7 @@ def process_counters(load: Driven, system: System) -> dict[str, float]:
     found = {"brokers": sum(it.cpu_seconds() for it in servers), "clients": load.cpu_seconds()}
     if system.name == "kafka":
         return found | {"compiler": sum(jvm.compiler_seconds(it.pid) for it in servers)}
+    if system.name.startswith("epoll") or io_backend(system.tools.ringmain) == "epoll":
+        return found | {"compiler": 0}
     # Files and sockets are written through io_uring, which leaves the writes to the cores' eventfds.
     return found | {"compiler": 0, "wakeups": sum(it.io_counter("syscw") for it in servers)}

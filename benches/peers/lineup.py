@@ -57,7 +57,8 @@ class Lineup:
     def variants(self, systems: tuple[str, ...], shards: list[int]) -> list[Variant]:
         """The arguments are a part's defaults. Kafka is first, so that its warm-up is also the clients'."""
         chosen = self.plan.systems(*systems)
-        ours = [Variant(it, count) for count in self.options.shards or shards for it in SYSTEMS[1:]]
+        names = ("epoll", *SYSTEMS[1:])
+        ours = [Variant(it, count) for count in self.options.shards or shards for it in names]
         return [it for it in (Variant("kafka"), *ours) if it.system in chosen]
 
     @contextlib.contextmanager
@@ -77,6 +78,8 @@ class Lineup:
         if not is_kafka:
             settings |= {"ringmain.shards": variant.shards, "ringmain.commit.log.bytes": COMMIT_LOG_BYTES}
             settings |= ringmain_settings or {}
+        if variant.system == "epoll":
+            settings["ringmain.io.backend"] = "epoll"
         with contextlib.ExitStack() as stack:
             # Freeing the files may pause the disk, which is not to fall into the next run.
             stack.callback(os.sync)

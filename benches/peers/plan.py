@@ -13,8 +13,8 @@ from workloads import Workload
 
 PARTS = ("produce", "latency", "perf-test", "disk", "sustained")
 # The order within a round. Ringmain runs between the two systems that it is compared with most.
-ORDER = ("kafka-flush", "kafka", "ringmain", "baseline", "ringmain-relaxed", "floor-direct", "floor")
-BROKERS = ORDER[:5]
+BROKERS = ("kafka-flush", "kafka", "epoll", "ringmain", "baseline", "ringmain-relaxed")
+ORDER = (*BROKERS, "floor-direct", "floor")
 # 7 to 10 GB for 100 partitions: more than the dirty data that Linux allows on a small machine.
 RETENTION = (f"segment.bytes={32 << 20}", f"retention.bytes={64 << 20}")
 SUSTAINED_BYTES = 16 << 30
@@ -90,7 +90,7 @@ class Plan:
 
     def systems(self, *default: str) -> tuple[str, ...]:
         """Systems that --systems names take part in everything."""
-        chosen = self.options.systems or default
+        chosen = self.options.systems or [it for it in default if it != "epoll"]
         has_baseline = self.options.baseline and ("baseline" in default or "baseline" in chosen)
         return tuple(it for it in ORDER if (has_baseline if it == "baseline" else it in chosen))
 

@@ -46,8 +46,8 @@ class Row:
         return middle(self.runs.ratios(self.part, self.cell, other, key, self.system, cell), digits=2)
 
     def to_baseline(self, key: str) -> str:
-        """Against the baseline with as many shards."""
-        return self.ratio(key, self.system.replace("ringmain", "baseline"))
+        """Against the baseline with as many shards. That of epoll is the default backend."""
+        return self.ratio(key, self.system.replace("ringmain", "baseline").replace("epoll", "ringmain"))
 
 
 def application(row: Row) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
     benches/peers/run cluster --binary target/release/ringmain
     benches/peers/run cluster --systems ringmain --only single,kill-1000
+    benches/peers/run cluster --systems ringmain,epoll --only single,16k,1m   # the two I/O backends
     benches/peers/run cluster --repeats 0 --json runs.jsonl   # the table of an earlier run
 
 Both clusters have replication factor 3, min.insync.replicas=2 and default timeouts, and share all
@@ -28,13 +29,13 @@ from typing import Any
 import cluster_table
 import failover
 from clients import Python
-from clusters import KafkaCluster, Replicated, RingmainCluster, librdkafka
+from clusters import EpollCluster, KafkaCluster, Replicated, RingmainCluster, librdkafka
 from loads import GENERATOR_KEYS
 from measuring import TARGET, Failed, Machine, Server, build, environment, progress, run_json
 from systems import Ringmain, Tools
 from tables import CPU, MEMORY
 
-SYSTEMS = {"ringmain": RingmainCluster, "kafka": KafkaCluster}
+SYSTEMS = {"ringmain": RingmainCluster, "kafka": KafkaCluster, "epoll": EpollCluster}
 # Partitions, options of `ringmain bench produce`, and Kafka's longest warm-up in seconds.
 LOADS = {
     "single": (100, "--batch-bytes 1 --connections 18", 120),
@@ -55,7 +56,7 @@ class Comparison:
 
     def run(self) -> None:
         versions = {"kafka": self.tools.kafka_version(), "librdkafka": librdkafka().libversion()[0]}
-        self.write({"environment": environment() | versions})
+        self.write({"environment": environment(self.tools.ringmain) | versions})
         with contextlib.ExitStack() as stack:
             clusters = []
             for name in self.options.systems:
@@ -148,7 +149,8 @@ def parse_options(arguments: list[str]) -> argparse.Namespace:
     )
     choices = {"only": [*LOADS, *failover.FAULTS], "systems": list(SYSTEMS)}
     for name, known in choices.items():
-        parser.add_argument(f"--{name}", default=",".join(known), help="[%(default)s]")
+        default = ",".join(it for it in known if it != "epoll")
+        parser.add_argument(f"--{name}", default=default, help="[%(default)s]")
     parser.add_argument("--binary", type=Path, help="measure this ringmain instead of building one")
     parser.add_argument("--repeats", type=int, default=3, help="runs of each measurement [3]")
     parser.add_argument("--kafka-failovers", type=int, default=1, help="runs of each fault on Kafka [1]")

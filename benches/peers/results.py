@@ -16,6 +16,7 @@ NAMES = {
     "kafka": "Kafka",
     "floor": "Floor",
     "baseline": "Baseline",
+    "epoll": "Ringmain on epoll",
 }
 # Below this share of a fixed rate, the latency is that of a growing queue.
 KEPT_RATE_SHARE = 0.9

@@ -4,6 +4,7 @@
     benches/peers/run security --only acls,idle
 
     tls        broker CPU per GB over TLS, against Apache Kafka with a warm JVM
+    epoll      throughput and CPU over TLS on epoll, against the default I/O backend
     acls       throughput with 10,000 ACLs, against no authorizer
     plaintext  throughput and CPU against --baseline; left out without one
     storm      a paced producer's p99 during a storm of RSA-2048 handshakes, against none
@@ -39,7 +40,7 @@ from tls import Tls
 
 Run = dict[str, Any]
 Measure = Callable[[System], Run]
-PARTS = ("tls", "acls", "plaintext", "storm", "idle")
+PARTS = ("tls", "epoll", "acls", "plaintext", "storm", "idle")
 SINGLE = "--batch-bytes 1 --connections 16"
 MEDIUM = "--batch-bytes 16KiB --connections 16"
 LARGE = "--batch-bytes 1000000 --connections 8"
@@ -122,12 +123,24 @@ class Comparison:
             self.rows.append(f"| {' | '.join(cells)} |")
         return runs[0]
 
-    def tls(self) -> None:
-        loads = {
+    def tls_loads(self) -> dict[str, Measure]:
+        return {
             "produce 16 KiB batches": self.producing(MEDIUM),
             "produce 1 MB batches": self.producing(LARGE),
             "consume": self.consume,
         }
+
+    def epoll(self) -> None:
+        with (
+            self.ringmain("epoll", self.tls_settings | {"ringmain.io.backend": "epoll"}) as epoll,
+            self.ringmain("ringmain", self.tls_settings) as default,
+        ):
+            for name, measure in self.tls_loads().items():
+                sides = [(epoll, measure), (default, measure)]
+                self.alternate(f"TLS, {name}, on epoll", sides, {"MB/s": "over 0.6", "CPU-s/GB": ""})
+
+    def tls(self) -> None:
+        loads = self.tls_loads()
         settings = self.tls_settings | {"inter.broker.listener.name": "PLAINTEXT"}
         server = Kafka(self.tools, self.options.broker_core, KAFKA_JVM, settings)
         with (
@@ -279,7 +292,7 @@ def main(arguments: list[str]) -> None:
     failed = []
     with tempfile.TemporaryDirectory(dir=target, ignore_cleanup_errors=True) as directory:
         comparison = Comparison(options, tools, Path(directory))
-        comparison.keep({"environment": environment() | {"kafka": tools.kafka_version()}})
+        comparison.keep({"environment": environment(tools.ringmain) | {"kafka": tools.kafka_version()}})
         try:
             for part in options.only:
                 try:

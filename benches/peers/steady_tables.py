@@ -20,7 +20,8 @@ def markdown(results: Results) -> str:
         ("Throughput and disk use", absolute(results)),
         ("Sustained load", sustained(results)),
         ("Latency at a fixed rate", latencies(results)),
-        ("Ringmain / the baseline", against_baseline(results)),
+        ("Ringmain / the baseline", against(results, "ringmain", "baseline")),
+        ("Ringmain on epoll / on its default backend", against(results, "epoll", "ringmain")),
     ):
         if lines:
             blocks += [f"#### {title}", "\n".join(lines)]
@@ -33,7 +34,7 @@ def markdown(results: Results) -> str:
 def introduction(results: Results) -> str:
     machine, runs = results.environment, results.all()
     text = (
-        f"Apache Kafka {machine['kafka']}, "
+        f"Ringmain on {machine.get('io_backend', 'io_uring')}, Apache Kafka {machine['kafka']}, "
         f"Linux {machine['kernel']}, {machine['cores']} cores of {machine['processor']}.\n"
         f"{sum(run['disturbed'] for run in runs)} of {len(runs)} runs were disturbed; "
         f"steal time was {middle([100 * run['steal_share'] for run in runs])} %. "
@@ -141,7 +142,7 @@ def disk_share(results: Results, cell: Cell, system: str) -> str:
 
 
 def absolute(results: Results) -> list[str]:
-    systems = [it for it in NAMES if it != "baseline"]
+    systems = [it for it in NAMES if it not in ("baseline", "epoll")]
 
     def row(cell: Cell) -> list[str]:
         rates = [show(results.figure(cell, it, RATE)) for it in systems]
@@ -183,14 +184,14 @@ def latencies(results: Results) -> list[str]:
         ratios = [show_ratio(it, lambda _: False) for it in floor]
         return [*label(cell), *(percentiles(cell, it) for it in systems), *ratios]
 
-    systems = [it for it in NAMES if it != "baseline"]
+    systems = [it for it in NAMES if it not in ("baseline", "epoll")]
     head = ["p50 / p99 / p99.9, ms", "Cores", *(NAMES[it] for it in systems), "Ringmain / floor: p50", "p99"]
     return table(head, (row(cell) for cell in short_runs(results) if results.rate(cell)))
 
 
-def against_baseline(results: Results) -> list[str]:
+def against(results: Results, system: str, baseline: str) -> list[str]:
     rows = (
-        label(cell) + compare(results, cell, "ringmain", "baseline", BASELINE_TOLERANCE)
+        label(cell) + compare(results, cell, system, baseline, BASELINE_TOLERANCE)
         for cell in short_runs(results)
     )
     return table(["Load", "Cores", "Throughput", "CPU per GB", "p99 latency"], rows)

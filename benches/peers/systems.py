@@ -28,6 +28,7 @@ KAFKA_JVM = """-Xmx6g -Xms6g -XX:MetaspaceSize=96m -XX:+UseG1GC -XX:MaxGCPauseMi
 # What its start script says where nothing else is asked for.
 KAFKA_JVM_SHIPPED = """-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20
     -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent""".split()
+EPOLL = {"ringmain.io.backend": '"epoll"'}
 KAFKA_SETTINGS = {
     # As in the config/server.properties that it ships.
     "num.network.threads": 3,
@@ -171,8 +172,8 @@ class Floor(Server):
 class Ringmain(Broker):
     """The broker as it is without a configuration."""
 
-    def __init__(self, tools: Tools, core: str, directory: Path):
-        self.again = (tools.ringmain, directory, core)
+    def __init__(self, tools: Tools, core: str, directory: Path, settings: dict[str, str] | None = None):
+        self.again = (tools.ringmain, directory, core, settings)
         super().__init__(*self.again)
 
     def start_again(self) -> float:
@@ -277,8 +278,8 @@ def start_systems(tools: Tools, core: str, directory: Path, names: list[str]) ->
     kafka = None
     for name in names:
         match name:
-            case "ringmain":
-                server = Ringmain(tools, core, directory / name)
+            case "ringmain" | "epoll":
+                server = Ringmain(tools, core, directory / name, EPOLL if name == "epoll" else None)
                 yield System(name, server, tools)
             case "kafka" | "kafka-flush":
                 kafka = kafka or Kafka(tools, core, KAFKA_JVM)

@@ -152,6 +152,15 @@ def throughput(runs: Runs) -> list[str]:
     return lines
 
 
+def backends(runs: Runs) -> list[str]:
+    lines = ["| On epoll / on the default backend | Throughput | CPU per GB |", "|---|---|---|"]
+    for part, cell in runs.by_cell:
+        if any(RATE in run for run in runs.rounds(part, cell, "epoll").values()):
+            rate, cpu = (middle(runs.ratios(part, cell, "ringmain", key, "epoll")) for key in (RATE, CPU))
+            lines.append(f"| {part}, {cell} | {rate} | {cpu} |")
+    return lines
+
+
 def guarantees(runs: Runs) -> list[str]:
     """What more than at-least-once costs each broker and its client, round by round."""
     systems = ("ringmain", "kafka", "kafka-flush")
@@ -203,7 +212,8 @@ def heading(runs: Runs) -> str:
         for key in ("steal_share", "foreign_cpu_share")
     ]
     return (
-        f"{machine['date'][:10]}, revision {machine['revision']}, Apache Kafka {machine['kafka']}, "
+        f"{machine['date'][:10]}, revision {machine['revision']} "
+        f"on {machine.get('io_backend', 'io_uring')}, Apache Kafka {machine['kafka']}, "
         f"Linux {machine['kernel']}, {machine['cores']} cores of {machine['processor']}. "
         f"Records of 1 KiB. Medians (lowest to highest) of {len(rounds)} rounds. During a run the "
         f"hypervisor took {noise[0]} % of the machine, and other processes {noise[1]} %."
@@ -214,7 +224,7 @@ def markdown(path: Path) -> str:
     runs = Runs.read(path, PARTS)
     if not runs.all():
         return "Failed: " + "; ".join(runs.failures) if runs.failures else ""
-    found = [targets(runs), throughput(runs), guarantees(runs), starts(runs)]
+    found = [targets(runs), throughput(runs), guarantees(runs), starts(runs), backends(runs)]
     blocks = [[heading(runs)], *(table for table in found if len(table) > 2)]
     blocks.append([f"Where Kafka as it ships is ahead: {losses(runs)}."])
     if runs.failures:

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from measuring import Broker, Failed, progress
-from systems import KAFKA_JVM, Floor, Kafka, System, Tools
+from systems import EPOLL, KAFKA_JVM, Floor, Kafka, System, Tools
 
 SETTINGS = {
     "log.retention.check.interval.ms": 2000,
@@ -67,7 +67,8 @@ class Testbed:
             mode = "direct" if name == "floor-direct" else "cached"
             return Floor(self.tools, self.cores, self.directory / name, mode)
         binary = self.baseline if name == "baseline" and self.baseline else self.tools.ringmain
-        return Broker(binary, self.directory / name, self.cores, SETTINGS)
+        backend = EPOLL if name == "epoll" else {}
+        return Broker(binary, self.directory / name, self.cores, SETTINGS | backend)
 
     def topic(self, system: System, partitions: int, settings: tuple[str, ...] = ()) -> str:
         """A topic with records in every partition, kept until `clear`. The system must be awake."""
