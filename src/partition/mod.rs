@@ -19,6 +19,7 @@ macro_rules! flaw {
 
 pub(crate) mod admission;
 pub(crate) mod consumers;
+#[path = "../replica_manager/coordinators/mod.rs"]
 pub(crate) mod coordinators;
 pub(crate) mod cut_off;
 pub mod epochs;
@@ -38,6 +39,7 @@ pub(crate) mod replication;
 mod samples;
 pub(crate) mod share;
 #[cfg(test)]
+#[path = "../simulation/mod.rs"]
 mod simulation;
 pub mod state;
 pub(crate) mod tiering;

@@ -17,15 +17,19 @@
 
 mod appends;
 pub(crate) mod calls;
+#[path = "../replica_manager/catching_up.rs"]
 mod catching_up;
 pub(crate) mod commits;
+#[path = "../replica_manager/compaction.rs"]
 pub mod compaction;
 mod compat;
 pub mod connections;
 mod contacts;
 pub mod coordinators;
 pub mod core;
+#[path = "../replica_manager/dir_moves/mod.rs"]
 mod dir_moves;
+#[path = "../replica_manager/events.rs"]
 mod events;
 pub(crate) mod follower_reads;
 mod layout;
@@ -33,19 +37,25 @@ pub mod mailbox;
 pub mod markers;
 pub mod messages;
 pub(crate) mod mirrors;
+#[path = "../replica_manager/core_moves.rs"]
 pub mod moves;
 pub(crate) mod offsets;
 pub mod openings;
+#[path = "../replica_manager/mod.rs"]
 pub mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod reads;
+#[path = "../replica_manager/removal.rs"]
 pub mod removal;
 mod replication;
+#[path = "../replica_manager/routes.rs"]
 pub mod routes;
 pub mod runtime;
 pub(crate) mod share;
 mod snapshots;
+#[path = "../replica_manager/startup.rs"]
 mod startup;
+#[path = "../replica_manager/sweep.rs"]
 pub mod sweep;
 pub(crate) mod tiering;
 mod verification;

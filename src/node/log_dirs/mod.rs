@@ -11,6 +11,7 @@ mod checks;
 mod cordons;
 mod forgetting;
 mod preparing;
+#[path = "../../replica_manager/unfinished_moves.rs"]
 mod unfinished_moves;
 mod watching;
 
