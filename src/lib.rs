@@ -22,6 +22,10 @@ pub mod cluster;
 pub mod coordinator;
 pub mod partition;
 
+mod replica_manager;
+#[cfg(test)]
+mod simulation;
+
 pub mod shard;
 
 pub mod broker;

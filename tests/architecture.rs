@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, lowest first. Each may import those before it, but for the rows below.
-const LAYERS: [&str; 20] = [
+const LAYERS: [&str; 22] = [
     "base",
     "config",
     "observability",
@@ -18,6 +18,8 @@ const LAYERS: [&str; 20] = [
     "cluster",
     "coordinator",
     "partition",
+    "replica_manager",
+    "simulation",
     "shard",
     "broker",
     "admin",

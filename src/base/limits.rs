@@ -1,6 +1,8 @@
 //! Every limit of the broker that is not a setting, in one place. Each states its unit, its
 //! reason, and what a caller gets beyond it.
 
+use std::time::Duration;
+
 /// Alignment of every direct read and write, in bytes: the block of the file systems that we
 /// support. Not a choice of the caller's.
 pub const DISK_BLOCK_BYTES: usize = 4096;
@@ -319,3 +321,6 @@ pub const OFFSETS_LOG_BYTES_MIN: u64 = 32 << 20;
 const _: () = assert!(MEMBERS_PER_GROUP_MAX < REQUEST_ELEMENTS_MAX);
 const _: () = assert!(2 * PIPES_PER_PROCESS_MAX + REMOVED_FILES_MAX < OTHER_FILES_PER_PROCESS);
 const _: () = assert!(2 * PARTITIONS_OPENED_AT_A_TIME < OTHER_FILES_PER_CORE);
+
+/// A request waits for followers no longer, whatever its timeout: it holds memory and a permit meanwhile.
+pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(120);

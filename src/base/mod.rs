@@ -7,6 +7,7 @@ pub(crate) mod sync;
 pub(crate) mod text;
 pub mod time;
 pub mod timers;
+pub(crate) mod token_bucket;
 pub(crate) mod units;
 pub(crate) mod versions;
 

@@ -34,7 +34,7 @@ pub async fn describe_log_dirs(
     broker: &Broker,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let dirs = Arc::clone(broker.shard().partitions().log_dirs());
+    let dirs = Arc::clone(broker.shard().replicas().log_dirs());
     let has_details = request
         .unknown_tagged_fields
         .contains_key(&dir_details::TAG);
@@ -172,7 +172,7 @@ pub fn alter_replica_log_dirs(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let dirs = Arc::clone(broker.shard().partitions().log_dirs());
+    let dirs = Arc::clone(broker.shard().replicas().log_dirs());
     let cordoned = broker.config().cordoned_dirs();
     let mut topics: BTreeMap<TopicName, BTreeMap<PartitionIndex, i16>> = BTreeMap::new();
     for asked in request.dirs {

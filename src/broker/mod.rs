@@ -95,12 +95,12 @@ pub struct Broker {
 impl Broker {
     pub fn new(shard: Rc<Shard>, control: ControlHandle) -> Self {
         shard.shares().control.get_or_init(|| control.clone());
-        let slots = shard.partitions().config().fetch_session_slots;
+        let slots = shard.replicas().config().fetch_session_slots;
         let partitions_max = fetch_session::partitions_max(shard.unsent().full_bytes());
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count())
             .with_partitions_max(partitions_max);
         Self {
-            has_rack_selector: shard.partitions().config().cluster().has_rack_selector,
+            has_rack_selector: shard.replicas().config().cluster().has_rack_selector,
             authorizer: shard.security().authorizer().cloned().map(Arc::new),
             rules: RefCell::default(),
             shard,
@@ -167,7 +167,7 @@ impl Broker {
 
     /// The settings in force.
     fn config(&self) -> Arc<BrokerConfig> {
-        self.shard.partitions().config()
+        self.shard.replicas().config()
     }
 
     fn image(&self) -> Arc<MetadataImage> {

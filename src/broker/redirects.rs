@@ -45,7 +45,7 @@ impl Redirects {
             ResponseError::NotLeaderOrFollower.code(),
             ResponseError::FencedLeaderEpoch.code(),
         ];
-        let replicas = self.shard.partitions();
+        let replicas = self.shard.replicas();
         // Requests fail as soon as the replicas have the new image, before it is shown to requests.
         let view = std::cell::LazyCell::new(|| ClusterView {
             image: Arc::new(replicas.image()),

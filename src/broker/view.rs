@@ -84,9 +84,9 @@ impl ClusterView<'_> {
     /// Whether the partition's sole replica is offline. That is shown like the failure of any last in-sync replica.
     fn has_offline_leader(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
         let is_on_failed_disk = |shard: &Shard| {
-            let dirs = shard.partitions().log_dirs();
+            let dirs = shard.replicas().log_dirs();
             dirs.has_failures()
-                && partition.leader == shard.partitions().config().node_id
+                && partition.leader == shard.replicas().config().node_id
                 && (shard.router().routes().dir_of(key))
                     .is_some_and(|dir| dirs.get(dir).failure().is_some())
         };

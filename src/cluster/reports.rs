@@ -71,3 +71,15 @@ pub(crate) struct QuorumContact {
     /// So many voters refuse connections that no controller can exist.
     pub is_down: bool,
 }
+
+impl ReplicaReport {
+    /// Adds the report of another core.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.offline.extend(other.offline);
+        self.damaged.extend(other.damaged);
+        self.is_disk_full |= other.is_disk_full;
+        self.unwritable.extend(other.unwritable);
+        self.lost.extend(other.lost);
+        self.log_ends.extend(other.log_ends);
+    }
+}

@@ -22,17 +22,19 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
 use rustix::io::Errno;
+use tokio::sync::Notify;
 
 use super::error::errno_of;
 use super::pace::DiskPace;
 use super::real_disk::FreeSpaceThread;
+use super::ring::across_threads;
 pub(super) use descriptor::Descriptor;
 use descriptor::OpenDescriptors;
 use freeze::FreezeProbe;
@@ -47,17 +49,39 @@ pub(crate) struct Device {
     timeout: Duration,
     failure: OnceLock<String>,
     /// Counts the completions that show that the device responds.
-    progress: AtomicU64,
-    /// The device is stalled while `progress` has this value.
-    stalled_at: AtomicU64,
-    /// The same pair without reads, which a frozen file system still serves.
-    write_progress: AtomicU64,
-    writes_stalled_at: AtomicU64,
+    progress: Progress,
+    /// The same without reads, which a frozen file system still serves.
+    write_progress: Progress,
+    changed: Notify,
     freeze_probe: Option<Arc<FreezeProbe>>,
     descriptors: OpenDescriptors,
     closer: OnceLock<Option<Sender<OwnedFd>>>,
     pub(super) free_space: FreeSpaceThread,
     pub(super) pace: DiskPace,
+}
+
+#[derive(Debug)]
+struct Progress {
+    count: AtomicU64,
+    /// The device is stalled while `count` has this value.
+    stalled_at: AtomicU64,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self {
+            count: AtomicU64::new(0),
+            stalled_at: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    fn count(&self) -> u64 {
+        self.count.load(SeqCst)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.stalled_at.load(SeqCst) == self.count()
+    }
 }
 
 impl Device {
@@ -71,10 +95,9 @@ impl Device {
         Arc::new(Self {
             timeout,
             failure: OnceLock::new(),
-            progress: AtomicU64::new(0),
-            stalled_at: AtomicU64::new(u64::MAX),
-            write_progress: AtomicU64::new(0),
-            writes_stalled_at: AtomicU64::new(u64::MAX),
+            progress: Progress::new(),
+            write_progress: Progress::new(),
+            changed: Notify::new(),
             freeze_probe: probe_file.map(FreezeProbe::new),
             descriptors: OpenDescriptors::default(),
             closer: OnceLock::new(),
@@ -89,6 +112,7 @@ impl Device {
         if is_first {
             // Without a thread, each file is closed by its last holder.
             drop(start(self.descriptors.revoke()));
+            self.changed.notify_waiters();
         }
         is_first
     }
@@ -100,11 +124,37 @@ impl Device {
     /// Whether operations are in flight and none has completed for [`Self::stall_time`], or a change is and no write has
     /// for twice as long.
     pub fn is_stalled(&self) -> bool {
-        self.stalled_at.load(Relaxed) == self.progress.load(Relaxed) || self.are_writes_stalled()
+        self.progress.is_stalled() || self.are_writes_stalled()
     }
 
     fn are_writes_stalled(&self) -> bool {
-        self.writes_stalled_at.load(Relaxed) == self.write_progress.load(Relaxed)
+        self.write_progress.is_stalled()
+    }
+
+    /// Resolves when the device has failed, stalled or recovered since this call.
+    pub fn changed(&self) -> impl Future<Output = ()> {
+        across_threads(self.changed.notified())
+    }
+
+    fn advance(&self, progress: &Progress) {
+        if progress.count.fetch_add(1, SeqCst) == progress.stalled_at.load(SeqCst) {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Has no effect if `progress` has passed `count` meanwhile.
+    fn stall_at(&self, progress: &Progress, count: u64) {
+        if progress.stalled_at.swap(count, SeqCst) != count {
+            self.changed.notify_waiters();
+        }
+    }
+
+    #[cfg(test)]
+    pub fn set_stalled(&self, is_stalled: bool) {
+        match is_stalled {
+            true => self.stall_at(&self.progress, self.progress.count()),
+            false => self.advance(&self.progress),
+        }
     }
 
     pub fn stall_time(&self) -> Duration {

@@ -394,8 +394,8 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Starts a task on this executor, [named](TaskName) after its function. Call it only inside one. The task may
-/// run before this returns: hold no borrow that it takes, too.
+/// Starts a task on this executor, [named](TaskName) after its function. Call it only inside one. The task runs
+/// until its first wait before this returns: hold no borrow that it takes, too.
 pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     // Boxed, so that the runtime's code for a task is compiled once for each output type.
     spawn_task(Box::pin(named(future)))

@@ -13,6 +13,7 @@ use super::runner::Runner;
 use super::source::explain;
 use super::tombstones::TombstoneRetentions;
 use crate::base::compact::SortCompact;
+use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
 use crate::client::topics::EARLIEST;
@@ -35,7 +36,7 @@ const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
 const ROUND_TIME_MIN: Duration = Duration::from_millis(5);
 /// A shorter pause for a quota of the source is not reported.
 const REPORTED_QUOTA_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_TIME: Duration = Duration::from_millis(200);
+pub(super) const RETRY_TIME: Duration = Duration::from_millis(200);
 const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone)]
@@ -219,7 +220,11 @@ impl Fetcher<'_> {
 
     /// One round. Returns the pause before the next.
     fn copy(&mut self, client: &mut Client) -> Result<Duration, ClientError> {
-        let (started, throttle) = (Instant::now(), self.runner.shared().throttle);
+        let started = Instant::now();
+        let throttle = (self.runner.shared().throttle.as_mut()).map(|(rate, bucket)| {
+            let wait = bucket.charge(0, Some(*rate as f64), monotonic_now());
+            (*rate, started + wait.min(RETRY_TIME))
+        });
         let allowed_at = throttle.map(|(_, at)| at).max(client.throttled_until());
         if let Some(allowed_at) = allowed_at.filter(|at| *at > started) {
             return Ok((allowed_at - started).min(RETRY_TIME));
@@ -461,13 +466,8 @@ impl Fetcher<'_> {
             }
         }
         shared.rates.add([bytes, records, growth]);
-        if let Some((rate, allowed_at)) = &mut shared.throttle {
-            // The time of the round itself counts too.
-            let earliest = Instant::now()
-                .checked_sub(RETRY_TIME)
-                .unwrap_or(*allowed_at);
-            *allowed_at =
-                earliest.max(*allowed_at) + Duration::from_secs_f64(bytes as f64 / *rate as f64);
+        if let Some((rate, bucket)) = &mut shared.throttle {
+            bucket.charge(bytes, Some(*rate as f64), monotonic_now());
         }
     }
 }

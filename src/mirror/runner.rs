@@ -14,6 +14,8 @@ use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
 use super::{Host, ends};
 use crate::base::sync::lock;
+use crate::base::time::monotonic_now;
+use crate::base::token_bucket::TokenBucket;
 use crate::cluster::controller::links::LinkCommand;
 use crate::cluster::links::{Link, Phase, Stop};
 use crate::cluster::{MetadataImage, TopicImage};
@@ -47,8 +49,8 @@ pub(super) struct Shared {
     pub fetchers: BTreeSet<String>,
     /// Of the partitions that this node leads, until they are promoted.
     pub progress: BTreeMap<PartitionKey, Progress>,
-    /// This node's share, and when it allows the next fetch.
-    pub throttle: Option<(u64, Instant)>,
+    /// This node's part of the rate, in bytes per second.
+    pub throttle: Option<(u64, TokenBucket)>,
     pub rates: Rates,
     /// The oldest sighting of the partitions that this node has sealed last.
     pub seen_at_seal: Option<Instant>,
@@ -241,8 +243,10 @@ impl Runner {
         let share = link.and_then(|it| it.spec.throttle_bytes_per_second);
         let share = share.map(|rate| (rate / leaders.len().max(1) as u64).max(1));
         let (topics, mut shared) = (Vec::from_iter(topics), self.shared());
-        if shared.throttle.map(|(rate, _)| rate) != share {
-            shared.throttle = share.map(|rate| (rate, Instant::now()));
+        if shared.throttle.as_ref().map(|(rate, _)| *rate) != share {
+            // The time of a round itself counts too.
+            let bucket = TokenBucket::empty_at(super::fetcher::RETRY_TIME, monotonic_now());
+            shared.throttle = share.map(|rate| (rate, bucket));
         }
         shared.is_directory_stale |= *shared.led_topics != topics
             || led.values().flatten().any(|it: &Trouble| !it.is_lasting);

@@ -21,12 +21,13 @@ use crate::cluster::reports::{BrokerEpoch, IsrChange};
 use crate::cluster::store::RealFiles;
 use crate::cluster::{ControlHandle, MetadataImage, control_channel};
 use crate::config::BrokerConfig;
+use crate::io::folders::RealFolders;
 use crate::net::handshake_thread::HandshakeThread;
 use crate::observability::logging;
+use crate::replica_manager::sweep::mark_dropped;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 use crate::shard::SharedQuorumContact;
-use crate::shard::sweep::mark_dropped;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
 const QUEUED_EVENTS_MAX: usize = 64;
@@ -217,7 +218,9 @@ impl QuorumThread {
             return;
         };
         for (_, dir) in dirs.online() {
-            if let Err(error) = mark_dropped(&dir.path, newest, &deleted, self.config.node_id) {
+            if let Err(error) =
+                mark_dropped::<RealFolders>(&dir.path, newest, &deleted, self.config.node_id)
+            {
                 tracing::warn!(%error, "cannot remove a deleted topic; the next start removes it or puts it aside");
             }
         }

@@ -380,6 +380,11 @@ impl ShardMetrics {
         self.replica_repairs.add(repairs);
     }
 
+    #[cfg(test)]
+    pub(crate) fn repair_count(&self) -> u64 {
+        self.replica_repairs.get()
+    }
+
     pub(crate) fn set_repair_state(&self, damaged_replicas: u64, is_disk_full: bool) {
         self.damaged_replicas.set(damaged_replicas);
         self.disk_full.set(is_disk_full.into());

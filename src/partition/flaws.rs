@@ -62,10 +62,16 @@ pub(crate) enum Flaw {
     LogStartNotNotified,
     /// Consumers do not hear of a new role, a move or the end of a replica.
     RoleNotNotified,
+    /// A replica moves to a core whose checkpoint does not say that its commit log may have it.
+    MoveWithoutCheckpoint,
+    /// A replica moves to a core that has yet to hear of it.
+    MoveAheadOfImage,
+    /// A replica takes appends on its new disk before its folder has its name there.
+    HandoverWithoutInstall,
 }
 
 thread_local! {
-    static ACTIVE: Cell<u32> = const { Cell::new(0) };
+    static ACTIVE: Cell<u64> = const { Cell::new(0) };
 }
 
 impl Flaw {

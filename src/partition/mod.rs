@@ -1,8 +1,6 @@
 //! What a partition knows beside its bytes, as pure logic (now and events in, decisions out), and
 //! the [`Partition`] that ties it to its log.
 //!
-//! `coordinators` runs the group and transaction state machines on the leaders of the internal topics.
-//!
 //! Deliberately absent: requests and responses, clocks, and other shards. The host on the owner
 //! shard passes the time and sends the answers.
 
@@ -17,16 +15,16 @@ macro_rules! flaw {
     }};
 }
 
+pub(crate) use flaw;
+
 pub(crate) mod admission;
 pub(crate) mod consumers;
-#[path = "../replica_manager/coordinators/mod.rs"]
-pub(crate) mod coordinators;
 pub(crate) mod cut_off;
 pub mod epochs;
 pub mod error;
 pub(crate) mod fetch_plan;
 #[cfg(test)]
-mod flaws;
+pub(crate) mod flaws;
 mod leadership;
 pub mod list_offsets;
 pub(crate) mod mirror;
@@ -38,9 +36,6 @@ pub mod replica;
 pub(crate) mod replication;
 mod samples;
 pub(crate) mod share;
-#[cfg(test)]
-#[path = "../simulation/mod.rs"]
-mod simulation;
 pub mod state;
 pub(crate) mod tiering;
 pub mod transactions;

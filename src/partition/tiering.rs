@@ -26,6 +26,7 @@ use crate::base::{Offset, TimestampMs};
 use crate::cluster::controller::tiers::TierCommit;
 use crate::io::disk::Disk;
 use crate::io::local::Semaphore;
+use crate::io::runtime::{Runtime, Task};
 use crate::observability::rate_limit::RateLimit;
 use crate::storage::Retention;
 use crate::storage::log::Expiry;
@@ -41,13 +42,10 @@ const UPLOADS_MAX: usize = 4;
 
 /// A shard, or the simulation.
 pub(crate) trait TierHost: Host {
-    fn timestamp(&self) -> TimestampMs;
     /// `None` until the process has registered.
     fn own_id(&self) -> Option<ReplicaId>;
     /// Higher with each call on the node.
     fn next_serial(&self) -> u64;
-    /// Lets the core's other tasks run.
-    async fn pause(&self);
     /// After `Ok`, the replicas have an image that shows whether it was accepted. After an error it may be at any time.
     async fn commit(&self, commit: TierCommit) -> Result<(), String>;
     fn access(&self) -> Access;
@@ -101,14 +99,14 @@ impl<H: TierHost> Tiering<H> {
     /// Starts a task for what the replica has to do with the store, if anything. To be called a few times a second.
     pub fn poll<D: Disk>(self: &Rc<Self>, replica: &Rc<Partition<D>>) {
         let key = replica.key();
-        if !replica.has_tier_work(self.host.now()) || !self.running.borrow_mut().insert(key) {
+        if !replica.has_tier_work(H::Runtime::now()) || !self.running.borrow_mut().insert(key) {
             return;
         }
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
-        self.host.spawn(async move {
+        H::Runtime::spawn(async move {
             loop {
                 let result = replica.do_tier_work(&this).await;
-                let now = this.host.now();
+                let now = H::Runtime::now();
                 replica.end_tier_work(result.is_ok(), now, &this.settings);
                 if let Err(reason) = &result
                     && this.failures.admit_at(now).is_some()
@@ -118,10 +116,10 @@ impl<H: TierHost> Tiering<H> {
                 if result != Ok(true) || !replica.has_tier_work(now) {
                     break;
                 }
-                this.host.pause().await;
+                H::Runtime::yield_to_ring().await;
             }
             this.running.borrow_mut().remove(&key);
-        });
+        }).detach();
     }
 }
 

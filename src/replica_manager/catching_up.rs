@@ -3,35 +3,34 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::core::Shard;
-use super::partitions::Store;
-use crate::io::executor;
-use crate::io::local::Semaphore;
+use super::Store;
+use super::core::Core;
+use crate::io::runtime::{Runtime, Task};
 
 /// Nothing announces free space, nor that another core has finished with the disk.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped. `image_turn` keeps images, moves and the shutdown out.
-pub(super) async fn run_catch_up(shard: Rc<Shard>, image_turn: Semaphore) {
-    let watch = |_, store| watch_store(Rc::clone(&shard), store, image_turn.clone());
-    shard.partitions().keep_each_store(watch).await;
+/// Runs until it is dropped.
+pub(super) async fn run_catch_up<R: Runtime>(core: Rc<impl Core<Runtime = R>>) {
+    let watch = |_, store| watch_store(Rc::clone(&core), store);
+    core.replicas().keep_each_store(watch).await;
 }
 
-async fn watch_store(shard: Rc<Shard>, store: Rc<Store>, image_turn: Semaphore) {
+async fn watch_store<R: Runtime>(core: Rc<impl Core<Runtime = R>>, store: Rc<Store<R>>) {
     loop {
-        executor::sleep(INTERVAL).await;
-        if !shard.partitions().can_catch_up(&store).await {
+        R::sleep(INTERVAL).await;
+        if !core.replicas().can_catch_up(&store).await {
             continue;
         }
-        let turn = image_turn.acquire(1).await;
-        let (shard, store) = (Rc::clone(&shard), Rc::clone(&store));
+        let lock = core.replicas().image_lock().acquire(1).await;
+        let (core, store) = (Rc::clone(&core), Rc::clone(&store));
         // Detached, because an image must not be cancelled halfway.
-        executor::spawn_local(async move {
-            let image = shard.image();
-            shard.partitions().begin_catching_up(&store).await;
-            shard.open_partitions(&image).await;
-            shard.show_image(&image);
-            drop(turn);
+        R::spawn(async move {
+            let image = core.image();
+            core.replicas().begin_catching_up(&store).await;
+            core.open_partitions(&image).await;
+            core.show_image(&image);
+            drop(lock);
         })
         .detach();
     }

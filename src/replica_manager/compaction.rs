@@ -2,17 +2,21 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
-use super::partitions::Partitions;
-use crate::base::TimestampMs;
-use crate::io::executor;
+use super::ReplicaManager;
+use super::hooks::ReplicaEvent;
+use crate::base::sync::lock;
+use crate::base::token_bucket::TokenBucket;
 use crate::io::ring::across_threads;
+use crate::io::runtime::{RealRuntime, Runtime};
 use crate::storage::{CompactionPace, KEY_BYTES};
+
+const LOGGER: &str = "ringmain::shard::compaction";
 
 /// A compaction that waits for its share of the disk looks as often whether it is still wanted.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -26,14 +30,18 @@ const BUFFER_PARTS: u32 = 1 << 16;
 
 /// Compacts again and again what is due, until the task is dropped: each time through all partitions,
 /// `log.cleaner.threads` of them at a time.
-pub async fn keep_compact(partitions: Partitions, shard_count: usize, share: Arc<DiskShare>) {
+pub(crate) async fn keep_compact<R: Runtime>(
+    partitions: ReplicaManager<R>,
+    shard_count: usize,
+    share: Arc<DiskShare>,
+) {
     let mut passes = Vec::new();
     loop {
         let config = partitions.config();
-        executor::sleep(Duration::from_millis(config.cleaner_backoff_ms.max(1))).await;
+        R::sleep(Duration::from_millis(config.cleaner_backoff_ms.max(1))).await;
         let config = partitions.config();
-        share.set_rate(config.cleaner_io_max_bytes_per_second);
-        passes.retain(|pass: &Pass| !pass.has_ended.get());
+        share.set_rate_at(config.cleaner_io_max_bytes_per_second, R::now());
+        passes.retain(|pass: &Pass<R>| !pass.has_ended.get());
         if passes.len() >= config.cleaner_threads {
             continue;
         }
@@ -48,7 +56,7 @@ pub async fn keep_compact(partitions: Partitions, shard_count: usize, share: Arc
         let pass = compact_all(partitions.clone(), table, Rc::clone(&has_ended));
         passes.push(Pass {
             has_ended,
-            _task: executor::spawn_local(pass),
+            _task: R::spawn(pass),
         });
     }
 }
@@ -67,13 +75,17 @@ struct Table {
 }
 
 /// A task that goes through all partitions; it ends with this.
-struct Pass {
+struct Pass<R: Runtime> {
     has_ended: Rc<Cell<bool>>,
-    _task: executor::Task<()>,
+    _task: R::Task<()>,
 }
 
 /// What another pass is at work on is left alone.
-async fn compact_all(partitions: Partitions, table: Table, has_ended: Rc<Cell<bool>>) {
+async fn compact_all<R: Runtime>(
+    partitions: ReplicaManager<R>,
+    table: Table,
+    has_ended: Rc<Cell<bool>>,
+) {
     for (key, partition) in partitions.online() {
         let parts = if partition.log().config().is_compacted {
             table.parts
@@ -81,15 +93,23 @@ async fn compact_all(partitions: Partitions, table: Table, has_ended: Rc<Cell<bo
             0
         };
         let _memory = across_threads(table.share.buffer.acquire_many(parts)).await;
-        match partition.compact(table.keys_max, TimestampMs::now()).await {
-            Ok(None) => {}
-            Ok(Some(compacted)) => info!(topic_id = %key.topic_id, partition = key.partition,
-                segments = compacted.segments, bytes_before = compacted.read_bytes,
-                bytes_after = compacted.written_bytes, "compacted"),
-            Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                "cannot compact a partition; it is tried again later"),
+        let compacted = partition.compact(table.keys_max, R::timestamp()).await;
+        if let Ok(Some(_)) = compacted {
+            partitions.0.hooks.observe(key, ReplicaEvent::Compacted);
         }
-        executor::yield_if_needed().await;
+        match compacted {
+            Ok(None) => {}
+            Ok(Some(compacted)) => {
+                info!(target: LOGGER, topic_id = %key.topic_id, partition = key.partition,
+                    segments = compacted.segments, bytes_before = compacted.read_bytes,
+                    bytes_after = compacted.written_bytes, "compacted")
+            }
+            Err(error) => {
+                warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                    "cannot compact a partition; it is tried again later")
+            }
+        }
+        R::yield_if_needed().await;
     }
     has_ended.set(true);
 }
@@ -97,76 +117,54 @@ async fn compact_all(partitions: Partitions, table: Table, has_ended: Rc<Cell<bo
 /// What the compaction of all cores together may read and write (`log.cleaner.io.max.bytes.per.second`), and
 /// the memory that it shares.
 pub struct DiskShare {
-    debt: Mutex<Debt>,
+    /// With its rate in bytes per second.
+    throttle: Mutex<(TokenBucket, f64)>,
     buffer: Semaphore,
-}
-
-struct Debt {
-    bytes_per_second: f64,
-    /// Bytes that were read or written and whose time is not over.
-    bytes: f64,
-    at: Instant,
 }
 
 impl Default for DiskShare {
     fn default() -> Self {
         Self {
-            debt: Mutex::new(Debt {
-                bytes_per_second: f64::MAX,
-                bytes: 0.0,
-                at: Instant::now(),
-            }),
+            throttle: Mutex::new((TokenBucket::new(Duration::ZERO), f64::MAX)),
             buffer: Semaphore::new(BUFFER_PARTS as usize),
         }
     }
 }
 
 impl DiskShare {
-    fn with<T>(&self, change: impl FnOnce(&mut Debt) -> T) -> T {
-        change(&mut self.debt.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
     /// Holds at once, also for who waits already.
     pub fn set_rate(&self, bytes_per_second: f64) {
-        self.with(|debt| {
-            debt.pay(Instant::now());
-            // Kafka has no lower limit for it.
-            debt.bytes_per_second = bytes_per_second.max(1.0);
-        });
+        self.set_rate_at(bytes_per_second, RealRuntime::now());
+    }
+
+    fn set_rate_at(&self, bytes_per_second: f64, now: Duration) {
+        self.charge(0, now);
+        // Kafka has no lower limit for it.
+        lock(&self.throttle).1 = bytes_per_second.max(1.0);
+    }
+
+    fn charge(&self, bytes: u64, now: Duration) -> Duration {
+        let (bucket, rate) = &mut *lock(&self.throttle);
+        bucket.charge(bytes, Some(*rate), now)
     }
 
     /// What the logs of a core ask.
     pub fn pace(self: &Arc<Self>) -> CompactionPace {
+        self.pace_on::<RealRuntime>()
+    }
+
+    pub(super) fn pace_on<R: Runtime>(self: &Arc<Self>) -> CompactionPace {
         let share = Arc::clone(self);
         Rc::new(move |bytes| {
-            let wait = share.with(|debt| debt.take(bytes, Instant::now()));
+            let wait = share.charge(bytes, R::now());
             Box::pin(async move {
-                if wait > Duration::ZERO {
-                    executor::sleep(wait.min(PAUSE_MAX)).await;
+                // Less than a timer is worth waiting for stays a debt.
+                if wait >= Duration::from_millis(1) {
+                    R::sleep(wait.min(PAUSE_MAX)).await;
                 }
                 wait <= PAUSE_MAX
             })
         })
-    }
-}
-
-impl Debt {
-    fn pay(&mut self, now: Instant) {
-        let seconds = now.saturating_duration_since(self.at).as_secs_f64();
-        self.bytes = (self.bytes - seconds * self.bytes_per_second).max(0.0);
-        self.at = now;
-    }
-
-    /// How long it takes until all that was read and written is paid for.
-    fn take(&mut self, bytes: u64, now: Instant) -> Duration {
-        self.pay(now);
-        self.bytes += bytes as f64;
-        let seconds = self.bytes / self.bytes_per_second;
-        // Less than a timer is worth waiting for stays a debt.
-        match Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX) {
-            wait if wait < Duration::from_millis(1) => Duration::ZERO,
-            wait => wait,
-        }
     }
 }
 
@@ -179,30 +177,5 @@ mod tests {
         let found =
             [(115, 2), (115, 64), (8, 64), (0, 1)].map(|(mib, wanted)| tables(mib << 20, wanted));
         assert_eq!(found, [2, 7, 1, 1]);
-    }
-
-    #[test]
-    fn compaction_waits_for_its_share_of_the_disk() {
-        let start = Instant::now();
-        let mut debt = Debt {
-            bytes_per_second: 1000.0,
-            bytes: 0.0,
-            at: start,
-        };
-        let second = Duration::from_secs(1);
-        assert_eq!(debt.take(2000, start), 2 * second);
-        assert_eq!(
-            debt.take(500, start + second),
-            3 * second / 2,
-            "of two cores"
-        );
-        assert_eq!(debt.take(0, start + 3 * second), Duration::ZERO);
-        assert_eq!(
-            debt.take(1000, start + 9 * second),
-            second,
-            "rest is not saved"
-        );
-        debt.bytes_per_second = f64::MAX;
-        assert_eq!(debt.take(u64::MAX, start + 9 * second), Duration::ZERO);
     }
 }

@@ -11,7 +11,7 @@
 //!      |<------------------- release ---------------->|  calls go to the new owner
 //! ```
 //! So no call is forwarded, none is refused, and each connection's batches keep their order. Reads that
-//! were under way are [asked again](super::calls::retry_after_moves) where they came too late; parked fetches are woken
+//! were under way are asked again where they came too late; parked fetches are woken
 //! and look again. What cannot be done in time is given up, and the partition stays.
 //!
 //! A coordinator ends when the calls of its partition are held, and is loaded again by whoever owns the partition
@@ -22,17 +22,20 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::coordinators::OFFSETS_TOPIC;
+use tracing::warn;
+
+use super::coordinators::groups::OFFSETS_TOPIC;
 use super::coordinators::transactions::TRANSACTIONS_TOPIC;
-use super::core::Shard;
-use super::messages::{PartitionKey, Request};
-use crate::base::ShardId;
+use super::core::Core;
+use crate::base::{PartitionKey, ShardId};
 use crate::cluster::TopicImage;
-use crate::io::executor;
 use crate::io::ring::across_threads;
-use crate::partition::PartitionParts;
+use crate::io::runtime::{Runtime, Task};
+use crate::partition::{PartitionError, PartitionParts, flaw};
+
+const LOGGER: &str = "ringmain::shard::runtime";
 
 /// What a client's request waits at most for a step of a move.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -43,7 +46,6 @@ const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
 /// The same for a batch whose transaction its coordinator has to confirm: it may itself wait for a marker in this
 /// partition.
 const OPENING_PATIENCE: Duration = Duration::from_millis(20);
-const OPENING_PAUSE: Duration = Duration::from_micros(200);
 
 /// A partition between two shards.
 #[derive(Debug)]
@@ -55,158 +57,215 @@ pub struct Departed {
     pub parts: PartitionParts,
 }
 
-impl Shard {
-    /// Moves a partition of this shard to another one. Returns for how long its clients waited at most; when
-    /// it resolves, all shards know the owner.
-    ///
-    /// # Errors
-    /// One line that says why the partition stays.
-    pub async fn move_partition(
-        self: Rc<Self>,
-        key: PartitionKey,
-        to: ShardId,
-    ) -> Result<Duration, String> {
-        let partitions = self.partitions();
-        let partition = partitions.get(key).map_err(|error| error.to_string())?;
-        if partition.log().refuses_appends() || partitions.lost().contains(&key) {
-            return Err("it takes no records at present".to_owned());
-        }
-        if partition.log().is_damaged() {
-            return Err("it is damaged".to_owned());
-        }
-        if partition.log().is_being_copied() {
-            return Err("it is moving to another disk".to_owned());
-        }
-        if !partitions.log_dirs().homes().shards_of(key).contains(&to) {
-            return Err("that core does not serve its disk".to_owned());
-        }
-        let from = self.router().routes().home_of(key);
-        let expect = |done| Request::Expect { from, done };
-        // Images wait for the move, and must not wait for a stalled disk.
-        if partitions
-            .unless_stalled(key, self.ask(&[to], expect))
-            .await
-            .unwrap_or(0)
-            == 0
-        {
-            return Err("the other core cannot write its checkpoint".to_owned());
-        }
-        let kept = executor::timeout(MAINTENANCE_PATIENCE, partition.keep_segments()).await;
-        let _kept = kept.map_err(|_| "it is being compacted".to_owned())?;
+/// Why a replica stays where it is, for now.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MoveRefusal {
+    #[error(transparent)]
+    Partition(#[from] PartitionError),
+    #[error("{0}")]
+    Log(String),
+    #[error("its topic is gone")]
+    TopicGone,
+    #[error("it moved too often since the start")]
+    TooManyMoves,
+    #[error("it takes no records at present")]
+    Unwritable,
+    #[error("it is damaged")]
+    Damaged,
+    #[error("it is moving to another disk")]
+    BeingCopied,
+    #[error("that core does not serve its disk")]
+    OtherDisk,
+    #[error("the other core cannot write its checkpoint")]
+    NoCheckpoint,
+    #[error("the other core does not have the newest metadata yet")]
+    TargetBehind,
+    #[error("the other disk is not in service yet")]
+    TargetUnused,
+    #[error("it is being compacted")]
+    Compacting,
+    #[error("its segments are in use")]
+    SegmentsInUse,
+    #[error("it is written faster than it is copied")]
+    CopyBehind,
+    #[error("the disk takes too long")]
+    SlowDisk,
+    #[error("its disk takes too long")]
+    SlowSource,
+    #[error("the other disk takes too long")]
+    SlowTarget,
+    #[error("calls of it are under way for too long")]
+    SlowCalls,
+    #[error("transactions are being opened in it")]
+    Verifying,
+    #[error("large batches of it are being validated")]
+    Validating,
+    #[error("a new producer is retrying its first batch")]
+    AwaitsRetry,
+}
 
-        let begun = Instant::now();
-        let departed = self.detach(key).await;
-        let owner = if departed.is_ok() { to } else { self.id() };
-        let reason = match departed {
-            Ok(departed) => {
-                self.send_departed(departed, to).await;
-                None
+/// What the old owner asks of a core. The diagram above has their order.
+pub(crate) enum MoveStep {
+    /// With the shard on which the partition started.
+    Expect(ShardId),
+    Hold(PartitionKey),
+    Adopt(Box<Departed>),
+    /// With the owner.
+    Release(PartitionKey, ShardId),
+}
+
+impl MoveStep {
+    /// Begins at once. `done` hears when the step has succeeded.
+    pub fn run<C: Core>(self, core: &Rc<C>, done: flume::Sender<ShardId>) {
+        let core = Rc::clone(core);
+        let step = async move {
+            let (replicas, routes) = (core.replicas(), core.replicas().routes());
+            match self {
+                Self::Expect(_) if flaw!(MoveWithoutCheckpoint) => {}
+                Self::Expect(from) => {
+                    if let Err(error) = replicas.expect_guests(from).await {
+                        return warn!(target: LOGGER, %error, "cannot write the checkpoint");
+                    }
+                }
+                Self::Hold(key) => {
+                    let held = routes.hold(key);
+                    rehost_coordinator(&*core, key);
+                    held.await;
+                }
+                Self::Adopt(departed) => {
+                    let key = departed.key;
+                    replicas.adopt(*departed).await;
+                    rehost_coordinator(&*core, key);
+                }
+                Self::Release(key, owner) => {
+                    routes.follow_dirs(replicas.log_dirs());
+                    routes.release(key, owner);
+                    rehost_coordinator(&*core, key);
+                }
             }
-            Err(reason) => Some(reason),
+            let _ = done.send_async(replicas.shard()).await;
         };
-        self.release_calls(key, owner).await;
-        reason.map_or_else(|| Ok(begun.elapsed()), Err)
+        C::Runtime::spawn(step).detach();
     }
+}
 
-    /// Resolves when `to` has opened the partition.
-    pub(super) async fn send_departed(&self, departed: Departed, to: ShardId) {
-        if &*departed.topic.name == TRANSACTIONS_TOPIC {
-            self.pass_on_marker_serial(to).await;
-        }
-        self.pass_on_shares(departed.key, to).await;
-        let adopt = |done| Request::Adopt {
-            departed: Box::new(departed),
-            done,
-        };
-        self.ask_once(to, adopt).await;
+/// Returns for how long the partition's clients waited at most. When it resolves, all cores know the owner. The caller
+/// holds the image lock.
+pub(crate) async fn move_to_core<R: Runtime>(
+    core: &impl Core<Runtime = R>,
+    key: PartitionKey,
+    to: ShardId,
+) -> Result<Duration, MoveRefusal> {
+    let replicas = core.replicas();
+    let partition = replicas.get(key)?;
+    if partition.log().refuses_appends() || replicas.lost().contains(&key) {
+        return Err(MoveRefusal::Unwritable);
     }
-
-    pub(super) async fn release_calls(&self, key: PartitionKey, owner: ShardId) {
-        let release = |done| Request::Release { key, owner, done };
-        self.ask(&self.all(), release).await;
+    if partition.log().is_damaged() {
+        return Err(MoveRefusal::Damaged);
     }
-
-    /// Ends or loads the partition's coordinator, if it has one, after its calls were held or released.
-    pub(super) fn rehost_coordinator(&self, key: PartitionKey) {
-        let image = self.image();
-        let topic = image.topic_by_id(key.topic_id);
-        if topic.is_some_and(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {
-            self.host_coordinators(&image);
-        }
+    if partition.log().is_being_copied() {
+        return Err(MoveRefusal::BeingCopied);
     }
-
-    /// Keeps calls away, and takes the partition apart.
-    async fn detach(&self, key: PartitionKey) -> Result<Departed, String> {
-        self.hold_calls(key).await?;
-        match executor::timeout(PATIENCE, self.partitions().detach(key)).await {
-            Ok(detached) => detached,
-            Err(_) => Err("the disk takes too long".to_owned()),
-        }
+    if !replicas.log_dirs().homes().shards_of(key).contains(&to) {
+        return Err(MoveRefusal::OtherDisk);
     }
+    check_image(core, to).await?;
+    let expect = ask(
+        core,
+        [(to, MoveStep::Expect(replicas.routes().home_of(key)))],
+    );
+    // Images wait for the move, and must not wait for a stalled disk.
+    if replicas.unless_stalled(key, expect).await != Ok(true) {
+        return Err(MoveRefusal::NoCheckpoint);
+    }
+    let kept = R::timeout(MAINTENANCE_PATIENCE, partition.keep_segments()).await;
+    let _kept = kept.map_err(|_| MoveRefusal::Compacting)?;
 
-    /// Resolves when nobody appends to the partition. Calls must be released after an error too.
-    pub(super) async fn hold_calls(&self, key: PartitionKey) -> Result<(), String> {
-        let hold = |done| Request::Hold { key, done };
-        let mut others = self.all();
-        others.retain(|shard| *shard != self.id());
-        // The own one comes last: its message is behind all calls of the others.
-        for shards in [&others[..], &[self.id()]] {
-            let held = executor::timeout(PATIENCE, self.ask(shards, hold)).await;
-            if held.ok() != Some(shards.len()) {
-                return Err("calls of it are under way for too long".to_owned());
-            }
-        }
-        let begun = Instant::now();
-        while self.openings().is_expected(key) {
-            if begun.elapsed() > OPENING_PATIENCE {
-                return Err("transactions are being opened in it".to_owned());
-            }
-            executor::sleep(OPENING_PAUSE).await;
-        }
-        while self.append_queues().is_busy(key) {
-            if begun.elapsed() > PATIENCE {
-                return Err("large batches of it are being validated".to_owned());
-            }
-            executor::sleep(OPENING_PAUSE).await;
-        }
-        if self.partitions().admission().awaits_retry(key) {
-            return Err("a new producer is retrying its first batch".to_owned());
-        }
+    let begun = R::now();
+    let moved = async {
+        hold_calls(core, key).await?;
+        let departed = R::timeout(PATIENCE, replicas.detach(key)).await;
+        send_departed(core, departed.map_err(|_| MoveRefusal::SlowDisk)??, to).await;
         Ok(())
-    }
+    };
+    let moved = moved.await;
+    release_calls(core, key, if moved.is_ok() { to } else { replicas.shard() }).await;
+    moved.map(|()| R::now() - begun)
+}
 
-    pub(super) fn all(&self) -> Vec<ShardId> {
-        (0..self.shard_count()).map(ShardId).collect()
-    }
+/// A core that has yet to hear of a replica would take it for a deleted one.
+pub(super) async fn check_image(core: &impl Core, to: ShardId) -> Result<(), MoveRefusal> {
+    let own = core.replicas().image().version();
+    let other = core.call(to, |it| it.image().version()).await;
+    (other >= Some(own) || flaw!(MoveAheadOfImage))
+        .then_some(())
+        .ok_or(MoveRefusal::TargetBehind)
+}
 
-    /// Sends a message to each; returns how many answered.
-    async fn ask(
-        &self,
-        shards: &[ShardId],
-        request: impl Fn(flume::Sender<ShardId>) -> Request,
-    ) -> usize {
-        let (done, answers) = flume::bounded(shards.len());
-        for shard in shards {
-            // One that is gone does not answer.
-            let address = self.router().address(*shard);
-            let _ = address.send_control(request(done.clone())).await;
+/// Resolves when `to` has opened the partition.
+pub(super) async fn send_departed(core: &impl Core, departed: Departed, to: ShardId) {
+    if &*departed.topic.name == TRANSACTIONS_TOPIC {
+        // The coordinator keeps its epoch, so only their numbers tell its new markers from those still on their way.
+        let used = core.replicas().0.marker_count.get();
+        core.call(to, move |it| it.0.marker_count.update(|own| own.max(used)))
+            .await;
+    }
+    core.pass_on_shares(departed.key, to).await;
+    ask(core, [(to, MoveStep::Adopt(Box::new(departed)))]).await;
+}
+
+/// Resolves when nobody appends to the partition. Calls must be released after an error too.
+pub(super) async fn hold_calls<R: Runtime>(
+    core: &impl Core<Runtime = R>,
+    key: PartitionKey,
+) -> Result<(), MoveRefusal> {
+    // The own one comes last: its message is behind all calls of the others.
+    for is_own in [false, true] {
+        let shards = all_shards(core).filter(|it| (*it == core.replicas().shard()) == is_own);
+        let held = ask(core, shards.map(|it| (it, MoveStep::Hold(key))));
+        if R::timeout(PATIENCE, held).await != Ok(true) {
+            return Err(MoveRefusal::SlowCalls);
         }
-        drop(done);
-        let mut count = 0;
-        while across_threads(answers.recv_async()).await.is_ok() {
-            count += 1;
-        }
-        count
     }
+    (R::timeout(OPENING_PATIENCE, core.verifications_ended(key)).await)
+        .map_err(|_| MoveRefusal::Verifying)?;
+    (R::timeout(PATIENCE, core.validations_ended(key)).await)
+        .map_err(|_| MoveRefusal::Validating)?;
+    if core.replicas().admission().awaits_retry(key) {
+        return Err(MoveRefusal::AwaitsRetry);
+    }
+    Ok(())
+}
 
-    async fn ask_once(
-        &self,
-        shard: ShardId,
-        request: impl FnOnce(flume::Sender<ShardId>) -> Request,
-    ) {
-        let (done, answer) = flume::bounded(1);
-        let address = self.router().address(shard);
-        let _ = address.send_control(request(done)).await;
-        let _ = across_threads(answer.recv_async()).await;
+pub(super) async fn release_calls(core: &impl Core, key: PartitionKey, owner: ShardId) {
+    let steps = all_shards(core).map(|it| (it, MoveStep::Release(key, owner)));
+    ask(core, steps).await;
+}
+
+/// Ends or loads the partition's coordinator, if it has one, after its calls were held or released.
+fn rehost_coordinator(core: &impl Core, key: PartitionKey) {
+    let image = core.image();
+    let topic = image.topic_by_id(key.topic_id);
+    if topic.is_some_and(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {
+        core.host_coordinators();
     }
+}
+
+pub(super) fn all_shards(core: &impl Core) -> impl Iterator<Item = ShardId> {
+    (0..core.replicas().log_dirs().shard_count()).map(ShardId)
+}
+
+/// True if each step has succeeded.
+async fn ask(core: &impl Core, steps: impl IntoIterator<Item = (ShardId, MoveStep)>) -> bool {
+    let ((done, replies), mut missing) = (flume::unbounded(), 0);
+    for (to, step) in steps {
+        core.send_step(to, step, done.clone()).await;
+        missing += 1;
+    }
+    drop(done);
+    while across_threads(replies.recv_async()).await.is_ok() {
+        missing -= 1;
+    }
+    missing == 0
 }

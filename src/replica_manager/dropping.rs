@@ -4,20 +4,22 @@ use std::rc::Rc;
 
 use tracing::warn;
 
-use super::{Partitions, Store};
-use crate::base::TopicId;
+use super::hooks::ReplicaEvent;
+use super::{Replica, ReplicaManager, Store};
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use crate::base::{PartitionKey, TopicId};
 use crate::cluster::MetadataImage;
 use crate::io::disk::{Disk, LocalTask, local_task};
-use crate::io::executor;
 use crate::io::local::{Semaphore, join_all};
+use crate::io::runtime::Runtime;
 use crate::partition::Partition;
-use crate::shard::messages::{PartitionKey, ShardDisk};
-use crate::shard::sweep::stray_name;
+use crate::replica_manager::sweep::stray_name;
 use crate::storage::log_manager::Slot;
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
-impl Partitions {
+const LOGGER: &str = "ringmain::shard::partitions::dropping";
+
+impl<R: Runtime> ReplicaManager<R> {
     pub(super) async fn drop_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         let keys = former.topics_gone_in(image).flat_map(|topic| topic.keys());
         self.drop_all(keys.inspect(|key| {
@@ -61,10 +63,15 @@ impl Partitions {
     }
 
     /// Takes out those that the store has, and returns what is left to do on its disk.
-    pub(super) fn drop_from(&self, store: &Rc<Store>, keys: &[PartitionKey]) -> Option<LocalTask> {
+    pub(super) fn drop_from(
+        &self,
+        store: &Rc<Store<R>>,
+        keys: &[PartitionKey],
+    ) -> Option<LocalTask> {
         let (mut tasks, mut slots) = (Vec::new(), Vec::new());
         for &key in keys {
-            tasks.extend(store.logs.forget_departed(key).map(executor::spawn_local));
+            tasks.extend(store.logs.forget_departed(key).map(R::spawn));
+            self.0.hooks.observe(key, ReplicaEvent::Changing);
             self.notify_consumers(key);
             slots.extend(store.logs.remove(key).map(|slot| (key, slot)));
         }
@@ -77,7 +84,7 @@ impl Partitions {
             for (key, slot) in slots {
                 let permit = permits.acquire(1).await;
                 let (this, store) = (this.clone(), Rc::clone(&store));
-                tasks.push(executor::spawn_local(async move {
+                tasks.push(R::spawn(async move {
                     this.drop_slot(&store, key, slot).await;
                     drop(permit);
                 }));
@@ -90,9 +97,9 @@ impl Partitions {
 
     pub(super) async fn drop_slot(
         &self,
-        store: &Store,
+        store: &Store<R>,
         key: PartitionKey,
-        slot: Slot<Rc<Partition<ShardDisk>>>,
+        slot: Slot<Replica<R>>,
     ) {
         match &slot {
             Slot::Online(partition) => self.retire(store, partition, key).await,
@@ -103,11 +110,12 @@ impl Partitions {
         }
         if self.exists(key) {
             store.logs.remember_unassigned(key, &slot);
+            self.0.hooks.observe(key, ReplicaEvent::Unassigned);
         }
     }
 
     /// Frees the folder name of a partition that was offline. Its files stay: somebody may want to mend them.
-    async fn put_aside(&self, store: &Store, folder: &str, topic_id: TopicId) {
+    async fn put_aside(&self, store: &Store<R>, folder: &str, topic_id: TopicId) {
         let data_dir = &store.path;
         let (dir, aside) = (data_dir.join(folder), data_dir.join(stray_name(folder)));
         let disk = store.disk();
@@ -127,21 +135,23 @@ impl Partitions {
             disk.sync_dir(data_dir).await
         };
         match renamed.await {
-            Ok(()) => warn!(aside = %aside.display(),
+            Ok(()) => warn!(target: LOGGER, aside = %aside.display(),
                 "the folder of a deleted partition that was offline is put aside; remove it when it is not needed"),
-            Err(error) => warn!(%error, dir = %dir.display(),
+            Err(error) => warn!(target: LOGGER, %error, dir = %dir.display(),
                 "cannot put the folder of a deleted partition aside"),
         }
     }
 
     /// Frees the partition's folder name, and has the files removed later.
-    async fn retire(&self, store: &Store, partition: &Partition<ShardDisk>, key: PartitionKey) {
+    async fn retire(&self, store: &Store<R>, partition: &Partition<R::Disk>, key: PartitionKey) {
         match store.using_ballast(|| partition.retire()).await {
             Ok(dir) => store
                 .doomed
-                .add_folder(dir, partition.file_delete_delay_ms()),
-            Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                "cannot remove the files of a deleted partition; the next start puts them aside"),
+                .add_folder::<R>(dir, partition.file_delete_delay_ms()),
+            Err(error) => {
+                warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                "cannot remove the files of a deleted partition; the next start puts them aside")
+            }
         }
     }
 }

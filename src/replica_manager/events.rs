@@ -2,12 +2,16 @@
 
 use tracing::info;
 
-use super::messages::PartitionKey;
-use super::partitions::Partitions;
-use crate::base::Offset;
+use super::ReplicaManager;
+use crate::base::{Offset, PartitionKey};
+use crate::io::runtime::Runtime;
 use crate::storage::log::Expiry;
 
-pub(super) fn log_expiry(partitions: &Partitions, key: PartitionKey, expiry: &Expiry) {
+pub(crate) fn log_expiry<R: Runtime>(
+    partitions: &ReplicaManager<R>,
+    key: PartitionKey,
+    expiry: &Expiry,
+) {
     let reason = match (expiry.by_size, expiry.by_time) {
         (true, true) => "retention.bytes,retention.ms",
         (true, false) => "retention.bytes",
@@ -22,8 +26,8 @@ pub(super) fn log_expiry(partitions: &Partitions, key: PartitionKey, expiry: &Ex
     );
 }
 
-pub(super) fn log_delete_records(
-    partitions: &Partitions,
+pub(crate) fn log_delete_records<R: Runtime>(
+    partitions: &ReplicaManager<R>,
     key: PartitionKey,
     from: Offset,
     below: Offset,
@@ -31,8 +35,8 @@ pub(super) fn log_delete_records(
     log_deletion(partitions, key, (from, below), "DeleteRecords", None);
 }
 
-fn log_deletion(
-    partitions: &Partitions,
+fn log_deletion<R: Runtime>(
+    partitions: &ReplicaManager<R>,
     key: PartitionKey,
     (from, below): (Offset, Offset),
     reason: &str,

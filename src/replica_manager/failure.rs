@@ -5,33 +5,29 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
-use futures_lite::future::or;
+use futures_lite::future::{FutureExt, or};
 
-use super::{Partitions, Store};
+use super::{ReplicaManager, Store};
+use crate::base::PartitionKey;
 use crate::cluster::log_dirs::DirIndex;
 use crate::cluster::log_dirs::failure::name_of;
-use crate::io::executor;
+use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
-use crate::shard::messages::PartitionKey;
-
-/// Any thread may find a disk stalled or failed. Its operations fail at once; its stores follow within this time.
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The replicas in failed directories for which a shard responds, with their names.
 pub(super) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
 
-impl Store {
+impl<R: Runtime> Store<R> {
     /// Also true before the shard has acted on it.
     pub fn has_failed(&self) -> bool {
-        let device = self.disk().device();
+        let device = self.device.as_ref();
         device.is_some_and(|it| it.failure().is_some())
     }
 
     /// The result of a step of startup. An error fails one of several directories instead.
     pub(super) fn or_fail<E: ToString>(&self, result: Result<(), E>) -> Result<(), E> {
-        match (result, self.disk().device()) {
+        match (result, self.device.as_ref()) {
             (Err(error), Some(device)) => {
                 device.fail(&error.to_string());
                 Ok(())
@@ -42,8 +38,8 @@ impl Store {
 
     /// What a log calls when a write or a flush has failed.
     pub(super) fn on_failed(&self) -> Box<dyn Fn(&str)> {
-        match self.disk().device().cloned() {
-            None => Box::new(crate::shard::end_process),
+        match self.device.clone() {
+            None => Box::new(end_process::<R>),
             Some(device) => Box::new(move |reason| {
                 device.fail(reason);
             }),
@@ -51,13 +47,16 @@ impl Store {
     }
 }
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// Runs until it is dropped. `on_offline` is called when partitions have gone offline.
-    pub(in crate::shard) async fn watch_disks(&self, on_offline: impl Fn()) {
+    pub(crate) async fn watch_disks(&self, on_offline: impl Fn()) {
         while self.0.dirs.has_map() {
-            executor::sleep(WATCH_INTERVAL).await;
+            let mut changed = self.0.stores_changed.notified().boxed_local();
+            for device in self.stores().iter().filter_map(|it| it.device.as_ref()) {
+                changed = or(changed, device.changed()).boxed_local();
+            }
             for store in self.stores() {
-                let device = store.disk().device();
+                let device = store.device.as_ref();
                 let is_stalled = device.is_some_and(|it| it.is_stalled());
                 store.logs.set_stalled(is_stalled);
                 match is_stalled {
@@ -69,6 +68,14 @@ impl Partitions {
                 self.find_failed_replicas();
                 on_offline();
             }
+            changed.await;
+        }
+    }
+
+    /// Due when a log store has got a replica, since its disk may have failed meanwhile.
+    pub(super) fn recheck_failure(&self, store: &Store<R>) {
+        if store.has_failed() {
+            self.0.stores_changed.notify_all();
         }
     }
 
@@ -76,7 +83,7 @@ impl Partitions {
     pub(super) fn give_up_failed_stores(&self) -> bool {
         let mut is_news = false;
         for store in self.stores() {
-            let Some(reason) = store.disk().device().and_then(|it| it.failure()) else {
+            let Some(reason) = store.device.as_ref().and_then(|it| it.failure()) else {
                 continue;
             };
             is_news |= !store.logs.has_failed();
@@ -100,7 +107,7 @@ impl Partitions {
         {
             let (homes, image) = (dirs.homes(), self.image());
             for key in homes.replicas_in(index, &image, self.config().node_id) {
-                if homes.home_of(key) == self.0.router.shard() {
+                if homes.home_of(key) == self.0.shard {
                     let known = former.remove(&key).map(|(_, name)| name);
                     let name = known.unwrap_or_else(|| {
                         let name = name_of(&image, key);
@@ -119,7 +126,7 @@ impl Partitions {
 
     /// Gives up on `work` for a partition whose disk is stalled, because other partitions share the request or the
     /// connection.
-    pub(in crate::shard) async fn unless_stalled<T>(
+    pub(crate) async fn unless_stalled<T>(
         &self,
         key: PartitionKey,
         work: impl Future<Output = T>,
@@ -137,11 +144,8 @@ impl Partitions {
     }
 
     /// For the shutdown. A disk that stays stalled meanwhile fails before its timeout.
-    pub(in crate::shard) async fn failing_stalled_disks<T>(
-        &self,
-        work: impl Future<Output = T>,
-    ) -> T {
-        let devices = self.stores().iter().filter_map(|it| it.disk().device());
+    pub(crate) async fn failing_stalled_disks<T>(&self, work: impl Future<Output = T>) -> T {
+        let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
         let devices: Vec<_> = devices.collect();
         let Some(stall_time) = devices.first().map(|it| it.stall_time()) else {
             return work.await;
@@ -149,7 +153,7 @@ impl Partitions {
         let failing = async {
             let mut was_stalled = vec![false; devices.len()];
             loop {
-                executor::sleep(stall_time).await;
+                R::sleep(stall_time).await;
                 for (device, was_stalled) in devices.iter().zip(&mut was_stalled) {
                     if std::mem::replace(was_stalled, device.is_stalled()) && *was_stalled {
                         device.fail("it did not respond, and the shutdown had to wait for it");
@@ -161,22 +165,35 @@ impl Partitions {
     }
 
     /// Runs `work` for each store until that fails, also for one that is added later. Never resolves.
-    pub(in crate::shard) async fn keep_each_store<F>(&self, work: impl Fn(Self, Rc<Store>) -> F)
+    pub(crate) async fn keep_each_store<F>(&self, work: impl Fn(Self, Rc<Store<R>>) -> F)
     where
         F: Future<Output = ()> + 'static,
     {
-        let mut running: Vec<(Rc<Store>, executor::Task<()>)> = Vec::new();
+        let mut running: Vec<(Rc<Store<R>>, _)> = Vec::new();
         loop {
-            let added = self.0.store_added.notified();
+            let added = self.0.stores_changed.notified();
             for store in self.stores() {
                 if !running.iter().any(|(known, _)| Rc::ptr_eq(known, store)) {
                     let (failed, work) =
                         (store.failed.clone(), work(self.clone(), Rc::clone(store)));
-                    let task = executor::spawn_local(async move { or(failed.pass(), work).await });
+                    let task = R::spawn(async move { or(failed.pass(), work).await });
                     running.push((Rc::clone(store), task));
                 }
             }
             added.await;
         }
     }
+}
+
+/// Ends the process at once after a failed write or flush: what the device holds is unknown, so
+/// nothing may be acknowledged any more, and recovery at the next start decides.
+fn end_process<R: Runtime>(reason: &str) {
+    tracing::error!(target: "ringmain::shard",
+        reason,
+        "a write or flush failed; the broker ends so that recovery can decide what is on the disk"
+    );
+    let message = format!(
+        "a write or flush to the data directory failed ({reason}); check the disk, then start the broker again"
+    );
+    R::exit(&message);
 }

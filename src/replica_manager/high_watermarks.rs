@@ -3,14 +3,14 @@
 
 use std::rc::Rc;
 
-use super::{Partitions, Store};
-use crate::io::executor;
+use super::{ReplicaManager, Store};
+use crate::io::runtime::{Runtime, Task};
 use crate::storage::high_watermarks::SavedOffsets;
 use crate::storage::log_manager::Slot;
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// For startup, when the partitions are open and have no roles yet.
-    pub(super) async fn restore_high_watermarks(&self, store: &Store) {
+    pub(super) async fn restore_high_watermarks(&self, store: &Store<R>) {
         for (key, saved) in store.high_watermarks.read(store).await {
             if let Some(Slot::Online(partition)) = store.logs.get(key) {
                 partition.restore_high_watermark(saved);
@@ -22,7 +22,7 @@ impl Partitions {
     pub(crate) async fn keep_saving_high_watermarks(&self) {
         let interval = self.config().cluster().high_watermark_checkpoint_interval;
         loop {
-            executor::sleep(interval).await;
+            R::sleep(interval).await;
             for store in self
                 .stores()
                 .iter()
@@ -30,13 +30,12 @@ impl Partitions {
             {
                 // Detached, so that a write in progress ends before the one at shutdown begins.
                 let (this, store) = (self.clone(), Rc::clone(store));
-                executor::spawn_local(async move { this.save_high_watermarks(&store).await })
-                    .detach();
+                R::spawn(async move { this.save_high_watermarks(&store).await }).detach();
             }
         }
     }
 
-    pub(super) async fn save_high_watermarks(&self, store: &Store) {
+    pub(super) async fn save_high_watermarks(&self, store: &Store<R>) {
         let current = || -> SavedOffsets {
             let image = self.image();
             store

@@ -2,29 +2,28 @@
 
 use std::sync::MutexGuard;
 
-use super::{Partitions, Store};
-use crate::base::time::monotonic_now;
-use crate::io::executor;
+use super::{ReplicaManager, Store};
+use crate::base::PartitionKey;
+use crate::io::runtime::Runtime;
 use crate::observability::snapshot::{BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot};
 use crate::observability::traffic::{Traffic, TrafficTotals};
-use crate::shard::messages::PartitionKey;
 
 /// Partitions that are handled under one lock, and between two chances to yield.
 const PARTITIONS_PER_STEP: usize = 256;
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// Any core may count for any partition.
     pub(crate) fn count_traffic(&self, key: PartitionKey, add: impl FnOnce(&mut Traffic)) {
         self.0.traffic.count(key.topic_id, key.partition, add);
     }
 
     /// Adds this core's counts to the node's totals, and returns their sum.
-    pub(in crate::shard) async fn report_traffic(&self, topics_max: usize) -> Traffic {
+    pub(crate) async fn report_traffic(&self, topics_max: usize) -> Traffic {
         // Deleted topics go even if there is no traffic.
         drop(self.current_totals());
         let mut sum = Traffic::default();
         for step in self.0.traffic.take().chunks(PARTITIONS_PER_STEP) {
-            executor::yield_if_needed().await;
+            R::yield_if_needed().await;
             let (image, mut totals) = (self.0.image.borrow(), self.current_totals());
             for &((topic_id, partition), traffic) in step {
                 let Some(totals) = &mut totals else {
@@ -49,11 +48,11 @@ impl Partitions {
         is_current.then_some(totals)
     }
 
-    pub(in crate::shard) async fn snapshots(&self) -> Vec<PartitionSnapshot> {
+    pub(crate) async fn snapshots(&self) -> Vec<PartitionSnapshot> {
         let online = self.online();
         let mut snapshots = Vec::with_capacity(online.len());
         for step in online.chunks(PARTITIONS_PER_STEP) {
-            executor::yield_if_needed().await;
+            R::yield_if_needed().await;
             let (image, filled) = (self.0.image.borrow(), snapshots.len());
             snapshots.extend(step.iter().filter_map(|(key, _)| {
                 // It may have migrated while this task yielded.
@@ -66,7 +65,7 @@ impl Partitions {
                     traffic: Traffic::default(),
                     size_bytes: partition.size_bytes(),
                     start_offset: partition.earliest_offset().0,
-                    tier: partition.tier_snapshot(monotonic_now()),
+                    tier: partition.tier_snapshot(R::now()),
                     end_offset: partition.log_end().0,
                     high_watermark: partition.high_watermark().0,
                 })
@@ -79,7 +78,7 @@ impl Partitions {
         snapshots
     }
 
-    pub(in crate::shard) fn disk_writes(&self) -> DiskWrites {
+    pub(crate) fn disk_writes(&self) -> DiskWrites {
         let mut writes = DiskWrites::default();
         for store in self.stores() {
             store.add_writes(&mut writes);
@@ -87,8 +86,8 @@ impl Partitions {
         writes
     }
 
-    pub(in crate::shard) fn written_bytes_by_dir(&self) -> Vec<(u16, u64)> {
-        let written = |store: &Store| {
+    pub(crate) fn written_bytes_by_dir(&self) -> Vec<(u16, u64)> {
+        let written = |store: &Store<R>| {
             let mut writes = DiskWrites::default();
             store.add_writes(&mut writes);
             (store.dir.0, writes.bytes)
@@ -96,7 +95,7 @@ impl Partitions {
         self.stores().iter().map(|it| written(it)).collect()
     }
 
-    pub(in crate::shard) fn backlog(&self) -> BacklogSnapshot {
+    pub(crate) fn backlog(&self) -> BacklogSnapshot {
         let mut snapshot = BacklogSnapshot::default();
         for store in self.stores() {
             let (storage, backlog) = (&store.storage, &store.storage.backlog);
@@ -114,10 +113,10 @@ impl Partitions {
         snapshot
     }
 
-    pub(in crate::shard) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
+    pub(crate) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
         let config = self.core_config();
         let sum =
-            |of: fn(&Store) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };
+            |of: fn(&Store<R>) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };
         let producer_state_bytes = self.admission().used_bytes();
         [
             MemoryUse::new(
@@ -140,7 +139,7 @@ impl Partitions {
     }
 }
 
-impl Store {
+impl<R: Runtime> Store<R> {
     fn add_writes(&self, writes: &mut DiskWrites) {
         let segments = self.storage.segment_writes();
         writes.bytes += segments.bytes + self.storage.backlog.written_back_bytes.get();

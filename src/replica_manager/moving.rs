@@ -2,15 +2,14 @@
 
 use std::rc::Rc;
 
-use super::{Partitions, Store};
-use crate::base::ShardId;
-use crate::config::TopicConfig;
-use crate::partition::Partition;
-use crate::shard::messages::{PartitionKey, ShardCosts};
-use crate::shard::moves::Departed;
+use super::core_moves::{Departed, MoveRefusal};
+use super::{ReplicaManager, Store};
+use crate::base::{PartitionKey, ShardId};
+use crate::io::runtime::Runtime;
+use crate::partition::{Partition, PartitionError};
 use crate::storage::log_manager::{FormerLog, Slot, moves_of};
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// Has the checkpoint say that the commit log may hold partitions that started on that shard. Resolves
     /// when a start would find them.
     ///
@@ -29,17 +28,17 @@ impl Partitions {
     /// segments are kept.
     ///
     /// # Errors
-    /// One line that says why it stays; so it does where the future is dropped.
-    pub async fn detach(&self, key: PartitionKey) -> Result<Departed, String> {
-        let partition = self.get(key).map_err(|error| error.to_string())?;
+    /// Why it stays; so it does where the future is dropped.
+    pub async fn detach(&self, key: PartitionKey) -> Result<Departed, MoveRefusal> {
+        let partition = self.get(key)?;
         let topic = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
-        let topic = topic.ok_or("its topic is gone")?;
-        let store = self.store_with(key).ok_or("it is not here")?;
+        let topic = topic.ok_or(MoveRefusal::TopicGone)?;
+        let store = self.store_with(key).ok_or(PartitionError::NotHere)?;
         let next = moves_of(partition.log())
             .checked_add(1)
-            .ok_or("it moved too often since the start")?;
+            .ok_or(MoveRefusal::TooManyMoves)?;
         let parts = partition.take_apart().await;
-        let parts = parts.map_err(|error| error.to_string())?;
+        let parts = parts.map_err(|error| MoveRefusal::Log(error.to_string()))?;
         store.logs.depart(key);
         Ok(Departed {
             key,
@@ -50,14 +49,14 @@ impl Partitions {
     }
 
     /// Takes out a partition that has moved to another disk.
-    pub(in crate::shard) fn vacate(&self, store: &Store, key: PartitionKey) {
+    pub(crate) fn vacate(&self, store: &Store<R>, key: PartitionKey) {
         self.notify_consumers(key);
         store.logs.remove(key);
     }
 
     /// `former` is the log that has moved, if it has. Its old disk still has its entries. Should its new disk fail, the
     /// replica that is created in its place may be put on the old one, or move there.
-    pub(in crate::shard) fn end_disk_move(&self, key: PartitionKey, former: Option<FormerLog>) {
+    pub(crate) fn end_disk_move(&self, key: PartitionKey, former: Option<FormerLog>) {
         if let Some(former) = former.filter(|_| self.exists(key)) {
             (self.stores().iter()).for_each(|store| store.logs.remember_former(key, former));
         }
@@ -76,8 +75,8 @@ impl Partitions {
         let known = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
         let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
         let topic = known.unwrap_or(topic);
-        let config = TopicConfig::from_overrides(&self.config().topic_defaults, &topic.overrides);
-        self.0.router.routes().follow_dirs(&self.0.dirs);
+        let config = self.topic_config(&topic);
+        self.0.routes.follow_dirs(&self.0.dirs);
         let store = self.store_for(key).unwrap_or(&self.stores()[0]);
         let setup = self.setup(store, key, &topic, config, moves);
         let partition = Rc::new(Partition::of_parts(&store.storage, setup, parts));
@@ -87,23 +86,13 @@ impl Partitions {
         }
         store.logs.adopt(key, Rc::clone(&partition));
         self.producers_added(&partition, partition.producer_count());
-        let router = &self.0.router;
-        router.routes().release(key, router.shard());
+        self.0.routes.release(key, self.0.shard);
+        self.recheck_failure(store);
         // This shard may have a newer image than the one that it came from.
         self.assign_roles([key]).await;
     }
 
-    pub(in crate::shard) fn is_moving(&self, key: PartitionKey) -> bool {
-        self.0.router.routes().is_held(key)
-    }
-
-    /// What the partitions cost since this was asked last.
-    pub fn take_costs(&self) -> ShardCosts {
-        let online = self.online();
-        let costs = online.into_iter().map(|(key, it)| (key, it.take_cost()));
-        ShardCosts {
-            shard: self.0.router.shard(),
-            partitions: costs.filter(|(_, cost)| cost.calls > 0).collect(),
-        }
+    pub(crate) fn is_moving(&self, key: PartitionKey) -> bool {
+        self.0.routes.is_held(key)
     }
 }

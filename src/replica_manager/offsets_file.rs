@@ -6,7 +6,10 @@ use tracing::warn;
 
 use super::Store;
 use crate::io::local::Semaphore;
+use crate::io::runtime::Runtime;
 use crate::storage::high_watermarks::{self, SavedOffsets};
+
+const LOGGER: &str = "ringmain::shard::partitions::offsets_file";
 
 pub(super) struct OffsetsFile {
     name: &'static str,
@@ -25,7 +28,7 @@ impl OffsetsFile {
     }
 
     /// What all cores of the last run have saved.
-    pub async fn read(&self, store: &Store) -> SavedOffsets {
+    pub async fn read<R: Runtime>(&self, store: &Store<R>) -> SavedOffsets {
         let saved = high_watermarks::read_all(store.disk(), &store.path, self.name).await;
         if !saved.is_empty() {
             self.written.take();
@@ -37,7 +40,7 @@ impl OffsetsFile {
         self.writing.free() == 0
     }
 
-    pub async fn save(&self, store: &Store, current: impl FnOnce() -> SavedOffsets) {
+    pub async fn save<R: Runtime>(&self, store: &Store<R>, current: impl FnOnce() -> SavedOffsets) {
         let _permit = self.writing.acquire(1).await;
         let current = current();
         if self.written.borrow().as_ref() == Some(&current) {
@@ -47,7 +50,7 @@ impl OffsetsFile {
         match high_watermarks::write(store.disk(), data_dir, shard, self.name, &current).await {
             Ok(()) => *self.written.borrow_mut() = Some(current),
             Err(error) => {
-                warn!(file = self.name, %error, "cannot save offsets; a restart will begin with older ones")
+                warn!(target: LOGGER, file = self.name, %error, "cannot save offsets; a restart will begin with older ones")
             }
         }
     }

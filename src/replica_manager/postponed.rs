@@ -11,14 +11,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use futures_lite::future::or;
 
-use super::{Partitions, Store};
-use crate::base::ShardId;
-use crate::io::executor::{self, Task};
-use crate::shard::messages::PartitionKey;
+use super::{ReplicaManager, Store};
+use crate::base::{PartitionKey, ShardId};
+use crate::io::runtime::Runtime;
 use crate::storage::log_manager::Slot;
 
 /// Of one log store.
-pub(super) struct Postponed {
+pub(super) struct Postponed<R: Runtime> {
     /// Replicas may be unopened, or lack their roles.
     pub is_behind: Cell<bool>,
     /// Replicas whose opening has had to wait. Some may be open or deleted by now.
@@ -26,12 +25,12 @@ pub(super) struct Postponed {
     /// New replicas that are offline for lack of space.
     pub uncreated: RefCell<BTreeSet<PartitionKey>>,
     /// Changes of folders that have outlasted their image.
-    late: RefCell<Vec<Task<()>>>,
+    late: RefCell<Vec<R::Task<()>>>,
     /// How many of those run on all cores of the directory.
     late_count: Arc<AtomicUsize>,
 }
 
-impl Postponed {
+impl<R: Runtime> Postponed<R> {
     pub fn new(late_count: Arc<AtomicUsize>) -> Self {
         Self {
             is_behind: Cell::new(false),
@@ -43,7 +42,7 @@ impl Postponed {
     }
 }
 
-impl Store {
+impl<R: Runtime> Store<R> {
     /// Whether replicas may be opened now.
     pub(super) fn is_ready(&self) -> bool {
         !self.stalled.is_open() && self.postponed.late_count.load(SeqCst) == 0
@@ -60,13 +59,13 @@ impl Store {
 
     /// Resolves when `change` has ended or the disk is stalled. It then goes on in the background.
     pub(super) async fn change_folders(&self, change: impl Future<Output = ()> + 'static) {
-        let mut task = executor::spawn_local(change);
+        let mut task = R::spawn(change);
         if self.until_stalled(&mut task).await.is_some() {
             return;
         }
         let late_count = Arc::clone(&self.postponed.late_count);
         late_count.fetch_add(1, SeqCst);
-        let late = executor::spawn_local(async move {
+        let late = R::spawn(async move {
             task.await;
             late_count.fetch_sub(1, SeqCst);
         });
@@ -81,14 +80,14 @@ impl Store {
     }
 }
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// The replicas that wait for a stalled disk or for a place in the map of directories. Other nodes are to lead them.
     pub(super) fn unopened(&self) -> Vec<PartitionKey> {
         let mut keys: Vec<PartitionKey> = Vec::new();
         for store in self.stores().iter().filter(|it| !it.has_failed()) {
             keys.extend(store.postponed.unopened.borrow().iter().copied());
         }
-        if self.0.dirs.has_unplaced() && self.0.router.shard() == ShardId(0) {
+        if self.0.dirs.has_unplaced() && self.0.shard == ShardId(0) {
             let (image, homes) = (self.image(), self.0.dirs.homes());
             let all = image.topics().flat_map(|topic| topic.keys());
             keys.extend(all.filter(|key| homes.dir_of(*key).is_none()));
@@ -100,7 +99,7 @@ impl Partitions {
     }
 
     /// Whether the image is to be applied again now, for this store's sake.
-    pub(in crate::shard) async fn can_catch_up(&self, store: &Store) -> bool {
+    pub(crate) async fn can_catch_up(&self, store: &Store<R>) -> bool {
         let count = {
             let mut uncreated = store.postponed.uncreated.borrow_mut();
             uncreated.retain(|key| matches!(store.logs.get(*key), Some(Slot::Offline(_))));
@@ -113,7 +112,7 @@ impl Partitions {
     }
 
     /// Has the next image look at all topics. The caller keeps other images out, and applies one at once.
-    pub(in crate::shard) async fn begin_catching_up(&self, store: &Rc<Store>) {
+    pub(crate) async fn begin_catching_up(&self, store: &Rc<Store<R>>) {
         if !store.is_ready() {
             return;
         }
@@ -130,7 +129,7 @@ impl Partitions {
     }
 
     /// Due before the logs are closed.
-    pub(in crate::shard) async fn finish_late_changes(&self) {
+    pub(crate) async fn finish_late_changes(&self) {
         for store in self.stores() {
             store.finish_late_changes().await;
         }

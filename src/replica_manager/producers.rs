@@ -7,24 +7,25 @@ use std::rc::Rc;
 
 use tracing::warn;
 
-use super::{Partitions, Store};
+use super::{ReplicaManager, Store};
 use crate::base::TimestampMs;
 use crate::base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
-use crate::io::executor;
+use crate::io::runtime::{Runtime, Task};
 use crate::partition::Partition;
 use crate::partition::admission::Admission;
 use crate::partition::producers::expiry::ProducerBudget;
-use crate::shard::messages::ShardDisk;
+
+const LOGGER: &str = "ringmain::shard::partitions::producers";
 
 /// Evicting recovered producers frees the budget divided by this, so that not every newcomer has to.
 const HEADROOM_DIVISOR: usize = 8;
 
-impl Partitions {
-    pub(in crate::shard) fn admission(&self) -> RefMut<'_, Admission> {
+impl<R: Runtime> ReplicaManager<R> {
+    pub(crate) fn admission(&self) -> RefMut<'_, Admission> {
         self.0.admission.borrow_mut()
     }
 
-    pub(in crate::shard) fn admission_cell(&self) -> &RefCell<Admission> {
+    pub(crate) fn admission_cell(&self) -> &RefCell<Admission> {
         &self.0.admission
     }
 
@@ -39,18 +40,18 @@ impl Partitions {
     }
 
     /// Counts the producers that a replay, a copy or a migration has added to a partition.
-    pub(in crate::shard) fn producers_added(&self, partition: &Partition<ShardDisk>, count: usize) {
+    pub(crate) fn producers_added(&self, partition: &Partition<R::Disk>, count: usize) {
         if count == 0 {
             return;
         }
-        let now = TimestampMs::now();
+        let now = R::timestamp();
         let is_evictable = partition.has_evictable_producer(now, self.producer_budget().idle_ms);
         self.admission().added(count, is_evictable);
         self.make_room_for_producers(now);
     }
 
     /// If the budget is full and has been exceeded, evicts replayed and copied producers that are idle by their timestamps.
-    pub(in crate::shard) fn make_room_for_producers(&self, now: TimestampMs) {
+    pub(crate) fn make_room_for_producers(&self, now: TimestampMs) {
         if !self.admission().should_evict_recovered() {
             return;
         }
@@ -96,6 +97,7 @@ impl Partitions {
             admission.evicted(evicted, count(), true);
             if is_refusing {
                 warn!(
+                    target: LOGGER,
                     budget_bytes,
                     refused,
                     evicted,
@@ -114,7 +116,7 @@ impl Partitions {
     }
 
     /// For a partition whose log was just replayed.
-    pub(super) fn producers_recovered(&self, store: &Store, partition: &Partition<ShardDisk>) {
+    pub(super) fn producers_recovered(&self, store: &Store<R>, partition: &Partition<R::Disk>) {
         if let Some(saved) = store.saved_expiry.borrow_mut().remove(&partition.key()) {
             partition.restore_producer_expiry(saved);
         }
@@ -122,14 +124,14 @@ impl Partitions {
     }
 
     /// Detached, so that a write in progress ends before the one at shutdown begins.
-    pub(super) fn start_saving_producer_expiry(&self, store: &Rc<Store>) {
+    pub(super) fn start_saving_producer_expiry(&self, store: &Rc<Store<R>>) {
         if !store.expired_producers.is_busy() {
             let (this, store) = (self.clone(), Rc::clone(store));
-            executor::spawn_local(async move { this.save_producer_expiry(&store).await }).detach();
+            R::spawn(async move { this.save_producer_expiry(&store).await }).detach();
         }
     }
 
-    pub(super) async fn save_producer_expiry(&self, store: &Store) {
+    pub(super) async fn save_producer_expiry(&self, store: &Store<R>) {
         let current = || {
             let online = store.logs.online().into_iter();
             online

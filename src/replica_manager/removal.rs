@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use super::events;
-use super::messages::PartitionKey;
-use super::partitions::{Partitions, Store};
-use crate::base::time::monotonic_now;
-use crate::base::{Offset, TimestampMs};
+use super::hooks::ReplicaEvent;
+use super::{ReplicaManager, Store, events};
+use crate::base::{Offset, PartitionKey, TimestampMs};
 use crate::io::disk::Disk;
-use crate::io::executor;
+use crate::io::runtime::Runtime;
 use crate::storage::log_manager::Slot;
+
+const LOGGER: &str = "ringmain::shard::removal";
 
 /// Kafka looks so long after the start, whatever the interval.
 const FIRST_LOOK_MS: u64 = 30_000;
@@ -37,13 +37,13 @@ enum Remains {
 }
 
 impl Doomed {
-    fn add(&self, remains: Remains, delay_ms: u64) {
-        let due = monotonic_now().saturating_add(Duration::from_millis(delay_ms));
+    fn add<R: Runtime>(&self, remains: Remains, delay_ms: u64) {
+        let due = R::now().saturating_add(Duration::from_millis(delay_ms));
         self.0.borrow_mut().push((due, remains));
     }
 
-    pub fn add_folder(&self, dir: PathBuf, delay_ms: u64) {
-        self.add(Remains::Folder(dir), delay_ms);
+    pub fn add_folder<R: Runtime>(&self, dir: PathBuf, delay_ms: u64) {
+        self.add::<R>(Remains::Folder(dir), delay_ms);
     }
 
     /// Below which offset segments of each partition wait to be removed.
@@ -66,53 +66,60 @@ impl Doomed {
 }
 
 /// Removes again and again what the topics need not keep, until the task is dropped. It may wait for
-/// writes, which [`Partitions::keep_up`] keeps going.
-pub async fn keep_short(partitions: Partitions) {
+/// writes, which [`ReplicaManager::keep_up`] keeps going.
+pub(crate) async fn keep_short<R: Runtime>(partitions: ReplicaManager<R>) {
     partitions.keep_each_store(keep_store_short).await;
 }
 
-async fn keep_store_short(partitions: Partitions, store: Rc<Store>) {
+async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<Store<R>>) {
     let interval_ms = partitions.config().retention_check_interval_ms;
     let mut wait_ms = interval_ms.min(FIRST_LOOK_MS);
     loop {
         let step_ms = wait_ms.min(STEP_MS);
-        executor::sleep(Duration::from_millis(step_ms)).await;
+        R::sleep(Duration::from_millis(step_ms)).await;
         wait_ms -= step_ms;
         let is_urgent = store.storage.is_short_of_space();
         if wait_ms == 0 || is_urgent {
             wait_ms = interval_ms;
-            if let Err(error) = partitions.apply_retention(&store, TimestampMs::now()).await {
-                warn!(%error, "cannot write the checkpoint; old segments stay for now");
+            if let Err(error) = partitions.apply_retention(&store, R::timestamp()).await {
+                warn!(target: LOGGER, %error, "cannot write the checkpoint; old segments stay for now");
             }
         }
         let now = match is_urgent {
             true => Duration::MAX,
-            false => monotonic_now(),
+            false => R::now(),
         };
         partitions.remove_doomed(&store, now).await;
     }
 }
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// # Errors
     /// No checkpoint could be written: nothing is to be removed.
-    async fn apply_retention(&self, store: &Store, now: TimestampMs) -> io::Result<()> {
+    async fn apply_retention(&self, store: &Store<R>, now: TimestampMs) -> io::Result<()> {
         let known = store.doomed.segments();
         let mut due = Vec::new();
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
+            self.0.hooks.observe(key, ReplicaEvent::Changing);
             let local = partition.apply_local_retention(is_urgent, now).await;
             match local.and(partition.apply_retention(now).await) {
                 Ok(None) => {}
-                Ok(Some(expiry)) => events::log_expiry(self, key, &expiry),
-                Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                    "cannot tell which records are too old; they are looked at again later"),
+                Ok(Some(expiry)) => {
+                    events::log_expiry(self, key, &expiry);
+                    let (below, is_leader) = (expiry.below, partition.is_leader());
+                    (self.0.hooks).observe(key, ReplicaEvent::Expired { below, is_leader });
+                }
+                Err(error) => {
+                    warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                        "cannot tell which records are too old; they are looked at again later")
+                }
             }
             let is_known = known.get(&key) == Some(&partition.log_start());
             if partition.has_old_segments() && !is_known {
                 due.push(key);
             }
-            executor::yield_if_needed().await;
+            R::yield_if_needed().await;
         }
         store.give_up_segments(&due).await
     }
@@ -131,18 +138,18 @@ impl Partitions {
     }
 
     /// Removes the files that are due at `now`, by the monotonic clock.
-    async fn remove_doomed(&self, store: &Store, now: Duration) {
+    async fn remove_doomed(&self, store: &Store<R>, now: Duration) {
         for remains in store.doomed.take_due(now) {
             match remains {
                 Remains::Segments { key, below } => self.remove_segments(key, below).await,
                 Remains::Folder(dir) => {
                     if let Err(error) = store.disk().remove_dir_all(&dir).await {
-                        warn!(%error, dir = %dir.display(),
+                        warn!(target: LOGGER, %error, dir = %dir.display(),
                             "cannot remove the files of a deleted partition; they go at the next start");
                     }
                 }
             }
-            executor::yield_if_needed().await;
+            R::yield_if_needed().await;
         }
     }
 
@@ -151,18 +158,22 @@ impl Partitions {
         let Ok(partition) = self.get(key) else { return };
         match partition.remove_old_segments(below).await {
             Ok(0) => {}
-            Ok(segments) => info!(topic_id = %key.topic_id, partition = key.partition,
-                segments, log_start = %partition.log_start(), "removed old segments"),
+            Ok(segments) => {
+                info!(target: LOGGER, topic_id = %key.topic_id, partition = key.partition,
+                    segments, log_start = %partition.log_start(), "removed old segments")
+            }
             // Its topic was deleted meanwhile.
             Err(_) if self.get(key).is_err() => {}
-            Err(error) => warn!(%error, topic_id = %key.topic_id, partition = key.partition,
-                "cannot remove old segments; they go at the next start"),
+            Err(error) => {
+                warn!(target: LOGGER, %error, topic_id = %key.topic_id, partition = key.partition,
+                    "cannot remove old segments; they go at the next start")
+            }
         }
     }
 }
 
-impl Store {
-    /// [`Partitions::give_up_segments`] for those that are here.
+impl<R: Runtime> Store<R> {
+    /// [`ReplicaManager::give_up_segments`] for those that are here.
     async fn give_up_segments(&self, keys: &[PartitionKey]) -> io::Result<()> {
         let (mut is_any_here, mut starts) = (false, Vec::new());
         let mut stuck_bytes = None;
@@ -188,7 +199,8 @@ impl Store {
             self.using_ballast(|| self.logs.write_checkpoint()).await?;
         }
         for (key, below, delay_ms) in starts {
-            self.doomed.add(Remains::Segments { key, below }, delay_ms);
+            self.doomed
+                .add::<R>(Remains::Segments { key, below }, delay_ms);
         }
         Ok(())
     }

@@ -6,23 +6,21 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 
-use super::{Partitions, Store};
+use super::hooks::ReplicaEvent;
+use super::{ReplicaManager, Store};
+use crate::base::PartitionKey;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::base::time::monotonic_now;
 use crate::cluster::log_dirs::LogDir;
 use crate::cluster::reports::ReplicaReport;
-use crate::config::TopicConfig;
 use crate::io::disk::local_task;
-use crate::io::executor;
-use crate::io::local::Semaphore;
-use crate::shard::messages::PartitionKey;
+use crate::io::runtime::{Runtime, Task};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The rate at which a core verifies suspect segments.
 const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
 
-impl Partitions {
-    /// Without the log ends. Updates the metrics of repairs.
+impl<R: Runtime> ReplicaManager<R> {
+    /// Updates the metrics of repairs.
     pub(crate) fn report(&self) -> ReplicaReport {
         let (dirs, failed) = (&self.0.dirs, self.0.failed.borrow());
         let mut report = ReplicaReport {
@@ -35,10 +33,17 @@ impl Partitions {
             .filter(|(_, (dir, _))| dirs.get(*dir).is_lost());
         report.lost.extend(lost.map(|(key, _)| *key));
         report.unwritable.extend(self.unopened());
+        for (key, replica) in self.online() {
+            if replica.leader().is_none() && replica.leader_epoch().0 >= 0 {
+                report
+                    .log_ends
+                    .push((key, replica.leader_epoch(), replica.end()));
+            }
+        }
         let mut unrepaired = 0;
         for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
             let mut own = ReplicaReport::default();
-            store.repairs.report(&mut own, monotonic_now());
+            store.repairs.report(&mut own, R::now());
             unrepaired += store.repairs.unrepaired_count(&own);
             report.offline.extend(own.offline);
             report.damaged.extend(own.damaged);
@@ -54,53 +59,51 @@ impl Partitions {
         report
     }
 
-    /// For a registered node of a cluster. Runs until it is dropped. `image_lock` keeps images, moves and the shutdown out.
-    pub(crate) async fn keep_repairing(&self, image_lock: Semaphore) {
-        self.keep_each_store(|this, store| this.keep_store_repaired(store, image_lock.clone()))
-            .await;
+    /// For a registered node of a cluster. Runs until it is dropped.
+    pub(crate) async fn keep_repairing(&self) {
+        self.keep_each_store(Self::keep_store_repaired).await;
     }
 
-    async fn keep_store_repaired(self, store: Rc<Store>, image_lock: Semaphore) {
+    async fn keep_store_repaired(self, store: Rc<Store<R>>) {
         let repairs = &store.repairs;
         repairs.resume().await;
         let repairing = async {
             loop {
                 repairs
-                    .verify_suspects(paced(SUSPECT_BYTES_PER_SECOND))
+                    .verify_suspects(paced::<R>(SUSPECT_BYTES_PER_SECOND))
                     .await;
-                self.0
-                    .metrics
-                    .count_repairs(repairs.release_copies(&self.image()).await);
-                if !self.start_rebuilds(&store, &image_lock).await {
-                    executor::sleep(INTERVAL).await;
+                let repaired = repairs.release_copies(&self.image()).await;
+                self.0.metrics.count_repairs(repaired);
+                if !self.start_rebuilds(&store).await {
+                    R::sleep(INTERVAL).await;
                 }
             }
         };
         zip(repairing, self.keep_scrubbing(&store)).await;
     }
 
-    async fn keep_scrubbing(&self, store: &Store) {
+    async fn keep_scrubbing(&self, store: &Store<R>) {
         let config = self.config();
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
         let rate = config.scrub_bytes_per_second() as f64 / stores as f64;
         if rate > 0.0 {
             loop {
-                store.repairs.scrub(paced(rate)).await;
-                executor::sleep(config.scrub_interval()).await;
+                store.repairs.scrub(paced::<R>(rate)).await;
+                R::sleep(config.scrub_interval()).await;
             }
         }
     }
 
     /// A few at a time, because elections wait meanwhile. False if none is due.
-    async fn start_rebuilds(&self, store: &Rc<Store>, image_lock: &Semaphore) -> bool {
-        let lock = Rc::new(image_lock.acquire(1).await);
+    async fn start_rebuilds(&self, store: &Rc<Store<R>>) -> bool {
+        let lock = Rc::new(self.0.image_lock.acquire(1).await);
         if !store.is_ready() || store.postponed.is_behind.get() {
             return false;
         }
-        let due = store.repairs.due(&self.image(), monotonic_now());
+        let due = store.repairs.due(&self.image(), R::now());
         for &key in due.iter().take(PARTITIONS_OPENED_AT_A_TIME) {
             let (this, store, lock) = (self.clone(), Rc::clone(store), lock.clone());
-            executor::spawn_local(async move {
+            R::spawn(async move {
                 let own = Rc::clone(&store);
                 let rebuild = local_task(async move { this.rebuild(&own, key).await });
                 store.change_folders(rebuild).await;
@@ -111,27 +114,24 @@ impl Partitions {
         !due.is_empty()
     }
 
-    async fn rebuild(&self, store: &Store, key: PartitionKey) {
+    async fn rebuild(&self, store: &Store<R>, key: PartitionKey) {
+        self.0.hooks.observe(key, ReplicaEvent::Rebuilding);
         if let Some(topic) = self.image().topic_by_id(key.topic_id)
-            && store
-                .repairs
-                .set_aside(key, &topic.name, monotonic_now())
-                .await
+            && store.repairs.set_aside(key, &topic.name, R::now()).await
         {
             self.0
                 .metrics
                 .partition_not_offline(&format!("{}-{}", topic.name, key.partition));
-            let config =
-                TopicConfig::from_overrides(&self.config().topic_defaults, &topic.overrides);
+            self.0.hooks.observe(key, ReplicaEvent::SetAside);
+            let config = self.topic_config(topic);
             self.open_all(vec![(key, Arc::clone(topic), config)], &mut [])
                 .await;
             self.assign_roles([key]).await;
         }
+        self.recheck_failure(store);
     }
 }
 
-fn paced(bytes_per_second: f64) -> impl AsyncFn(u64) {
-    async move |bytes| {
-        executor::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
-    }
+fn paced<R: Runtime>(bytes_per_second: f64) -> impl AsyncFn(u64) {
+    async move |bytes| R::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
 }

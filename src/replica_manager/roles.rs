@@ -2,35 +2,41 @@
 
 use tracing::warn;
 
-use super::{Partitions, Store};
+use super::hooks::ReplicaEvent;
+use super::{ReplicaManager, Store};
+use crate::base::PartitionKey;
+use crate::cluster::reports::BrokerEpoch;
+use crate::io::runtime::Runtime;
 use crate::storage::lost;
 
-use crate::base::time::monotonic_now;
 use crate::cluster::MetadataImage;
-use crate::cluster::reports::Incarnation;
 
-use crate::io::executor;
 use crate::partition::producers::expiry::ReplayBound;
-use crate::partition::replication::ReplicaId;
+use crate::partition::replication::{MarkerSerial, ReplicaId};
 use crate::partition::{Partition, PartitionSetup};
-use crate::shard::messages::{PartitionKey, ShardDisk};
 
-impl Partitions {
-    /// To be called before the first image is applied.
-    pub(crate) fn set_incarnation(&self, incarnation: Incarnation) {
-        self.0.incarnation.set(Some(incarnation));
-    }
+const LOGGER: &str = "ringmain::shard::partitions::roles";
 
+impl<R: Runtime> ReplicaManager<R> {
     /// `None` until this process has registered.
     pub(crate) fn own_id(&self) -> Option<ReplicaId> {
         let (node, image) = (self.0.config.borrow().node_id, self.0.image.borrow());
         let registration = image
             .registration(node)
-            .filter(|it| Some(it.incarnation) == self.0.incarnation.get())?;
+            .filter(|it| Some(it.incarnation) == self.0.incarnation)?;
         Some(ReplicaId {
             node,
             broker_epoch: registration.epoch,
         })
+    }
+
+    pub fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
+        let count = &self.0.marker_count;
+        MarkerSerial {
+            coordinator_epoch,
+            broker_epoch: self.own_id().map_or(BrokerEpoch(0), |own| own.broker_epoch),
+            number: count.replace(count.get() + 1),
+        }
     }
 
     /// The image that the replicas follow. Requests see it a moment later.
@@ -53,11 +59,11 @@ impl Partitions {
 
     pub(super) async fn open(
         &self,
-        store: &Store,
+        store: &Store<R>,
         key: PartitionKey,
         setup: PartitionSetup,
-    ) -> Result<Partition<ShardDisk>, String> {
-        if self.0.incarnation.get().is_none() {
+    ) -> Result<Partition<R::Disk>, String> {
+        if self.0.incarnation.is_none() {
             // Boxed here and below, or the futures nest deeper than the compiler allows.
             return Box::pin(Partition::open(&store.storage, setup)).await;
         }
@@ -78,7 +84,7 @@ impl Partitions {
             )
             .await;
             if is_lost.map_err(|error| format!("cannot use {}: {error}", setup.dir.display()))? {
-                warn!(dir = %setup.dir.display(), "a replica's folder was missing; it will be copied from the leader");
+                warn!(target: LOGGER, dir = %setup.dir.display(), "a replica's folder was missing; it will be copied from the leader");
                 self.0.lost.borrow_mut().push(key);
             }
         }
@@ -103,16 +109,13 @@ impl Partitions {
                 && let Some(store) = self.store_with(key)
                 && let Err(error) = lost::clear(store.disk(), partition.log().dir()).await
             {
-                warn!(%error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
+                warn!(target: LOGGER, %error, dir = %partition.log().dir().display(), "cannot remove the file `lost`; remove it, or this replica will not be elected after the next start");
             }
         }
     }
 
-    pub(in crate::shard) async fn assign_roles(
-        &self,
-        keys: impl IntoIterator<Item = PartitionKey>,
-    ) {
-        let Some(incarnation) = self.0.incarnation.get() else {
+    pub(crate) async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+        let Some(incarnation) = self.0.incarnation else {
             return;
         };
         if self.own_id().is_some() {
@@ -126,21 +129,22 @@ impl Partitions {
             };
             if topic_id.replace(key.topic_id) != Some(key.topic_id) {
                 let topic = image.topic_by_id(key.topic_id);
-                tier = topic.and_then(|it| config.tier_config(&it.overrides));
+                tier = topic.and_then(|it| self.0.hooks.tier_config(&config, it));
             }
             partition.configure_tier(tier, &image);
             if partition.is_tiered() {
                 self.0.tiered.add(key);
             }
+            self.0.hooks.observe(key, ReplicaEvent::Changing);
             // A truncation holds up a new leader epoch until its disk responds.
-            let following =
-                partition.follow_image(&image, config.node_id, incarnation, monotonic_now());
+            let following = partition.follow_image(&image, config.node_id, incarnation, R::now());
             let has_changed = store.until_stalled(following).await;
             store
                 .postponed
                 .is_behind
                 .update(|it| it || has_changed.is_none());
-            executor::yield_if_needed().await;
+            self.0.hooks.observe(key, ReplicaEvent::Changing);
+            R::yield_if_needed().await;
         }
     }
 }

@@ -5,10 +5,9 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::messages::PartitionKey;
-use crate::base::ShardId;
+use crate::base::{PartitionKey, ShardId};
 use crate::cluster::log_dirs::{DirIndex, Homes, LogDirs};
-use crate::cluster::placement;
+use crate::cluster::{MetadataImage, placement};
 use crate::io::local::{Gate, Notify, Semaphore};
 
 /// Partitions are where [`placement`] puts them among the cores of their disk, but for those that moved.
@@ -116,7 +115,7 @@ impl Routes {
         }
     }
 
-    pub(super) fn is_held(&self, key: PartitionKey) -> bool {
+    pub(crate) fn is_held(&self, key: PartitionKey) -> bool {
         self.held.get() == Some(key)
     }
 
@@ -135,6 +134,14 @@ impl Routes {
         if self.held.get() == Some(key) {
             self.held.set(None);
             self.released.notify_all();
+        }
+    }
+
+    /// Due when all cores know of the deletions. Any earlier, a call could go to a core that has neither the partition nor
+    /// the news of its deletion.
+    pub(crate) fn forget_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
+        for key in former.topics_gone_in(image).flat_map(|topic| topic.keys()) {
+            self.forget(key);
         }
     }
 

@@ -1,26 +1,52 @@
-//! Applies a core's own settings to its executor and its storage while they run.
+//! Applies a core's own settings to its storage while that runs.
 
-use super::Partitions;
-use crate::base::TimestampMs;
+use std::sync::Arc;
+
+use tracing::error;
+
+use super::ReplicaManager;
+use crate::cluster::MetadataImage;
+use crate::cluster::image::ELECTION_SETTINGS;
 use crate::config::per_core::CoreConfig;
-use crate::io::executor;
+use crate::config::{BrokerConfig, BrokerSettings, Problem};
+use crate::io::runtime::Runtime;
 
 /// How much of the tail cache is evicted between two yields.
 const EVICTION_STEP_BYTES: usize = 8 << 20;
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// The settings in force on this core.
-    pub(in crate::shard) fn core_config(&self) -> CoreConfig {
+    pub(crate) fn core_config(&self) -> CoreConfig {
         self.0.core_config.get()
+    }
+
+    /// Takes over what was set for the broker while it runs. True where that changed.
+    pub(super) fn follow_settings(&self, image: &MetadataImage) -> bool {
+        let present = self.config();
+        if present.settings == broker_settings(image, &present) {
+            return false;
+        }
+        match broker_config(image, &present) {
+            Ok(config) => {
+                *self.0.config.borrow_mut() = Arc::new(config);
+                true
+            }
+            Err(problems) => {
+                let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
+                error!(target: super::LOGGER,
+                    problems = problems.join("; "),
+                    "the broker's settings do not fit each other; those from before stay in force"
+                );
+                false
+            }
+        }
     }
 
     /// To be called when the broker's settings have changed.
     pub(super) async fn follow_core_config(&self) {
         let config = self.config().of_core(self.0.metrics.core());
         let former = self.0.core_config.replace(config);
-        if config.poll != former.poll {
-            executor::set_polling_time(config.poll);
-        }
+        (self.stores().iter()).for_each(|it| it.storage.capacity_changed.notify_all());
         if config.direct_bytes != former.direct_bytes {
             for store in self.stores() {
                 store.storage.set_direct_bytes_min(config.direct_bytes);
@@ -30,7 +56,7 @@ impl Partitions {
             }
         }
         if config.producer_state_bytes != former.producer_state_bytes {
-            self.check_producer_budget(TimestampMs::now());
+            self.check_producer_budget(R::timestamp());
         }
         if config.tail_cache_bytes != former.tail_cache_bytes {
             let share_bytes = config.tail_cache_bytes / self.stores().len();
@@ -39,10 +65,49 @@ impl Partitions {
                 while budget_bytes > share_bytes + EVICTION_STEP_BYTES {
                     budget_bytes -= EVICTION_STEP_BYTES;
                     tail.resize(budget_bytes);
-                    executor::yield_if_needed().await;
+                    R::yield_if_needed().await;
                 }
                 tail.resize(share_bytes);
             }
         }
     }
+}
+
+/// The broker's settings in force: those that it was started with under those that were set while
+/// it ran.
+///
+/// # Errors
+/// They do not fit each other.
+pub fn broker_config(
+    image: &MetadataImage,
+    config: &BrokerConfig,
+) -> Result<BrokerConfig, Vec<Problem>> {
+    let settings = broker_settings(image, config);
+    let mut config = config.clone();
+    config.settings.static_entries = settings.static_entries;
+    config.with_dynamic(
+        settings.dynamic_default_entries,
+        settings.dynamic_broker_entries,
+    )
+}
+
+/// The layers that `image` puts in force. In a cluster, no node has its own value of what elections depend on.
+fn broker_settings(image: &MetadataImage, config: &BrokerConfig) -> BrokerSettings {
+    let mut settings = BrokerSettings {
+        static_entries: config.settings.static_entries.clone(),
+        dynamic_default_entries: image.broker_default_overrides().clone(),
+        dynamic_broker_entries: image.broker_overrides(config.node_id).clone(),
+    };
+    if let Some(defaults) = image.election_defaults() {
+        for name in ELECTION_SETTINGS {
+            settings.dynamic_broker_entries.remove(name);
+            settings.static_entries.remove(name);
+            settings.static_entries.extend(
+                defaults
+                    .get(name)
+                    .map(|text| (name.to_owned(), text.clone())),
+            );
+        }
+    }
+    settings
 }

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::Store;
-use crate::base::TimestampMs;
 use crate::io::ballast::{Need, STEP_BYTES};
 use crate::io::disk::Disk;
+use crate::io::runtime::Runtime;
 use crate::storage::error::is_full;
 use crate::storage::log::RESERVE_PART;
+
+const LOGGER: &str = "ringmain::shard::partitions::space";
 
 /// A replica's folder and small files; also what a startup adds to those and to the checkpoints.
 const REPLICA_BYTES: u64 = 16 << 10;
@@ -21,7 +23,7 @@ const GROWTH_BYTES_MAX: u64 = 32 << 20;
 /// XFS creates no file unless it has room for a whole chunk of inodes.
 const SMALL_FILES_BYTES: u64 = 2 * STEP_BYTES;
 
-impl Store {
+impl<R: Runtime> Store<R> {
     /// Tells the ballast what this core would need if the disk were full now.
     pub(super) fn report_need(&self) {
         let (storage, backlog) = (&self.storage, &self.storage.backlog);
@@ -49,18 +51,18 @@ impl Store {
 
     pub(super) async fn adjust_ballast(&self) {
         let ballast = Arc::clone(&self.ballast);
-        let adjusted = self.disk().run_blocking(move || ballast.adjust()).await;
+        let adjusted = R::resize_ballast(self.disk(), move || ballast.adjust()).await;
         let error = adjusted
             .err()
             .filter(|it| !is_full(it) && !self.has_failed());
         if let (false, Some(error)) = (self.has_ballast_failed.replace(error.is_some()), error) {
-            warn!(%error, dir = %self.path.display(),
+            warn!(target: LOGGER, %error, dir = %self.path.display(),
                 "cannot resize the ballast file; if another program fills this disk, startup and deletions may fail");
         }
     }
 
     /// Runs a step of a deletion, and repeats it with more and more space from the ballast while it finds none.
-    pub(in crate::shard) async fn using_ballast<T, F>(&self, step: impl Fn() -> F) -> io::Result<T>
+    pub(crate) async fn using_ballast<T, F>(&self, step: impl Fn() -> F) -> io::Result<T>
     where
         F: Future<Output = io::Result<T>>,
     {
@@ -71,11 +73,7 @@ impl Store {
                 result => return result,
             }
             let ballast = Arc::clone(&self.ballast);
-            if !self
-                .disk()
-                .run_blocking(move || ballast.release(bytes))
-                .await?
-            {
+            if !R::resize_ballast(self.disk(), move || ballast.release(bytes)).await? {
                 // Another deletion may have freed the last of it.
                 return Box::pin(step()).await;
             }
@@ -84,15 +82,12 @@ impl Store {
     }
 
     /// For a log whose old segments can go only once its pending batches are written.
-    pub(in crate::shard) async fn make_room_for_pending(
-        &self,
-        pending_bytes: u64,
-    ) -> io::Result<()> {
+    pub(crate) async fn make_room_for_pending(&self, pending_bytes: u64) -> io::Result<()> {
         let ballast = Arc::clone(&self.ballast);
         let release = move || ballast.release(pending_bytes + SMALL_FILES_BYTES);
-        self.disk().run_blocking(release).await?;
+        R::resize_ballast(self.disk(), release).await?;
         // The writers retry before the ballast grows back.
-        self.storage.tick(TimestampMs::now());
+        self.storage.tick(R::timestamp());
         Ok(())
     }
 

@@ -1,41 +1,46 @@
 //! Reads what the last run left in a shard's data directories, and makes a store for each.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::compaction::DiskShare;
-use super::partitions::{Found, Partitions, Store};
-use crate::base::ShardId;
+use super::store::BacklogRule;
+use super::{ManagerParts, ReplicaManager, Store};
+use crate::base::{PartitionKey, ShardId, TopicId};
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::cluster::{MetadataImage, placement};
 use crate::config::BrokerConfig;
 use crate::config::memory::InternalBudgets;
 use crate::config::per_core::CoreConfig;
-use crate::io::executor;
+use crate::io::error::with_path;
 use crate::io::ring::across_threads;
+use crate::io::runtime::Runtime;
 use crate::partition::repair::folders_of;
 use crate::storage::CoreStorage;
-use crate::storage::log_manager::StartupReader;
+use crate::storage::log_manager::{Found, StartupReader};
 
 /// A commit log entry has 24 bits for the generation. A clean stop writes the one after its run's.
 const GENERATION_MAX: u64 = (1 << 24) - 1;
 
 /// One reader for each directory, which its shards share.
 #[derive(Clone)]
-pub(super) struct DirReaders {
+pub(crate) struct DirReaders {
     pub dirs: Arc<LogDirs>,
     readers: Vec<Arc<StartupReader>>,
 }
 
 /// The budgets are the core's. Its stores get equal parts of them.
 #[derive(Clone)]
-pub(super) struct StoreSetup {
+pub(crate) struct StoreSetup {
     pub shard: ShardId,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,
     pub core_config: CoreConfig,
     pub budgets: InternalBudgets,
     pub open_segments_max: usize,
+    pub backlog: BacklogRule,
     pub compaction_share: Arc<DiskShare>,
 }
 
@@ -55,10 +60,10 @@ impl DirReaders {
     ///
     /// # Errors
     /// One line that says what is wrong and what to do.
-    pub async fn open_stores(
+    async fn open_stores<R: Runtime>(
         self,
         setup: StoreSetup,
-    ) -> Result<(Vec<Rc<Store>>, Vec<Found>), String> {
+    ) -> Result<(Vec<Rc<Store<R>>>, Vec<Found>), String> {
         let own = self
             .dirs
             .iter()
@@ -70,9 +75,7 @@ impl DirReaders {
         let (store_count, setup) = (own.len(), Rc::new(setup));
         let start = |(dir, position, reader)| {
             let (dirs, setup) = (Arc::clone(&self.dirs), Rc::clone(&setup));
-            executor::spawn_local(async move {
-                setup.open(&dirs, dir, position, reader, store_count).await
-            })
+            R::spawn(async move { setup.open(&dirs, dir, position, reader, store_count).await })
         };
         let tasks: Vec<_> = own.into_iter().map(start).collect();
         let mut opened = Vec::new();
@@ -84,15 +87,15 @@ impl DirReaders {
 }
 
 impl StoreSetup {
-    async fn open(
+    async fn open<R: Runtime>(
         &self,
         dirs: &Arc<LogDirs>,
         dir: DirIndex,
         position: ShardId,
         reader: Arc<StartupReader>,
         store_count: usize,
-    ) -> Result<(Rc<Store>, Found), String> {
-        let (config, disk) = (&self.config, dirs.disk(dir));
+    ) -> Result<(Rc<Store<R>>, Found), String> {
+        let (config, disk) = (&self.config, dirs.disk::<R>(dir));
         let replicas = config.cluster().is_clustered().then(|| {
             let (homes, mut replicas) = (dirs.homes(), folders_of(&self.image, config.node_id));
             replicas.retain(|(key, _)| homes.dir_of(*key) == Some(dir));
@@ -103,7 +106,7 @@ impl StoreSetup {
             true => Ok(found),
             false => Err("a checkpoint or commit log has an impossible generation; restore the data directory from a backup".to_owned()),
         });
-        let found = match (found, disk.device()) {
+        let found = match (found, dirs.device(dir)) {
             (Err(reason), Some(device)) => {
                 device.fail(&reason);
                 Found::default()
@@ -113,7 +116,7 @@ impl StoreSetup {
         let generation = found.generation() + 1;
         let storage = CoreStorage::new(
             disk,
-            Rc::new(|task| executor::spawn_local(task).detach()),
+            R::spawner(),
             self.core_config.tail_cache_bytes / store_count,
             self.budgets.index_cache / store_count,
             (self.open_segments_max / store_count).max(1),
@@ -122,19 +125,114 @@ impl StoreSetup {
         drop(reader);
         storage.set_noted_keys_bytes_max(self.budgets.noted_keys / store_count);
         storage.set_direct_bytes_min(self.core_config.direct_bytes);
-        storage.set_compaction_pace(self.compaction_share.pace());
-        let store = Store::new(dirs, dir, position, storage, config, generation);
+        storage.set_compaction_pace(self.compaction_share.pace_on::<R>());
+        let store = Store::new(
+            dirs,
+            dir,
+            position,
+            storage,
+            config,
+            generation,
+            self.backlog,
+        );
         store.read_producer_expiry().await;
         Ok((store, found))
     }
 }
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
+    /// Opens the replicas of the stored image. What the commit logs have of `deleted` topics is dropped.
+    ///
+    /// # Errors
+    /// One line that says what is wrong and what to do.
+    pub async fn recover(
+        parts: ManagerParts,
+        readers: DirReaders,
+        mut setup: StoreSetup,
+        deleted: &BTreeSet<TopicId>,
+    ) -> Result<Self, String> {
+        let (stores, mut found) = readers.open_stores(setup.clone()).await?;
+        let this = Self::new(parts, stores, &setup.config);
+        let image = std::mem::replace(&mut setup.image, Arc::new(MetadataImage::empty("")));
+        this.0.store_setup.get_or_init(|| setup);
+        for logged in found.iter_mut().map(|it| &mut it.logged.partitions) {
+            logged.retain(|(topic_id, _), _| !deleted.contains(topic_id));
+        }
+        this.apply(&image, &mut found).await;
+        this.finish_recovery(found).await?;
+        Ok(this)
+    }
+
+    /// Restores the high watermarks, and saves what only the old commit logs hold. `found` is by store.
+    async fn finish_recovery(&self, mut found: Vec<Found>) -> Result<(), String> {
+        let finished = self.for_each_store(|this, store, index| {
+            let mut found = std::mem::take(&mut found[index]);
+            async move {
+                found.logged.partitions.retain(|&(topic_id, partition), _| {
+                    let key = PartitionKey {
+                        topic_id,
+                        partition,
+                    };
+                    let dir = this.0.routes.dir_of(key);
+                    !this.is_assigned_elsewhere(key) && dir.is_none_or(|dir| dir == store.dir)
+                });
+                store.saved_expiry.take();
+                this.restore_high_watermarks(&store).await;
+                store.or_fail(store.logs.finish_recovery(found).await)
+            }
+        });
+        finished.await.into_iter().collect()
+    }
+
+    /// The first error, which names its directory.
+    pub async fn try_each_store<F>(&self, work: impl Fn(Rc<Store<R>>) -> F) -> io::Result<()>
+    where
+        F: Future<Output = io::Result<()>> + 'static,
+    {
+        let results = self.for_each_store(|_, store, _| {
+            let (path, work) = (store.path.clone(), work(store));
+            async move { work.await.map_err(|error| with_path(&path, error)) }
+        });
+        results.await.into_iter().collect()
+    }
+
+    /// Writes the first checkpoint of this run beside the one of the last. To be called when all
+    /// shards have opened their partitions: what former commit logs held is in flushed segments
+    /// then, or in spill files.
+    ///
+    /// # Errors
+    /// The device failed or is full.
+    pub async fn save_first_checkpoint(&self) -> io::Result<()> {
+        self.try_each_store(|store| async move {
+            store.or_fail(store.logs.save_first_checkpoint().await)
+        })
+        .await
+    }
+
+    /// Begins a commit log of this run. To be called when all shards have saved their first
+    /// checkpoint: of a partition that another core had, nothing else tells then.
+    ///
+    /// # Errors
+    /// The device failed or is full.
+    pub async fn start_commit_log(&self) -> io::Result<()> {
+        self.check_producer_budget(R::timestamp());
+        self.try_each_store(|store| async move {
+            store.or_fail(store.logs.start_commit_log().await)?;
+            store.report_need();
+            store.adjust_ballast().await;
+            Ok(())
+        })
+        .await?;
+        self.give_up_failed_stores();
+        self.find_failed_replicas();
+        Ok(())
+    }
+
     /// Starts this shard's store, if it has one, in an empty directory that replaces a forgotten one. With nothing to
     /// recover, it need not wait for the other shards. An error fails the directory.
-    pub(super) async fn add_store(&self, dir: DirIndex, reader: Arc<StartupReader>) {
+    pub(crate) async fn add_store(&self, dir: DirIndex, reader: Arc<StartupReader>) {
         let dirs = self.log_dirs();
-        let Some(setup) = self.store_setup().get() else {
+        let Some(setup) = self.0.store_setup.get() else {
             return;
         };
         let Some(position) = dirs.get(dir).position_of(setup.shard) else {
@@ -146,7 +244,7 @@ impl Partitions {
         };
         let count = 1 + self.stores().iter().filter(|it| it.dir != dir).count();
         let started = async {
-            let (store, found) = setup.open(dirs, dir, position, reader, count).await?;
+            let (store, found) = setup.open::<R>(dirs, dir, position, reader, count).await?;
             store.logs.finish_recovery(found).await?;
             let logs = &store.logs;
             logs.save_first_checkpoint()

@@ -2,8 +2,8 @@
 //! shard has one store, or one for each of its disks if there are more disks than cores.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,45 +12,49 @@ use tracing::warn;
 
 use super::offsets_file::OffsetsFile;
 use super::postponed::Postponed;
-use super::{OTHER_RESERVE_BYTES, Partitions};
-use crate::base::{ShardId, TimestampMs};
+use super::removal::Doomed;
+use super::{OTHER_RESERVE_BYTES, Replica, ReplicaManager};
+use crate::base::{PartitionKey, ShardId, TimestampMs};
 use crate::cluster::identity::raise_format_for_backlog;
 use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDirs};
 use crate::cluster::placement;
 use crate::config::BrokerConfig;
 use crate::io::ballast::Ballast;
-use crate::io::device::is_device_error;
+use crate::io::device::{Device, is_device_error};
 use crate::io::disk::Disk;
-use crate::io::executor;
 use crate::io::local::Gate;
+use crate::io::runtime::Runtime;
 use crate::observability::snapshot::DiskSpace;
-use crate::partition::Partition;
 use crate::partition::repair::Repairs;
-use crate::shard::messages::{PartitionKey, ShardDisk};
-use crate::shard::removal::Doomed;
-use crate::shard::startup::StoreSetup;
 use crate::storage::CoreStorage;
 use crate::storage::backlog::BacklogSetup;
 use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use crate::storage::log_manager::{LogManager, ManagerSetup};
 
-pub(in crate::shard) const TICK_MS: u64 = 1000;
+const LOGGER: &str = "ringmain::shard::partitions::store";
 
-pub(in crate::shard) struct Store {
+pub(crate) const TICK_MS: u64 = 1000;
+
+/// [`BacklogSetup::new`], except in the simulation.
+pub(crate) type BacklogRule = fn(u64, u64, u16, fn(&Path) -> io::Result<()>) -> BacklogSetup;
+
+pub(crate) struct Store<R: Runtime> {
     pub dir: DirIndex,
     pub path: PathBuf,
     /// The shard among those of the directory. Its files have this number.
     pub position: ShardId,
-    pub storage: Rc<CoreStorage<ShardDisk>>,
-    pub logs: Rc<LogManager<ShardDisk, Rc<Partition<ShardDisk>>>>,
-    pub repairs: Repairs<ShardDisk>,
+    pub storage: Rc<CoreStorage<R::Disk>>,
+    pub logs: Rc<LogManager<R::Disk, Replica<R>>>,
+    pub repairs: Repairs<R::Disk>,
+    /// `None` with one data directory.
+    pub(super) device: Option<Arc<Device>>,
     /// Files that are to be removed.
-    pub doomed: Doomed,
+    pub(super) doomed: Doomed,
     /// Open while the disk does not respond.
     pub(super) stalled: Gate,
     /// Opens when the shard has given up the store's partitions.
     pub(super) failed: Gate,
-    pub(super) postponed: Postponed,
+    pub(super) postponed: Postponed<R>,
     /// Before it is limited to a part of the file system.
     pub(super) reserve_bytes: u64,
     pub(super) ballast: Arc<Ballast>,
@@ -62,13 +66,13 @@ pub(in crate::shard) struct Store {
 }
 
 /// A shard's stores. A list is never changed but followed by the next one, so that it can be borrowed across a wait.
-pub(super) struct StoreList {
-    stores: Vec<Rc<Store>>,
-    next: OnceCell<Box<StoreList>>,
+pub(super) struct StoreList<R: Runtime> {
+    stores: Vec<Rc<Store<R>>>,
+    next: OnceCell<Box<StoreList<R>>>,
 }
 
-impl StoreList {
-    pub fn new(stores: Vec<Rc<Store>>) -> Self {
+impl<R: Runtime> StoreList<R> {
+    pub fn new(stores: Vec<Rc<Store<R>>>) -> Self {
         let next = OnceCell::new();
         Self { stores, next }
     }
@@ -78,15 +82,16 @@ impl StoreList {
     }
 }
 
-impl Store {
+impl<R: Runtime> Store<R> {
     /// Nothing is open yet. `generation` is this run's in the directory, greater than any before.
     pub fn new(
         dirs: &LogDirs,
         dir: DirIndex,
         position: ShardId,
-        storage: Rc<CoreStorage<ShardDisk>>,
+        storage: Rc<CoreStorage<R::Disk>>,
         config: &BrokerConfig,
         generation: u64,
+        backlog: BacklogRule,
     ) -> Rc<Self> {
         let (path, shard_count) = (dirs.get(dir).path.clone(), dirs.get(dir).shard_count());
         let commit_logs_bytes = config.commit_log_bytes * u64::from(shard_count);
@@ -98,13 +103,13 @@ impl Store {
             generation,
             commit_log_bytes: config.commit_log_bytes,
             reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
-            backlog: BacklogSetup::new(
+            backlog: backlog(
                 config.backlog_bytes() / dirs.iter().count() as u64,
                 config.commit_log_bytes,
                 shard_count,
                 raise_format_for_backlog,
             ),
-            yield_point: || Box::pin(executor::yield_if_needed()),
+            yield_point: || Box::pin(R::yield_if_needed()),
         };
         let reserve_bytes = setup.reserve_bytes;
         let logs = LogManager::new(Rc::clone(&storage), setup);
@@ -115,6 +120,7 @@ impl Store {
             storage,
             repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
             logs,
+            device: dirs.device(dir),
             doomed: Doomed::default(),
             stalled: Gate::closed(),
             failed: Gate::closed(),
@@ -134,7 +140,7 @@ impl Store {
         self.saved_expiry.replace(saved);
     }
 
-    pub fn disk(&self) -> &ShardDisk {
+    pub fn disk(&self) -> &R::Disk {
         &self.storage.disk
     }
 
@@ -164,7 +170,7 @@ impl Store {
 
     /// Open files can still be written when their directory is gone, or another file system is mounted over it.
     async fn check_presence(&self) {
-        let Some(device) = self.disk().device() else {
+        let Some(device) = self.device.as_ref() else {
             return;
         };
         if let Err(error) = self.disk().modified(&self.path.join("ringmain.json")).await
@@ -179,18 +185,14 @@ impl Store {
     }
 }
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// Never empty.
-    pub(in crate::shard) fn stores(&self) -> &[Rc<Store>] {
+    pub(crate) fn stores(&self) -> &[Rc<Store<R>>] {
         &self.0.stores.latest().stores
     }
 
-    pub(in crate::shard) fn store_setup(&self) -> &OnceCell<StoreSetup> {
-        &self.0.store_setup
-    }
-
     /// Takes a started store into use, in the place of a failed one of the same directory.
-    pub(in crate::shard) fn insert_store(&self, store: Rc<Store>) {
+    pub(crate) fn insert_store(&self, store: Rc<Store<R>>) {
         self.give_up_failed_stores();
         let list = self.0.stores.latest();
         (list.stores.iter()).for_each(|it| store.logs.inherit_former(&it.logs));
@@ -200,24 +202,24 @@ impl Partitions {
         let share_bytes = self.core_config().tail_cache_bytes / stores.len();
         (stores.iter()).for_each(|it| it.storage.tail.resize(share_bytes));
         list.next.get_or_init(|| Box::new(StoreList::new(stores)));
-        self.0.store_added.notify_all();
+        self.0.stores_changed.notify_all();
     }
 
     /// The store that has the partition, open or offline.
-    pub(in crate::shard) fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store>> {
+    pub(crate) fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
         self.stores().iter().find(|it| it.logs.get(key).is_some())
     }
 
     /// The store of this shard in the directory that the map gives the partition.
-    pub(in crate::shard) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store>> {
-        let dir = self.0.router.routes().dir_of(key)?;
+    pub(crate) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
+        let dir = self.0.routes.dir_of(key)?;
         self.stores().iter().find(|it| it.dir == dir)
     }
 
     /// Runs `work` for each store and its index, all at the same time, so that no disk waits for another.
-    pub(in crate::shard) async fn for_each_store<T: 'static, F>(
+    pub(crate) async fn for_each_store<T: 'static, F>(
         &self,
-        mut work: impl FnMut(Self, Rc<Store>, usize) -> F,
+        mut work: impl FnMut(Self, Rc<Store<R>>, usize) -> F,
     ) -> Vec<T>
     where
         F: Future<Output = T> + 'static,
@@ -226,8 +228,7 @@ impl Partitions {
             return vec![work(self.clone(), Rc::clone(only), 0).await];
         }
         let stores = self.stores().iter().enumerate();
-        let start =
-            |(index, store)| executor::spawn_local(work(self.clone(), Rc::clone(store), index));
+        let start = |(index, store)| R::spawn(work(self.clone(), Rc::clone(store), index));
         let tasks: Vec<_> = stores.map(start).collect();
         let mut results = Vec::with_capacity(tasks.len());
         for task in tasks {
@@ -237,29 +238,29 @@ impl Partitions {
     }
 
     /// A store's part of [`Self::keep_up`].
-    pub(super) async fn keep_store_up(self, store: Rc<Store>, checkpoint_interval_ms: u64) {
+    pub(super) async fn keep_store_up(self, store: Rc<Store<R>>, checkpoint_interval_ms: u64) {
         let mut since_checkpoint_ms = 0;
         loop {
-            executor::sleep(Duration::from_millis(TICK_MS)).await;
+            R::sleep(Duration::from_millis(TICK_MS)).await;
             since_checkpoint_ms += TICK_MS;
             store.report_need();
             if store.is_first() {
                 store.adjust_ballast().await;
             }
             store.storage.check_space(&store.path, 0).await;
-            store.tick(TimestampMs::now());
+            store.tick(R::timestamp());
             self.start_saving_producer_expiry(&store);
             if since_checkpoint_ms >= checkpoint_interval_ms {
                 since_checkpoint_ms = 0;
                 if let Err(error) = store.logs.write_checkpoint().await {
-                    warn!(%error, dir = %store.path.display(), "cannot write the checkpoint; the next start will scan more");
+                    warn!(target: LOGGER, %error, dir = %store.path.display(), "cannot write the checkpoint; the next start will scan more");
                 }
             }
         }
     }
 
     /// Publishes the free space of a store's directory until the task is dropped.
-    pub(in crate::shard) async fn keep_measuring_space(self, store: Rc<Store>) {
+    pub(crate) async fn keep_measuring_space(self, store: Rc<Store<R>>) {
         let dirs = self.log_dirs();
         while store.is_first() {
             store.check_presence().await;
@@ -273,7 +274,7 @@ impl Partitions {
             let free_share = |it: &DiskSpace| it.free_bytes as f64 / it.total_bytes.max(1) as f64;
             let fullest = spaces.min_by(|one, other| free_share(one).total_cmp(&free_share(other)));
             self.0.metrics.node().set_disk_space(fullest);
-            executor::sleep(Duration::from_millis(TICK_MS)).await;
+            R::sleep(Duration::from_millis(TICK_MS)).await;
         }
     }
 }

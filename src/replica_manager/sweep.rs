@@ -1,6 +1,6 @@
 //! What a stop in the middle of a deletion leaves behind, put away before the shards start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -8,11 +8,15 @@ use tracing::{info, warn};
 
 use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
+use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
+use crate::io::folders::{Folders, RealFolders};
 use crate::storage::core_folders;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::log_manager::damaged::key_of_copy;
 use crate::storage::names::{folder_aside, is_folder_aside, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+
+const LOGGER: &str = "ringmain::shard::sweep";
 
 /// The name under which a folder is put aside whose topic does not exist.
 pub fn stray_name(folder: &str) -> String {
@@ -26,22 +30,24 @@ pub fn stray_name(folder: &str) -> String {
 /// The data directory cannot be read.
 pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> {
     core_folders::migrate_legacy(data_dir)?;
-    for entry in std::fs::read_dir(data_dir)? {
-        let path = entry?.path();
-        let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
-            continue;
-        };
-        if !path.is_dir() {
+    sweep::<RealFolders>(data_dir, image)
+}
+
+/// [`sweep_data_dir`] for a directory in the current layout.
+pub(crate) fn sweep<F: Folders>(data_dir: &Path, image: &MetadataImage) -> io::Result<()> {
+    for name in &F::list(data_dir)? {
+        let path = data_dir.join(name);
+        if !F::is_dir(&path) {
             continue;
         }
         if is_folder_aside(name, "-delete") || is_profile_folder(name) {
-            info!(dir = %path.display(), "removing what a deletion left behind");
-            if let Err(error) = std::fs::remove_dir_all(&path) {
-                warn!(dir = %path.display(), %error, "cannot remove a deleted partition");
+            info!(target: LOGGER, dir = %path.display(), "removing what a deletion left behind");
+            if let Err(error) = F::remove_dir_all(&path) {
+                warn!(target: LOGGER, dir = %path.display(), %error, "cannot remove a deleted partition");
             }
             continue;
         }
-        let Some(topic_id) = topic_id_in(&path) else {
+        let Some(topic_id) = topic_id_in::<F>(&path) else {
             continue;
         };
         if name.ends_with("-stray")
@@ -51,53 +57,51 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
             continue;
         }
         let aside = path.with_file_name(stray_name(name));
-        warn!(dir = %path.display(), aside = %aside.display(),
+        warn!(target: LOGGER, dir = %path.display(), aside = %aside.display(),
             "a folder belongs to a topic that does not exist; it is put aside, remove it when it is not needed");
-        std::fs::rename(&path, &aside)?;
+        F::rename(&path, &aside)?;
     }
     Ok(())
 }
 
 /// Marks for deletion the replicas that the shards had no time to drop: those of `deleted` topics, and those that were
 /// reassigned to other nodes.
-pub(crate) fn mark_dropped(
+pub(crate) fn mark_dropped<F: Folders>(
     data_dir: &Path,
     image: &MetadataImage,
     deleted: &BTreeSet<TopicId>,
     node: NodeId,
 ) -> io::Result<()> {
-    for entry in std::fs::read_dir(data_dir)? {
-        let path = entry?.path();
-        if let Some(name) = path.file_name().and_then(|name| name.to_str())
-            && let Some((topic, index)) = parse_partition_folder(name)
-            && let Some(id) = topic_id_in(&path)
+    for name in &F::list(data_dir)? {
+        let path = data_dir.join(name);
+        if let Some((topic, index)) = parse_partition_folder(name)
+            && let Some(id) = topic_id_in::<F>(&path)
             && (deleted.contains(&id)
                 || image.topic(topic).is_some_and(|it| {
                     it.id == id && image.is_assigned_elsewhere(it.key(index), node)
                 }))
         {
             let marked = folder_aside(name, uuid::Uuid::new_v4(), "-delete");
-            std::fs::rename(&path, data_dir.join(marked))?;
-            std::fs::File::open(data_dir)?.sync_all()?;
+            F::rename(&path, &data_dir.join(marked))?;
+            F::sync_dir(data_dir)?;
         }
     }
     Ok(())
 }
 
 /// The folders of the replicas that the node has by `image`.
-pub(crate) fn replica_folders(
+fn replica_folders<F: Folders>(
     data_dir: &Path,
     image: &MetadataImage,
     node: NodeId,
 ) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
     let mut folders = Vec::new();
-    for entry in std::fs::read_dir(data_dir)? {
-        let path = entry?.path();
-        if let Some(name) = path.file_name().and_then(|name| name.to_str())
-            && let Some((topic, index)) = parse_partition_folder(name)
+    for name in &F::list(data_dir)? {
+        let path = data_dir.join(name);
+        if let Some((topic, index)) = parse_partition_folder(name)
             && let Some(topic) = image.topic(topic)
             && (topic.partition(index)).is_some_and(|it| it.replicas.contains(&node))
-            && topic_id_in(&path) == Some(topic.id)
+            && topic_id_in::<F>(&path) == Some(topic.id)
         {
             folders.push((topic.key(index), path));
         }
@@ -105,8 +109,8 @@ pub(crate) fn replica_folders(
     Ok(folders)
 }
 
-fn topic_id_in(folder: &Path) -> Option<TopicId> {
-    let text = std::fs::read_to_string(folder.join(PARTITION_METADATA)).ok()?;
+fn topic_id_in<F: Folders>(folder: &Path) -> Option<TopicId> {
+    let text = String::from_utf8(F::read(&folder.join(PARTITION_METADATA)).ok()?).ok()?;
     decode_partition_metadata(&text).ok()
 }
 
@@ -116,4 +120,65 @@ fn is_profile_folder(name: &str) -> bool {
         .strip_prefix("profile.")
         .and_then(|it| it.strip_suffix("-delete"));
     id.is_some_and(|id| id.parse::<u32>().is_ok())
+}
+
+/// Compares the map with the folders. Returns those that are second copies.
+pub(crate) fn reconcile<F: Folders>(
+    dirs: &[LogDir],
+    replicas: &mut ReplicaDirs,
+    image: &MetadataImage,
+    node: NodeId,
+) -> Result<Vec<(DirIndex, PathBuf)>, String> {
+    let mut found: BTreeMap<PartitionKey, Vec<(DirIndex, PathBuf)>> = BTreeMap::new();
+    for (index, dir) in (0..).map(DirIndex).zip(dirs) {
+        let image = image.clone();
+        let folders = attempt::<F, _>(dir, move |path| replica_folders::<F>(path, &image, node));
+        for (key, folder) in folders.into_iter().flatten() {
+            found.entry(key).or_default().push((index, folder));
+        }
+    }
+    let mut strays = Vec::new();
+    for (key, mut copies) in found {
+        let home = replicas.get(key).unwrap_or(copies[0].0);
+        replicas.set(key, home);
+        let dir = &dirs[usize::from(home.0)];
+        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) {
+            return Err(format!(
+                "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
+                 folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
+                copies[0].1.display(),
+                dir.path.display()
+            ));
+        }
+        copies.retain(|(at, _)| *at != home);
+        strays.extend(copies);
+    }
+    Ok(strays)
+}
+
+/// Runs blocking work in one of several directories. `None` if that has failed, before or by this.
+pub(crate) fn attempt<F: Folders, T: Send + 'static>(
+    dir: &LogDir,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Option<T> {
+    let path = dir.path.clone();
+    let output = F::run_on(&dir.device, &dir.path.join(".lock"), move || work(&path));
+    let failed = |error: &io::Error| {
+        dir.fail(error.to_string());
+    };
+    output.and_then(|it| it).inspect_err(failed).ok()
+}
+
+/// Takes the result of [`reconcile`], once the map is durable.
+pub(crate) fn put_second_copies_aside<F: Folders>(
+    dirs: &LogDirs,
+    copies: Vec<(DirIndex, PathBuf)>,
+) {
+    for (index, folder) in copies {
+        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        let aside = folder.with_file_name(stray_name(&name));
+        warn!(target: "ringmain::node::log_dirs::preparing", dir = %folder.display(), aside = %aside.display(),
+            "this replica lies in another data directory; its old copy is put aside, remove it when it is not needed");
+        attempt::<F, _>(dirs.get(index), move |_| F::rename(&folder, &aside));
+    }
 }

@@ -3,17 +3,23 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use tracing::error;
 
-use super::Partitions;
+use super::{Replica, ReplicaManager};
+use crate::base::PartitionKey;
 use crate::cluster::TopicImage;
 use crate::config::BrokerConfig;
 use crate::config::tier::is_tiered;
-use crate::io::local::{Notified, Notify};
+use crate::io::local::Notify;
+use crate::io::runtime::Runtime;
 use crate::observability::rate_limit::RateLimit;
-use crate::partition::Partition;
-use crate::shard::messages::{PartitionKey, ShardDisk};
+use crate::partition::tiering::{TierHost, Tiering};
+
+const LOGGER: &str = "ringmain::shard::partitions::tiered";
+
+const TICK: Duration = Duration::from_millis(100);
 
 /// A key is added when its replica gets its role, and removed by the first lookup that finds no tiered replica.
 #[derive(Default)]
@@ -30,20 +36,32 @@ impl TieredKeys {
     }
 }
 
-impl Partitions {
+impl<R: Runtime> ReplicaManager<R> {
     /// Some may have left this shard since; [`Self::get_tiered`] tells.
-    pub(in crate::shard) fn tiered_keys(&self) -> Vec<PartitionKey> {
+    pub(crate) fn tiered_keys(&self) -> Vec<PartitionKey> {
         self.0.tiered.keys.borrow().iter().copied().collect()
     }
 
-    pub(in crate::shard) fn tiered_key_added(&self) -> Notified {
-        self.0.tiered.added.notified()
+    /// Starts the replicas' work with the object store until the task is dropped.
+    pub async fn run_tiering(&self, tiering: &Rc<Tiering<impl TierHost>>) {
+        loop {
+            let keys = self.tiered_keys();
+            if keys.is_empty() && tiering.cache.used_bytes() == 0 {
+                self.0.tiered.added.notified().await;
+                continue;
+            }
+            for key in keys {
+                if let Some(partition) = self.get_tiered(key) {
+                    tiering.poll(&partition);
+                }
+                R::yield_if_needed().await;
+            }
+            tiering.cache.trim();
+            R::sleep(TICK).await;
+        }
     }
 
-    pub(in crate::shard) fn get_tiered(
-        &self,
-        key: PartitionKey,
-    ) -> Option<Rc<Partition<ShardDisk>>> {
+    pub(crate) fn get_tiered(&self, key: PartitionKey) -> Option<Replica<R>> {
         let partition = self.get(key).ok().filter(|it| it.is_tiered());
         if partition.is_none() {
             self.0.tiered.keys.borrow_mut().remove(&key);
@@ -61,6 +79,7 @@ pub(super) fn log_missing_store(config: &BrokerConfig, topic: &TopicImage) {
         && LIMIT.allows()
     {
         error!(
+            target: LOGGER,
             topic = &*topic.name,
             "the topic is tiered, and this node has no object store, so it can neither upload nor read remote records; set ringmain.tier.url and restart it"
         );

@@ -1,23 +1,25 @@
 //! Finishes or restarts the moves between directories that the last run left (`storage::dir_moves`).
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
 use tracing::info;
 
-use super::preparing::attempt;
+use super::sweep::attempt;
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::cluster::log_dirs::failure::is_last_copy;
 use crate::cluster::log_dirs::{DirIndex, LogDir, ReplicaDirs};
+use crate::io::folders::Folders;
 use crate::storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs, stray_of};
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::truncation::TRUNCATION;
 
+const LOGGER: &str = "ringmain::node::log_dirs::unfinished_moves";
+
 /// Puts aside what was copied of last copies whose directory has failed. [`settle`] would delete it.
-pub(super) fn keep_partial_copies(
+pub(crate) fn keep_partial_copies<F: Folders>(
     dirs: &[LogDir],
     replicas: &ReplicaDirs,
     image: &MetadataImage,
@@ -32,13 +34,13 @@ pub(super) fn keep_partial_copies(
     }
     for dir in dirs {
         let at_risk = at_risk.clone();
-        attempt(dir, move |dir| {
-            for name in list(dir)?.names {
+        attempt::<F, _>(dir, move |dir| {
+            for name in list::<F>(dir)?.names {
                 let future = dir.join(&name);
                 if key_of_future(&name).is_some_and(|key| at_risk.contains(&key))
-                    && fs::read_dir(&future)?.next().is_some()
+                    && !F::list(&future)?.is_empty()
                 {
-                    fs::rename(&future, stray_of(&future))?;
+                    F::rename(&future, &stray_of(&future))?;
                 }
             }
             Ok(())
@@ -47,7 +49,7 @@ pub(super) fn keep_partial_copies(
 }
 
 /// Returns the moves that begin again, with their targets. An error fails its directory.
-pub(super) fn settle(
+pub(crate) fn settle<F: Folders>(
     dirs: &[LogDir],
     replicas: &ReplicaDirs,
     image: &MetadataImage,
@@ -61,7 +63,9 @@ pub(super) fn settle(
     // The later steps of a plan rely on the earlier ones, so a failure needs another plan.
     'planning: loop {
         let online = dirs.iter().filter(|dir| dir.failure().is_none());
-        let listings: Vec<_> = online.filter_map(|dir| attempt(dir, list)).collect();
+        let listings: Vec<_> = online
+            .filter_map(|dir| attempt::<F, _>(dir, list::<F>))
+            .collect();
         let mut resumed = Vec::new();
         for repair in plan_repairs(&listings, locate) {
             let (Repair::Rename(path, _) | Repair::RemoveFile(path) | Repair::Resume(_, path)) =
@@ -71,7 +75,7 @@ pub(super) fn settle(
             if let Repair::Resume(key, _) = &repair {
                 resumed.push((*key, DirIndex(at as u16)));
             }
-            if attempt(&dirs[at], move |dir| carry_out(&repair, dir)).is_none() {
+            if attempt::<F, _>(&dirs[at], move |dir| carry_out::<F>(&repair, dir)).is_none() {
                 continue 'planning;
             }
         }
@@ -79,31 +83,30 @@ pub(super) fn settle(
     }
 }
 
-fn carry_out(repair: &Repair, dir: &Path) -> io::Result<()> {
+fn carry_out<F: Folders>(repair: &Repair, dir: &Path) -> io::Result<()> {
     match repair {
         Repair::Rename(from, to) => {
-            info!(from = %from.display(), to = %to.display(), "renaming a folder of an interrupted move");
-            fs::rename(from, to)?;
+            info!(target: LOGGER, from = %from.display(), to = %to.display(), "renaming a folder of an interrupted move");
+            F::rename(from, to)?;
         }
-        Repair::RemoveFile(path) => fs::remove_file(path)?,
-        Repair::Resume(_, path) => fs::create_dir(path)?,
+        Repair::RemoveFile(path) => F::remove_file(path)?,
+        Repair::Resume(_, path) => F::create_dir(path)?,
     }
-    File::open(dir)?.sync_all()
+    F::sync_dir(dir)
 }
 
-fn list(dir: &Path) -> io::Result<Listing> {
+fn list<F: Folders>(dir: &Path) -> io::Result<Listing> {
     let (mut names, mut sealed) = (BTreeSet::new(), BTreeSet::new());
-    for entry in fs::read_dir(dir)? {
-        let Ok(name) = entry?.file_name().into_string() else {
-            continue;
-        };
-        if key_of_future(&name).is_some() && dir.join(&name).join(TRUNCATION).try_exists()? {
+    for name in F::list(dir)? {
+        if key_of_future(&name).is_some()
+            && F::list(&dir.join(&name))?.iter().any(|it| it == TRUNCATION)
+        {
             sealed.insert(name.clone());
         }
         names.insert(name);
     }
     // A killed process may have left a rename that is not durable, and the original is deleted on the strength of it.
-    File::open(dir)?.sync_all()?;
+    F::sync_dir(dir)?;
     Ok(Listing {
         dir: dir.to_owned(),
         names,

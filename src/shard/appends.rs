@@ -16,7 +16,7 @@ use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 use crate::base::TimestampMs;
 use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::io::executor;
-use crate::io::local::{OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
+use crate::io::local::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::workers::{self, Lane};
 use crate::partition::{Partition, PartitionError};
 use crate::protocol::batch::BatchHeader;
@@ -53,6 +53,7 @@ impl Appending {
 pub(super) struct AppendQueues {
     queues: RefCell<HashMap<PartitionKey, VecDeque<Queued>>>,
     memory: Semaphore,
+    pub drained: Notify,
 }
 
 struct Queued {
@@ -89,6 +90,7 @@ impl AppendQueues {
         Self {
             queues: RefCell::default(),
             memory: Semaphore::new(bytes_max),
+            drained: Notify::new(),
         }
     }
 
@@ -106,6 +108,7 @@ impl AppendQueues {
         let next = queues.get_mut(&key)?.pop_front();
         if next.is_none() {
             queues.remove(&key);
+            self.drained.notify_all();
         }
         next
     }
@@ -176,10 +179,10 @@ impl Shard {
         error: PartitionError,
         now: TimestampMs,
     ) -> PartitionError {
-        let partition = self.partitions().get(key).ok();
+        let partition = self.replicas().get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
         let broker_count = self.image().brokers().len();
-        let mut admission = self.partitions().admission();
+        let mut admission = self.replicas().admission();
         admission.refuse(key, header, knows, broker_count, error, now)
     }
 
@@ -188,7 +191,7 @@ impl Shard {
         item: ProduceItem,
         call: CallPermits,
     ) -> Result<OneshotReceiver<Appended>, PartitionError> {
-        let AppendQueues { queues, memory } = self.append_queues();
+        let AppendQueues { queues, memory, .. } = self.append_queues();
         let bytes = match item.records.len() {
             bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
             bytes => bytes.max(QUEUED_BATCH_BYTES_MIN),
@@ -286,7 +289,7 @@ impl Shard {
         key: PartitionKey,
         requires_all: bool,
     ) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
-        let partition = self.partitions().get(key)?;
+        let partition = self.replicas().get(key)?;
         // After a pause of the process, requests come before the next tick.
         self.update_cut_off(key, &partition);
         if requires_all {
@@ -305,14 +308,14 @@ impl Shard {
         now: TimestampMs,
     ) -> Appended {
         let header = ingested.valid.header;
-        let make_room = || self.partitions().make_room_for_producers(now);
+        let make_room = || self.replicas().make_room_for_producers(now);
         let produced = partition
-            .append_admitted(ingested, self.partitions().admission_cell(), make_room, now)
+            .append_admitted(ingested, self.replicas().admission_cell(), make_room, now)
             .map_err(|error| self.refuse_batch(key, &header, error, now))?;
         partition.count_cost(produced.bytes);
         self.metrics()
             .count_append(produced.record_count, produced.bytes);
-        self.partitions().count_traffic(key, |traffic| {
+        self.replicas().count_traffic(key, |traffic| {
             traffic.in_bytes += produced.bytes;
             traffic.in_records += produced.record_count;
         });

@@ -6,18 +6,17 @@ use std::time::Duration;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
-use super::partitions::Store;
+use crate::base::limits::COMMIT_WAIT_MAX;
 use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::coordinator::Text;
+use crate::io::runtime::RealRuntime;
 use crate::observability::request_trace::{AppendTimes, now_ns};
 use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{Partition, PartitionError, Produced};
-
-/// A request waits for followers no longer, whatever its timeout: it holds memory and a permit meanwhile.
-pub(super) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(120);
+use crate::replica_manager::Store;
 
 /// When a request with this timeout stops waiting for followers.
 pub(crate) fn deadline_after(timeout_ms: i32) -> Duration {
@@ -56,14 +55,14 @@ impl PartitionCall for Produce {
             .into_iter()
             .filter(|first| shard.owner_of(first.key) == shard.id())
         {
-            let mut admission = shard.partitions().admission();
+            let mut admission = shard.replicas().admission();
             admission.refused_early(first, TimestampMs::now());
         }
         let count = items.len();
         let requires_all = items.iter().any(|item| item.requires_all);
         // With several disks, a slow one delays only the requests that write to it.
         let keys: Option<Vec<PartitionKey>> =
-            (shard.partitions().stores().len() > 1).then(|| items.iter().map(Self::key).collect());
+            (shard.replicas().stores().len() > 1).then(|| items.iter().map(Self::key).collect());
         let appending = match self.transactional_id {
             None => shard.append_all(items.into_iter().map(Ok)),
             Some(id) => shard.place_transactional(id, items),
@@ -104,11 +103,11 @@ impl PartitionCall for Produce {
             replies.resize_with(count, Self::stopping);
             let replication_ns = flushed_ns.map(|flushed_ns| now_ns().saturating_sub(flushed_ns));
             // A producer that hears nothing sends no more than fits its share of the memory for requests.
-            let is_used = |store: &Store| {
+            let is_used = |store: &Store<RealRuntime>| {
                 let has = |key: &PartitionKey| store.logs.get(*key).is_some();
                 keys.as_ref().is_none_or(|keys| keys.iter().any(has))
             };
-            shard.partitions().wait_for_room(is_used).await;
+            shard.replicas().wait_for_room(is_used).await;
             if let Some(last) = replies.last_mut().filter(|_| has_appended) {
                 last.times = Some(AppendTimes {
                     started_ns,
@@ -153,7 +152,7 @@ impl PartitionCall for AwaitCommit {
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         let waits: Vec<_> = items
             .into_iter()
-            .map(|(key, wait)| (shard.partitions().get(key), wait))
+            .map(|(key, wait)| (shard.replicas().get(key), wait))
             .collect();
         Box::pin(async move {
             let mut replies = Vec::with_capacity(waits.len());

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::calls::{Lane, PartitionCall, Pending, merge, retry_after_moves};
 use super::commits::{Produce, deadline_after};
 use super::connections::{Acceptor, Connections, Places};
-use super::coordinators::{Coordinators, Kind, OnShard};
+use super::coordinators::{Coordinators, Kind};
 use super::core::Shard;
 use super::mailbox::{Router, Stopping};
 use super::markers::EndTransactions;
@@ -75,7 +75,7 @@ impl<K: Kind> Coordinators<K> {
     /// this kind.
     #[deprecated(note = "use `GroupCoordinators::new` or `TransactionCoordinators::new`")]
     pub fn of_kind(kind: K, partitions: Partitions, _: Rc<Router>, pause: Duration) -> Self {
-        Self::in_environment(kind, Box::new(OnShard(partitions)), pause)
+        Self::in_environment(kind, Box::new(partitions.replicas), pause)
     }
 }
 
@@ -127,7 +127,7 @@ impl Partitions {
     /// One line that says what could not be written.
     #[deprecated(note = "the shards do this at startup")]
     pub async fn keep_carried(&self) -> Result<(), String> {
-        self.stores()[0].logs.keep_carried().await
+        self.replicas.stores()[0].logs.keep_carried().await
     }
 
     /// Keeps what the commit logs hold of partitions that are offline, for the start that opens them,
@@ -139,13 +139,13 @@ impl Partitions {
     /// One line that says what could not be written.
     #[deprecated(note = "the shards do this at startup")]
     pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
-        self.stores()[0].logs.quarantine(logged).await
+        self.replicas.stores()[0].logs.quarantine(logged).await
     }
 
     /// Closes all partitions and writes the last checkpoint.
     #[deprecated(note = "use `ShardsHandle::stop`")]
     pub async fn close(&self) -> io::Result<()> {
-        self.close_all().await.map(drop)
+        self.replicas.close_all().await.map(drop)
     }
 }
 
@@ -259,12 +259,12 @@ fn start_read(
         for item in &call.partitions {
             let bytes_max = (call.bytes_max.saturating_sub(read_bytes)).min(item.bytes_max);
             let reading = async {
-                let partition = shard.partitions().get(item.key)?;
+                let partition = shard.replicas().get(item.key)?;
                 shard
                     .read_replica(&partition, item, bytes_max, read_bytes == 0, false)
                     .await
             };
-            let reply = shard.partitions().unless_stalled(item.key, reading).await;
+            let reply = shard.replicas().unless_stalled(item.key, reading).await;
             let reply = reply.flatten().map(|it| it.read);
             read_bytes += reply.as_ref().map_or(0, |it| it.bytes as usize);
             replies.push(reply);

@@ -89,7 +89,7 @@ impl Shard {
     /// Whether this node leads the partition, on whichever core, and is cut off.
     pub(crate) fn is_cut_off(&self, key: PartitionKey) -> bool {
         self.lapsed_quorum_contact().is_some_and(|quorum| {
-            let replica = (key, self.partitions().config().node_id);
+            let replica = (key, self.replicas().config().node_id);
             self.node_contacts()
                 .is_cut_off(quorum, &self.image(), replica, monotonic_now())
         })

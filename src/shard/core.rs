@@ -17,7 +17,7 @@ use super::layout::Layout;
 use super::mailbox::Router;
 use super::messages::PartitionKey;
 use super::openings::Openings;
-use super::partitions::{Found, Partitions};
+use super::partitions::{Found, Partitions, Replicas};
 use super::replication::Peers;
 use super::share::Shares;
 use super::tiering::{ShardHost, TierLink};
@@ -30,8 +30,8 @@ use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
-use crate::partition::coordinators::markers::key_of;
 use crate::partition::tiering::Tiering;
+use crate::replica_manager::coordinators::verification::knows_partitions;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
@@ -75,7 +75,7 @@ impl Shard {
     ) -> Rc<Self> {
         let config = partitions.config();
         let budgets = config.internal_budgets(router.shard_count().into());
-        let budget = MemoryBudget::new(partitions.core_config().coordinator_bytes);
+        let budget = MemoryBudget::new(partitions.replicas.core_config().coordinator_bytes);
         let coordinators = GroupCoordinators::new(
             partitions.clone(),
             Rc::clone(&router),
@@ -202,6 +202,10 @@ impl Shard {
         &self.partitions
     }
 
+    pub(crate) fn replicas(&self) -> &Replicas {
+        &self.partitions.replicas
+    }
+
     pub fn coordinators(&self) -> &GroupCoordinators {
         &self.coordinators
     }
@@ -235,9 +239,9 @@ impl Shard {
 
     /// Opens and closes partitions as a new picture of the cluster says it.
     pub async fn open_partitions(&self, image: &Arc<MetadataImage>) {
-        let former = self.partitions.core_config();
+        let former = self.replicas().core_config();
         self.partitions.apply(image, &mut Found::default()).await;
-        let config = self.partitions.core_config();
+        let config = self.replicas().core_config();
         if config != former {
             self.request_budget.resize(config.network_in_bytes);
             self.coordinator_budget.resize(config.coordinator_bytes);
@@ -248,13 +252,10 @@ impl Shard {
     /// hears of one too early would send several batches, of which the first could be refused alone.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
         let former = self.image.replace(own_copy(image));
-        // Any earlier, a call could go to a core that has neither the partition nor the news of its deletion.
-        for key in former.topics_gone_in(image).flat_map(|topic| topic.keys()) {
-            self.router.routes().forget(key);
-        }
+        self.router.routes().forget_deleted(&former, image);
         self.update_layout();
         self.host_coordinators(image);
-        let is_registered = self.partitions.own_id().is_some();
+        let is_registered = self.replicas().own_id().is_some();
         self.peers.follow(image, is_registered);
         if is_registered {
             self.security().mark_current();
@@ -357,21 +358,10 @@ impl Shard {
         key: PartitionKey,
         request: transaction::Request,
     ) -> Pending<transaction::Reply> {
-        match self.knows_partitions(&request) {
+        match knows_partitions(&self.image(), &request) {
             true => Box::pin(self.transactions.take(key, request)),
             false => Box::pin(ready(request.refuse(TransactionError::NotAvailable))),
         }
-    }
-
-    /// Whether all partitions that a transaction takes in, or is to have taken in, are in this shard's picture of the
-    /// cluster, which may lag behind another one's. Whoever is to get its end later and is not there has been deleted.
-    fn knows_partitions(&self, request: &transaction::Request) -> bool {
-        let transaction::Request::AddPartitions(request) = request else {
-            return true;
-        };
-        let image = self.image();
-        let is_known = |it| key_of(&image, it).is_some();
-        request.partitions.iter().all(is_known)
     }
 }
 

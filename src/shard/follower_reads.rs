@@ -81,11 +81,11 @@ impl PartitionCall for SelectReplica {
         self.0
             .retain(|node| shard.hears_follower(*node, SILENCE_MAX));
         let select = |item: &ReadItem| {
-            shard
-                .partitions()
-                .get(item.key)
-                .ok()?
-                .preferred_read_replica(item.offset, item.leader_epoch, &self.0)
+            shard.replicas().get(item.key).ok()?.preferred_read_replica(
+                item.offset,
+                item.leader_epoch,
+                &self.0,
+            )
         };
         Box::pin(std::future::ready(items.iter().map(select).collect()))
     }

@@ -19,7 +19,7 @@ pub(super) struct Layout {
 impl Shard {
     /// Follows the settings in force.
     pub(super) fn update_layout(&self) {
-        let (state, config) = (self.layout_state(), self.partitions().config());
+        let (state, config) = (self.layout_state(), self.replicas().config());
         let made_from = Arc::downgrade(&config);
         if !state
             .made_from

@@ -15,10 +15,10 @@ use crate::base::{NodeId, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::io::executor;
 use crate::partition::PartitionError;
-use crate::partition::coordinators::markers::{self, MarkerSender, confirm_marker};
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
 use crate::protocol::marker::EndMarker;
+use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_marker};
 
 /// Runs as long as the shard does.
 pub async fn send_markers(shard: Rc<Shard>) {
@@ -37,7 +37,7 @@ impl MarkerSender for Shard {
     }
 
     fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
-        Shard::next_marker_serial(self, coordinator_epoch)
+        self.replicas().next_marker_serial(coordinator_epoch)
     }
 
     fn send(
@@ -54,7 +54,7 @@ async fn send_to(
     leader: NodeId,
     markers: Vec<StampedMarker>,
 ) -> Vec<MarkerOutcome> {
-    if leader == shard.partitions().config().node_id {
+    if leader == shard.replicas().config().node_id {
         return shard.fan_out(WriteMarkers, markers).await.await;
     }
     match shard
@@ -81,7 +81,7 @@ impl PartitionCall for WriteMarkers {
 
     fn start(self, shard: &Rc<Shard>, markers: Vec<StampedMarker>) -> Replies<MarkerOutcome> {
         let append = |StampedMarker { key, marker, stamp }| {
-            shard.partitions().get(key)?.admit_marker(stamp)?;
+            shard.replicas().get(key)?.admit_marker(stamp)?;
             shard.append_marker(key, &marker)
         };
         let appended: Vec<Result<_, PartitionError>> = markers.into_iter().map(append).collect();
@@ -143,7 +143,7 @@ impl Shard {
         let appended: MarkerCommit = match self.coordinators().end_transaction(key, marker) {
             Some(committed) => Box::pin(committed),
             None => {
-                let admission = self.partitions().admission_cell();
+                let admission = self.replicas().admission_cell();
                 let appended = partition.append_marker(marker, admission, TimestampMs::now());
                 Box::pin(std::future::ready(appended.map(drop)))
             }

@@ -169,7 +169,7 @@ async fn list_anywhere(
     key: PartitionKey,
     after: LinkedKey,
 ) -> Option<Vec<LinkedKey>> {
-    if leader == shard.partitions().config().node_id {
+    if leader == shard.replicas().config().node_id {
         let pages = shard.fan_out(ListLinked, vec![(key, after)]).await;
         return pages.await.pop().flatten();
     }
@@ -187,7 +187,7 @@ async fn commit_anywhere(shard: Rc<Shard>, linked: LinkedOffsets) -> LinkedOutco
         let index = partition_of_group(&linked.group, topic.partitions.len());
         Some(topic.partition(index)?.leader)
     });
-    match coordinator.filter(|it| *it != shard.partitions().config().node_id) {
+    match coordinator.filter(|it| *it != shard.replicas().config().node_id) {
         None => shard.commit_linked(linked).await,
         Some(node) => match shard
             .request_peer(node, PeerRequest::LinkedOffsets(linked))
@@ -293,7 +293,7 @@ impl Shard {
 
     /// Nobody appends to a partition that moves.
     fn resting(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
-        match self.partitions().is_moving(key) {
+        match self.replicas().is_moving(key) {
             true => Err(PartitionError::NotLeader),
             false => self.writable(key, false),
         }
@@ -303,7 +303,7 @@ impl Shard {
     async fn save_log_start(&self, key: PartitionKey) {
         if let Ok(partition) = self.resting(key)
             && let Some(start) = partition.unsaved_log_start()
-            && self.partitions().give_up_segments(&[key]).await.is_ok()
+            && self.replicas().give_up_segments(&[key]).await.is_ok()
         {
             partition.log_start_saved(start);
         }
@@ -375,7 +375,7 @@ impl PartitionCall for ReadBatches {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let partitions = shard.partitions().clone();
+        let partitions = shard.replicas().clone();
         Box::pin(async move {
             let mut replies = Vec::with_capacity(items.len());
             for (key, from, bytes_max) in items {
@@ -413,7 +413,7 @@ impl PartitionCall for AppendMirrored {
                 replies.push(shard.resting(key).and_then(|partition| {
                     let records = partition.append_mirrored(append, TimestampMs::now())?;
                     shard.metrics().count_append(records, bytes);
-                    shard.partitions().count_traffic(key, |traffic| {
+                    shard.replicas().count_traffic(key, |traffic| {
                         traffic.in_bytes += bytes;
                         traffic.in_records += records;
                     });
@@ -436,7 +436,7 @@ impl PartitionCall for AppendMirrored {
                 }
             };
             let _ = executor::timeout(COMMIT_WAIT_MAX, committed).await;
-            shard.partitions().wait_for_room(|_| true).await;
+            shard.replicas().wait_for_room(|_| true).await;
             replies
         })
     }
@@ -468,7 +468,7 @@ impl PartitionCall for SealMirrors {
             Ok((seal, committed))
         };
         let sealed: Outcomes<_> = keys.iter().copied().map(seal).collect();
-        let partitions = shard.partitions().clone();
+        let partitions = shard.replicas().clone();
         Box::pin(async move {
             // After the promotion, nobody would move a log start again that a crash has undone.
             let saved = partitions.give_up_segments(&keys).await;

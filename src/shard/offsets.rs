@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Replies, replies_now};
 use super::core::Shard;
-use super::events;
 use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
 use crate::base::Offset;
 use crate::base::time::monotonic_now;
 use crate::io::executor::{self, Task};
 use crate::partition::replica::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError};
+use crate::replica_manager::events;
 
 #[derive(Clone)]
 pub(crate) struct ListOffsets;
@@ -26,7 +26,7 @@ impl PartitionCall for ListOffsets {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let partitions = shard.partitions().clone();
+        let partitions = shard.replicas().clone();
         Box::pin(async move {
             let mut replies = Vec::with_capacity(items.len());
             for it in items {
@@ -72,7 +72,7 @@ impl PartitionCall for SearchTiers {
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         let deadline = monotonic_now().saturating_add(self.0);
         let search = |it: OffsetQuestion| {
-            let (shard, partition) = (Rc::clone(shard), shard.partitions().get(it.key));
+            let (shard, partition) = (Rc::clone(shard), shard.replicas().get(it.key));
             let request = OffsetRequest {
                 timestamp: it.timestamp,
                 version: it.version,
@@ -82,7 +82,7 @@ impl PartitionCall for SearchTiers {
             executor::spawn_local(async move {
                 let (partition, tiering) = (partition?, shard.tiering().map(Rc::as_ref));
                 let found = partition.search_tiers(tiering, request, deadline);
-                shard.partitions().unless_stalled(it.key, found).await?
+                shard.replicas().unless_stalled(it.key, found).await?
             })
         };
         all_of(items.into_iter().map(search).collect())
@@ -117,7 +117,7 @@ impl PartitionCall for EndOfEpochs {
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
         replies_now(items.into_iter().map(|it| {
-            let partition = shard.partitions().get(it.key)?;
+            let partition = shard.replicas().get(it.key)?;
             partition.end_of_epoch(it.current_epoch, it.asked_epoch)
         }))
     }
@@ -141,7 +141,7 @@ impl<T: Clone + Send + 'static> PartitionCall for Inspect<T> {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let inspect = |key| shard.partitions().get(key).map(|it| self.0(&it));
+        let inspect = |key| shard.replicas().get(key).map(|it| self.0(&it));
         replies_now(items.into_iter().map(inspect))
     }
 
@@ -181,17 +181,17 @@ async fn delete_records(
     for &(key, before) in &questions {
         let shard = Rc::clone(&shard);
         deletions.push(executor::spawn_local(async move {
-            let partition = shard.partitions().get(key)?;
+            let partition = shard.replicas().get(key)?;
             partition.check_writable()?;
             partition.check_deletable()?;
             let (from, tiering) = (partition.earliest_offset(), shard.tiering().map(Rc::as_ref));
             let start = partition.delete_records_with(tiering, before).await?;
-            events::log_delete_records(shard.partitions(), key, from, start);
+            events::log_delete_records(shard.replicas(), key, from, start);
             Ok::<_, PartitionError>(start)
         }));
         executor::yield_if_needed().await;
     }
-    let (answers, partitions) = (all_of(deletions).await, shard.partitions());
+    let (answers, partitions) = (all_of(deletions).await, shard.replicas());
     let moved = questions.iter().zip(&answers).filter(|(_, it)| it.is_ok());
     let moved: Vec<_> = moved.map(|((key, _), _)| *key).collect();
     if moved.is_empty() {

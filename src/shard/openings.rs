@@ -17,7 +17,7 @@ use crate::coordinator::Text;
 use crate::coordinator::transaction::TransactionError;
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::io::executor;
-use crate::io::local::{OneshotSender, oneshot};
+use crate::io::local::{Notify, OneshotSender, oneshot};
 use crate::partition::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::protocol::batch::BatchHeader;
@@ -44,6 +44,7 @@ pub struct Openings {
     queues: RefCell<HashMap<Text, VecDeque<Waiting>>>,
     /// How many batches will be appended to each partition when a coordinator has answered.
     expected: RefCell<HashMap<PartitionKey, usize>>,
+    pub(super) settled: Notify,
 }
 
 impl Openings {
@@ -66,6 +67,7 @@ impl Openings {
                 *count -= 1;
                 if *count == 0 {
                     expected.remove(key);
+                    self.settled.notify_all();
                 }
             }
         }
@@ -118,7 +120,7 @@ impl Shard {
         };
         let partition = self.writable(item.key, false).ok()?;
         let guard = partition.begin_verification(opening, now)?;
-        let config = self.partitions().config();
+        let config = self.replicas().config();
         if opening.has_own_epoch || config.transaction_partition_verification_enable {
             return Some((opening.producer, guard));
         }
@@ -159,7 +161,7 @@ impl Shard {
                         return Ok(());
                     };
                     verdict.unwrap_or(Err(PartitionError::Stopping))?;
-                    let partition = self.partitions().get(item.key)?;
+                    let partition = self.replicas().get(item.key)?;
                     partition.confirm(guard).inspect_err(|_| is_void = true)
                 });
             let outcomes: Vec<Result<(), PartitionError>> = outcomes.collect();

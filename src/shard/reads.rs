@@ -170,7 +170,7 @@ impl Read {
     }
 
     async fn read(self, shard: &Shard, read: GrantedRead, bytes_max: usize) -> ReadResult {
-        let (item, partitions) = (&read.item, shard.partitions());
+        let (item, partitions) = (&read.item, shard.replicas());
         let partition = partitions.get(item.key)?;
         partition.subscribe(read.notifier);
         let reading = shard.read_replica(
@@ -208,14 +208,14 @@ impl Shard {
     /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
     /// or the read has an error to report.
     pub(super) async fn measure_replica(&self, item: &ReadItem, is_debugging: bool) -> Option<u64> {
-        let partition = self.partitions().get(item.key).ok()?;
+        let partition = self.replicas().get(item.key).ok()?;
         let offsets = item.offset..partition.visible_end(item.isolation);
         if let Some(bytes) = partition.log().cached_bytes(offsets) {
             return Some(bytes).filter(|it| *it <= item.bytes_max as u64);
         }
         let reading =
             Box::pin(self.read_replica(&partition, item, item.bytes_max, false, is_debugging));
-        let found = self.partitions().unless_stalled(item.key, reading).await;
+        let found = self.replicas().unless_stalled(item.key, reading).await;
         let read = found.ok()?.ok()?.read;
         (!read.has_more).then_some(read.bytes)
     }

@@ -6,25 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::StreamExt;
-use futures_lite::future::or;
 use tracing::{info, warn};
 
 use super::calls::Job;
-use super::catching_up::run_catch_up;
-use super::compaction::{DiskShare, keep_compact};
+use super::compaction::DiskShare;
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::coordinators::publish_lag;
 use super::core::Shard;
-use super::dir_moves::keep_moving;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
 use super::messages::{Answer, PartitionKey, Request, ShardCosts, ShardDisk};
-use super::partitions::Partitions;
-use super::removal::keep_short;
+use super::partitions::{Partitions, Replicas};
 use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
-use super::startup::{DirReaders, StoreSetup};
 use super::tiering::keep_tiering;
 use crate::base::ShardId;
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
@@ -34,14 +29,19 @@ use crate::io::disk::Disk;
 use crate::io::executor::{
     self, Beat, ExecutorError, ExecutorHandle, ExecutorSettings, Stall, Task,
 };
-use crate::io::local::Semaphore;
 use crate::io::open_files::OpenFiles;
 use crate::io::ring::{self, across_threads};
 use crate::io::socket::BoundListener;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{CoreTime, ShardMetrics};
+use crate::replica_manager::ManagerParts;
+use crate::replica_manager::core::Core;
+use crate::replica_manager::core_moves::MoveStep;
+use crate::replica_manager::hooks::DefaultHooks;
+use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use crate::security::node::NodeSecurity;
+use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::StartupReader;
 
 /// What the shards of a process are started with.
@@ -57,12 +57,6 @@ pub struct ShardsSetup {
     /// Not used: shards also run without direct I/O.
     pub probe_file: PathBuf,
 }
-
-/// How long a shard waits for others to open their partitions, before it tells clients of them.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(1);
-
-/// While a stop waits for a change of the image, what keeps that from going on is tried again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The running shards.
 pub struct Shards {
@@ -183,7 +177,7 @@ impl ShardsHandle {
             let add = move |shard: &Rc<Shard>| {
                 // The map is without the directory's replicas now, so this ends the routes of those that had migrated.
                 shard.router().routes().follow_dirs(&dirs);
-                let partitions = shard.partitions().clone();
+                let partitions = shard.replicas().clone();
                 executor::spawn_local(async move {
                     partitions.add_store(dir, reader).await;
                     drop(running);
@@ -407,35 +401,26 @@ impl ShardSeed {
             core_config: config.of_core(self.metrics.core()),
             budgets: config.internal_budgets(self.addresses.len()),
             open_segments_max: self.open_segments_max,
+            backlog: BacklogSetup::new,
             compaction_share: Arc::clone(&self.compaction_share),
         };
-        let log_dirs = Arc::clone(&self.readers.dirs);
-        let later_setup = StoreSetup {
-            image: Arc::new(MetadataImage::empty("")),
-            ..setup.clone()
-        };
-        let (stores, mut found) = self.readers.open_stores(setup).await?;
         let router = Rc::new(Router::new(self.shard, self.addresses));
-        let partitions = Partitions::with_stores(
-            log_dirs,
-            stores,
-            Arc::clone(&config),
-            Rc::clone(&router),
-            Arc::clone(&self.metrics),
-        );
-        partitions.store_setup().get_or_init(|| later_setup);
-        if let Some(link) = &self.link {
-            partitions.set_incarnation(link.incarnation);
-            for logged in found.iter_mut().map(|it| &mut it.logged.partitions) {
-                logged.retain(|(topic_id, _), _| !link.deleted_topics.contains(topic_id));
-            }
-        }
-        partitions.apply_with(&self.image, &mut found).await;
-        partitions.finish_recovery(found).await?;
+        let parts = ManagerParts {
+            shard: self.shard,
+            dirs: Arc::clone(&self.readers.dirs),
+            routes: Rc::clone(router.routes()),
+            metrics: Arc::clone(&self.metrics),
+            hooks: Rc::new(DefaultHooks),
+            incarnation: self.link.as_ref().map(|it| it.incarnation),
+        };
+        let deleted = self.link.as_ref().map(|it| Arc::clone(&it.deleted_topics));
+        let partitions =
+            Replicas::recover(parts, self.readers, setup, &deleted.unwrap_or_default()).await?;
+        executor::set_polling_time(partitions.core_config().poll);
         let shard = Shard::new(
             Rc::clone(&router),
             self.image,
-            partitions.clone(),
+            Partitions::of(partitions.clone(), router, Arc::clone(&self.metrics)),
             self.metrics,
             partitions.core_config().network_in_bytes,
         );
@@ -454,7 +439,7 @@ impl ShardSeed {
         let watched = Rc::clone(&shard);
         let watching = executor::spawn_local(async move {
             let unload = || watched.host_coordinators(&watched.image());
-            watched.partitions().watch_disks(unload).await;
+            watched.replicas().watch_disks(unload).await;
         });
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
@@ -467,7 +452,6 @@ impl ShardSeed {
             background: Vec::new(),
             moving: None,
             link: self.link,
-            image_turn: Semaphore::new(1),
         };
         let ended = host.take_requests(self.inbox.requests).await;
         let is_clean = partitions.failing_stalled_disks(host.stop()).await;
@@ -500,8 +484,6 @@ struct Host<S> {
     background: Vec<Task<()>>,
     /// The last move of a partition from here. It may wait for a shard that has ended.
     moving: Option<Task<()>>,
-    /// One image is applied at a time; the shard ends only between two.
-    image_turn: Semaphore,
 }
 
 impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
@@ -521,21 +503,14 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     applied,
                 } => {
                     let shard = Rc::clone(&self.shard);
-                    let turn = self.image_turn.acquire(1);
                     executor::spawn_local(async move {
-                        let _turn = turn.await;
-                        shard.open_partitions(&image).await;
-                        drop(opened);
-                        let _ =
-                            executor::timeout(OTHERS_PATIENCE, across_threads(others.recv_async()))
-                                .await;
-                        shard.show_image(&image);
+                        shard.follow_image(image, opened, others).await;
                         let _ = applied.send_async(shard.id()).await;
                     })
                     .detach();
                 }
                 Request::Save { saved } => {
-                    let partitions = self.shard.partitions().clone();
+                    let partitions = self.shard.replicas().clone();
                     partitions
                         .save_first_checkpoint()
                         .await
@@ -548,49 +523,22 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 }
                 Request::Move { key, to, moved } => {
                     let shard = Rc::clone(&self.shard);
-                    let turn = self.image_turn.acquire(1);
+                    let turn = shard.replicas().image_lock().acquire(1);
                     self.moving = Some(executor::spawn_local(async move {
                         let _turn = turn.await;
                         let _ = moved.send_async(shard.move_partition(key, to).await).await;
                     }));
                 }
-                Request::Expect { from, done } => {
-                    let shard = Rc::clone(&self.shard);
-                    executor::spawn_local(async move {
-                        match shard.partitions().expect_guests(from).await {
-                            Ok(()) => drop(done.send_async(shard.id()).await),
-                            Err(error) => warn!(%error, "cannot write the checkpoint"),
-                        }
-                    })
-                    .detach();
-                }
+                Request::Expect { from, done } => MoveStep::Expect(from).run(&self.shard, done),
                 Request::Hold { key, done } => {
                     self.shard.drain_jobs();
-                    let shard = Rc::clone(&self.shard);
-                    let held = shard.router().routes().hold(key);
-                    shard.rehost_coordinator(key);
-                    executor::spawn_local(async move {
-                        held.await;
-                        let _ = done.send_async(shard.id()).await;
-                    })
-                    .detach();
+                    MoveStep::Hold(key).run(&self.shard, done);
                 }
                 Request::Adopt { departed, done } => {
-                    let shard = Rc::clone(&self.shard);
-                    executor::spawn_local(async move {
-                        let key = departed.key;
-                        shard.partitions().adopt(*departed).await;
-                        shard.rehost_coordinator(key);
-                        let _ = done.send_async(shard.id()).await;
-                    })
-                    .detach();
+                    MoveStep::Adopt(departed).run(&self.shard, done)
                 }
                 Request::Release { key, owner, done } => {
-                    let routes = self.shard.router().routes();
-                    routes.follow_dirs(self.shard.partitions().log_dirs());
-                    routes.release(key, owner);
-                    self.shard.rehost_coordinator(key);
-                    let _ = done.send_async(self.shard.id()).await;
+                    MoveStep::Release(key, owner).run(&self.shard, done)
                 }
                 Request::Costs { costs } => {
                     let _ = costs.send_async(self.shard.partitions().take_costs()).await;
@@ -603,7 +551,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
     }
 
     async fn start(&mut self) -> Result<(), String> {
-        let partitions = self.shard.partitions().clone();
+        let partitions = self.shard.replicas().clone();
         partitions.start_commit_log().await.map_err(|error| {
             format!(
                 "cannot make the commit log of core {} in {error}; free some space, or make it smaller with ringmain.commit.log.bytes",
@@ -623,10 +571,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             Some(_) => {}
         }
         if peer_listener.is_some() {
-            let (shard, image_lock) = (Rc::clone(&self.shard), self.image_turn.clone());
+            let shard = Rc::clone(&self.shard);
             self.background.push(executor::spawn_local(async move {
                 shard.peers().registered.pass().await;
-                shard.partitions().keep_repairing(image_lock).await;
+                shard.replicas().keep_repairing().await;
             }));
         }
         for (index, (listener, service)) in self.listeners.drain(..).enumerate() {
@@ -663,35 +611,16 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             let idle = Rc::clone(&self.connections).close_idle(Duration::from_millis(idle_ms));
             self.background.push(executor::spawn_local(idle));
         }
-        let upkeep = partitions.clone().keep_up(Arc::clone(&self.config));
-        self.background.push(executor::spawn_local(upkeep));
-        let catch_up = run_catch_up(Rc::clone(&self.shard), self.image_turn.clone());
-        self.background.push(executor::spawn_local(catch_up));
+        let compaction = Arc::clone(&self.compaction_share);
+        let maintenance = partitions.start_maintenance(&self.shard, &self.config, compaction);
+        self.background.extend(maintenance);
         let snapshots = publish_snapshots(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(snapshots));
         let lag = publish_lag(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(lag));
-        let measured = partitions.clone();
-        self.background.push(executor::spawn_local(async move {
-            measured
-                .keep_each_store(Partitions::keep_measuring_space)
-                .await;
-        }));
-        if partitions.log_dirs().has_map() {
-            let moves = keep_moving(Rc::clone(&self.shard), self.image_turn.clone());
-            self.background.push(executor::spawn_local(moves));
-        }
         if let Some(tiering) = self.shard.tiering() {
             let tiering = keep_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
             self.background.push(executor::spawn_local(tiering));
-        }
-        let removal = keep_short(partitions.clone());
-        self.background.push(executor::spawn_local(removal));
-        if self.config.cleaner_enable {
-            let shard_count = usize::from(self.shard.shard_count());
-            let share = Arc::clone(&self.compaction_share);
-            let compaction = keep_compact(partitions, shard_count, share);
-            self.background.push(executor::spawn_local(compaction));
         }
         Ok(())
     }
@@ -706,20 +635,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.connections.close_all();
         self.shard.coordinators().stop();
         self.shard.transactions().stop();
-        let partitions = self.shard.partitions();
-        // A deletion may wait for the commit log, and that for space.
-        let retries = async {
-            loop {
-                partitions.retry_commit_log();
-                executor::sleep(RETRY_PAUSE).await;
-            }
-        };
-        let settled = async {
-            let turn = self.image_turn.acquire(1).await;
-            partitions.finish_late_changes().await;
-            turn
-        };
-        let _turn = or(settled, retries).await;
+        let partitions = self.shard.replicas();
+        let _lock = partitions.settle().await;
         let closed = partitions.close_all().await;
         if let Err(error) = &closed {
             warn!(%error, "cannot write the last checkpoint; the next start will scan more");

@@ -12,13 +12,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the task is dropped.
 pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
-    let (partitions, metrics) = (shard.partitions(), shard.metrics());
+    let (partitions, metrics) = (shard.replicas(), shard.metrics());
     let config = partitions.config();
     let limits = config.metrics_limits();
     let budgets = config.internal_budgets(shard.shard_count().into());
     metrics.node().set_limits(limits);
     let mut traffic = Traffic::default();
     loop {
+        shard.partitions().publish_parked_fetches();
         traffic += partitions.report_traffic(limits.topics).await;
         let (requests, responses) = (shard.request_budget(), shard.unsent());
         let mut memory = vec![

@@ -8,19 +8,19 @@ use std::time::Duration;
 use futures_lite::future::zip;
 
 use super::core::Shard;
-use super::events;
 use super::messages::PartitionKey;
-use super::partitions::Partitions;
+use super::partitions::Replicas;
 use crate::base::TimestampMs;
-use crate::base::time::monotonic_now;
 use crate::cluster::controller::tiers::{TierCommit, TierRequest};
 use crate::cluster::{ControlHandle, MetadataImage};
 use crate::config::tier::is_tiered;
 use crate::io::executor;
 use crate::io::local::{Notify, OneshotSender, oneshot};
+use crate::io::runtime::RealRuntime;
 use crate::observability::tier::Scope;
 use crate::partition::replication::ReplicaId;
 use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
+use crate::replica_manager::events;
 use crate::storage::log::Expiry;
 use crate::tier::bucket::Bucket;
 use crate::tier::cache::Host;
@@ -28,7 +28,6 @@ use crate::tier::catalog::{self, Progress, SavedOffsets, SavedTier};
 use crate::tier::store::{Store, StoreError};
 use crate::tier::writers::Access;
 
-const TICK: Duration = Duration::from_millis(100);
 const RANGE_BYTES: u64 = 4 << 20;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const SWEEP_DELAY_MIN: Duration = Duration::from_secs(1);
@@ -46,7 +45,7 @@ type Committed = OneshotSender<Result<(), String>>;
 
 pub(super) struct ShardHost {
     link: TierLink,
-    partitions: Partitions,
+    partitions: Replicas,
     /// Those that come during one request share the next.
     commits: RefCell<Vec<(TierCommit, Committed)>>,
     commit_added: Notify,
@@ -54,7 +53,7 @@ pub(super) struct ShardHost {
 
 impl ShardHost {
     pub fn tiering(link: TierLink, shard: &Shard) -> Rc<Tiering<Self>> {
-        let config = shard.partitions().config();
+        let config = shard.replicas().config();
         let tuning = config.tier_tuning();
         let settings = TieringSettings {
             task_interval: tuning.task_interval,
@@ -66,7 +65,7 @@ impl ShardHost {
         };
         let host = Self {
             link,
-            partitions: shard.partitions().clone(),
+            partitions: shard.replicas().clone(),
             commits: RefCell::default(),
             commit_added: Notify::new(),
         };
@@ -94,22 +93,11 @@ impl ShardHost {
 }
 
 impl Host for ShardHost {
+    type Runtime = RealRuntime;
     type Store = Bucket;
 
     fn store(&self) -> &Bucket {
         &self.link.bucket
-    }
-
-    fn now(&self) -> Duration {
-        monotonic_now()
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        executor::spawn_local(task).detach();
-    }
-
-    async fn sleep(&self, duration: Duration) {
-        executor::sleep(duration).await;
     }
 
     fn wake_fetches(&self, key: PartitionKey) {
@@ -118,20 +106,12 @@ impl Host for ShardHost {
 }
 
 impl TierHost for ShardHost {
-    fn timestamp(&self) -> TimestampMs {
-        TimestampMs::now()
-    }
-
     fn own_id(&self) -> Option<ReplicaId> {
         self.partitions.own_id()
     }
 
     fn next_serial(&self) -> u64 {
         self.link.bucket.next_serial()
-    }
-
-    async fn pause(&self) {
-        executor::yield_to_ring().await;
     }
 
     async fn commit(&self, commit: TierCommit) -> Result<(), String> {
@@ -170,31 +150,14 @@ impl TierHost for ShardHost {
 
 /// Runs until the task is dropped.
 pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost>>) {
-    let poll = async {
-        let partitions = shard.partitions();
-        loop {
-            let keys = partitions.tiered_keys();
-            if keys.is_empty() && tiering.cache.used_bytes() == 0 {
-                partitions.tiered_key_added().await;
-                continue;
-            }
-            for key in keys {
-                if let Some(partition) = partitions.get_tiered(key) {
-                    tiering.poll(&partition);
-                }
-                executor::yield_if_needed().await;
-            }
-            tiering.cache.trim();
-            executor::sleep(TICK).await;
-        }
-    };
+    let poll = shard.replicas().run_tiering(&tiering);
     let host = &tiering.host;
     zip(poll, zip(host.send_commits(), save_progress(&shard, host))).await;
 }
 
 /// Saves high watermarks and group offsets whenever they have changed.
 async fn save_progress(shard: &Shard, host: &ShardHost) {
-    let interval = shard.partitions().config().tier_tuning().catalog_interval;
+    let interval = shard.replicas().config().tier_tuning().catalog_interval;
     let mut saved = BTreeMap::new();
     loop {
         executor::sleep(interval).await;
@@ -221,10 +184,10 @@ async fn save_progress(shard: &Shard, host: &ShardHost) {
 
 /// By the key of its object.
 async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress)> {
-    let (cluster_id, node) = (image.cluster_id(), shard.partitions().config().node_id);
+    let (cluster_id, node) = (image.cluster_id(), shard.replicas().config().node_id);
     let (mut all, mut ends) = (Vec::new(), Progress::default());
-    for key in shard.partitions().tiered_keys() {
-        if let Some(partition) = shard.partitions().get_tiered(key) {
+    for key in shard.replicas().tiered_keys() {
+        if let Some(partition) = shard.replicas().get_tiered(key) {
             let known = (key.topic_id, key.partition, partition.high_watermark());
             ends.high_watermarks.push(known);
             let tier = image.tier(key).filter(|it| it.has_records());

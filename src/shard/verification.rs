@@ -9,8 +9,8 @@ use super::replication::messages::{PeerRequest, PeerResponse, Verdicts, Verify};
 use crate::base::{ProducerId, TopicPartition};
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::coordinator::transaction::{Reply, Request, TransactionError};
-use crate::partition::coordinators::markers::key_of;
-use crate::partition::coordinators::verification::{
+use crate::replica_manager::coordinators::markers::key_of;
+use crate::replica_manager::coordinators::verification::{
     check_coordinator_epoch, check_marker_epochs, coordinator_of,
 };
 
@@ -33,7 +33,7 @@ impl Shard {
                 .await;
             check_marker_epochs(coordinator, &epochs)?;
         }
-        if coordinator.leader == self.partitions().config().node_id {
+        if coordinator.leader == self.replicas().config().node_id {
             return self.add_partitions(request).await;
         }
         let request = PeerRequest::Verify(Verify {
@@ -100,7 +100,7 @@ impl PartitionCall for LastCoordinatorEpoch {
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<i32> {
         let epoch = |key| {
             shard
-                .partitions()
+                .replicas()
                 .get(key)
                 .map_or(Self::stopping(), |it| it.last_coordinator_epoch(self.0))
         };

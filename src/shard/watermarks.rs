@@ -33,7 +33,7 @@ impl PartitionCall for ReadWatermarks {
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<Self::Reply> {
         let range = |key| {
-            let partition = shard.partitions().get(key).ok()?;
+            let partition = shard.replicas().get(key).ok()?;
             Some(ReadableRange {
                 log_start: partition.earliest_offset(),
                 high_watermark: partition.confirmed_high_watermark()?,
@@ -66,7 +66,7 @@ async fn ask_leader(
     leader: NodeId,
     keys: Vec<PartitionKey>,
 ) -> Vec<(PartitionKey, ReadableRange)> {
-    let is_local = leader == shard.partitions().config().node_id;
+    let is_local = leader == shard.replicas().config().node_id;
     let mut found = Vec::with_capacity(keys.len());
     let ask = async {
         for keys in keys.chunks(PARTITIONS_PER_REQUEST) {

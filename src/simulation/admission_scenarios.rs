@@ -37,8 +37,9 @@ fn pipeline(world: &Rc<World>, node: i32, gap_ms: u64) -> Response {
 
 fn refuse_the_first_batch_for_lack_of_memory() {
     let script = Script::start(plan(3, 2, Never));
-    let admission = script.broker(NodeId(1)).unwrap().admission(script.key);
-    admission
+    let broker = script.broker(NodeId(1)).unwrap();
+    broker
+        .admission(script.key)
         .borrow_mut()
         .update(0, 0, script.clock.timestamp());
     // A tick between the batches makes room.
@@ -75,7 +76,7 @@ fn a_partition_stays_on_the_core_that_awaits_a_refused_batch() {
                 ..plan.clone()
             })
         })
-        .find(|script| script.broker(node).unwrap().cores().len() == 2)
+        .find(|script| script.broker(node).unwrap().shards().len() == 2)
         .unwrap();
     let (broker, key) = (script.broker(node).unwrap(), script.key);
     let moves = || {

@@ -1,44 +1,32 @@
 //! A broker's early batches and its cores' producer admission, driven as `broker` and `shard` drive them.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
 
-use super::broker::{Broker, Core};
+use super::broker::Broker;
 use super::records::Batch;
 use super::requests::{Acks, Request};
+use super::shard::Replicas;
 use super::world::{World, partition_in};
 use crate::base::limits::PRODUCER_STATE_BYTES;
 use crate::partition::PartitionError;
 use crate::partition::admission::Admission;
-use crate::partition::admission::early::EarlyBatches;
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::produce::TopicRef;
 use crate::storage::log_manager::PartitionKey;
 
-#[derive(Default)]
-pub struct Routing {
-    early_batches: EarlyBatches,
-    /// The owners of the partitions that have moved, whether or not they are open.
-    pub moved_to: RefCell<BTreeMap<PartitionKey, Core>>,
-}
-
 impl Broker {
     /// That of the partition's owner.
-    pub fn admission(&self, key: PartitionKey) -> Rc<RefCell<Admission>> {
-        match self.routing.moved_to.borrow().get(&key) {
-            Some(core) => Rc::clone(&core.admission),
-            None => (self.home_of(key).unwrap_or_else(|| self.cores().remove(0))).admission,
-        }
+    pub fn admission(&self, key: PartitionKey) -> &RefCell<Admission> {
+        self.owner(key).replicas.admission_cell()
     }
 
     /// Recounts a core's producers. Now and then they fill its budget until the next tick.
-    pub fn update_admission(&self, core: &Core) {
-        let (world, online) = (&self.world, core.logs.online());
+    pub fn update_admission(&self, replicas: &Replicas) {
+        let (world, online) = (&self.world, replicas.online());
         let count: usize = online.iter().map(|(_, it)| it.producer_count()).sum();
         let is_full = world.percent(world.plan.full_producer_state_percent);
         let budget_bytes = (count + if is_full { 0 } else { 1_000 }) * PRODUCER_STATE_BYTES;
-        let mut admission = core.admission.borrow_mut();
+        let mut admission = replicas.admission();
         if admission.take_refused_count() > 0 {
             world.trace.count(self.node, "producer state full");
         }
@@ -47,13 +35,13 @@ impl Broker {
 
     /// Takes a batch to its partition's owner, if this node has heard of the partition.
     pub async fn route_batch(&self, key: PartitionKey, batch: &[u8]) -> Result<(), PartitionError> {
-        let (early, topic) = (&self.routing.early_batches, TopicRef::Id(key.topic_id));
+        let (early, topic) = (&self.early_batches, TopicRef::Id(key.topic_id));
         let clock = &self.world.clock;
         if partition_in(&self.image(), key).is_none() {
             early.refuse(&topic, key.partition, batch, clock.timestamp());
             return Err(PartitionError::NotHere);
         }
-        self.calls.pass().await;
+        self.route(key).await;
         if let Some(first) = early.take(&topic, key, batch, clock.timestamp()) {
             self.world.trace.count(self.node, "early batch");
             let admission = self.admission(key);

@@ -11,8 +11,8 @@ use super::requests::{Acks, Request};
 use super::world::{CLIENTS, World};
 use crate::base::{NodeId, Offset};
 use crate::io::sim_disk::SimFile;
-use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::protocol::marker::TransactionResult;
+use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::storage::log_manager::PartitionKey;
 
 impl World {
@@ -97,7 +97,10 @@ impl World {
         let key = self.key_of(TRANSACTIONS_TOPIC);
         self.run_until("no transaction hangs", || {
             let leader = self.broker(self.partition(key).leader);
-            let hosted = leader.and_then(|it| it.coordinators.transactions.hosted(key));
+            let hosted = leader.and_then(|it| {
+                it.replica(key)
+                    .and_then(|_| it.owner(key).coordinators.transactions.hosted(key))
+            });
             hosted
                 .is_some_and(|it| it.is_active() && it.machine.borrow().open_transactions().0 == 0)
         });
@@ -143,7 +146,7 @@ impl World {
         for node in self.partition(key).replicas {
             let broker = self.broker(node).expect("all nodes run");
             let (replica, records) = self.block_on(node, async move {
-                let _placement = broker.placement_lock.acquire(1).await;
+                let _placement = broker.dirs().moves.turn.lock().await;
                 let replica = broker.replica(key).expect("it has converged");
                 let _segments = replica.keep_segments().await;
                 let mut records = broker.world.audit(node, &replica).await;
@@ -166,6 +169,10 @@ impl World {
                 continue;
             }
             let history = self.history(key);
+            assert!(
+                history.promised.is_empty(),
+                "an acknowledged record is lost"
+            );
             let is_open = replica
                 .active_producers()
                 .iter()

@@ -1,42 +1,39 @@
-//! One run of a broker's process: its cores' logs, their startup, and the images that give them their roles.
+//! One run of a broker's process: it starts and stops its cores, gives them images, and routes calls to them.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::{Arc, LazyLock};
 
-use futures_lite::future::yield_now;
-
-use super::admitting::Routing;
 use super::control::{Control, SESSION_TIMEOUT};
-use super::coordinators::Coordinators;
-use super::disks::{DISK_FAILURE, path_of};
 use super::fetching::Connections;
+use super::hooks::SimHooks;
 use super::invariants::Observed;
+use super::runtime::SimRuntime;
 use super::scheduler::Process;
-use super::tiering::SimHost;
+use super::shard::Shard;
 use super::waiting::WaitingConsumers;
-use super::world::{World, partition_in};
-use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ShardId, TopicId};
+use super::world::World;
+use crate::base::{NodeId, ShardId};
 use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::DirIndex;
+use crate::cluster::log_dirs::LogDirs;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
-use crate::io::disk::Disk;
-use crate::io::local::{Gate, Notify, Semaphore};
+use crate::config::{BrokerConfig, Overrides};
+use crate::io::local::{Notify, Semaphore, join_all};
+use crate::io::runtime::Runtime;
 use crate::io::sim_disk::SimDisk;
-use crate::partition::admission::Admission;
+use crate::observability::ShardMetrics;
+use crate::partition::Partition;
+use crate::partition::admission::early::EarlyBatches;
 use crate::partition::cut_off::Contacts;
-use crate::partition::producers::expiry::ReplayBound;
-use crate::partition::repair::{Repairs, folders_of};
-use crate::partition::replayed::Replayed;
 use crate::partition::replication::ReplicaId;
-use crate::partition::tiering::Tiering;
-use crate::partition::{Partition, PartitionSetup};
+use crate::replica_manager::core::Core;
+use crate::replica_manager::routes::Routes;
+use crate::replica_manager::startup::{DirReaders, StoreSetup};
+use crate::replica_manager::{ManagerParts, ReplicaManager, Store};
 use crate::storage::backlog::BacklogSetup;
-use crate::storage::log_manager::{
-    Found, LogManager, ManagedLog, ManagerSetup, PartitionKey, StartupReader,
-};
-use crate::storage::{CoreStorage, Log, lost};
+use crate::storage::log_manager::PartitionKey;
 
 pub const DATA_DIR: &str = "/data";
 /// Small, so that its files are reused within a run.
@@ -44,81 +41,74 @@ const COMMIT_LOG_BYTES: u64 = 96 << 10;
 
 pub type Replica = Rc<Partition<SimDisk>>;
 
-impl ManagedLog<SimDisk> for Replica {
-    type Derived = Replayed;
-
-    fn log(&self) -> &Log<SimDisk, Replayed> {
-        Partition::log(self)
-    }
-}
-
 pub struct Broker {
     pub world: Rc<World>,
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub process: Rc<Process>,
     pub disks: Vec<SimDisk>,
-    /// The second one.
-    pub has_failed_disk: Cell<bool>,
-    pub disk_move_turn: Semaphore,
+    pub config: Arc<BrokerConfig>,
+    pub dirs: OnceCell<Arc<LogDirs>>,
+    /// Whether the second disk was absent at startup.
+    pub lacks_disk: bool,
     pub control: Control,
-    pub coordinators: Coordinators,
     pub connections: Connections,
-    pub routing: Routing,
+    pub early_batches: EarlyBatches,
     pub waiting: RefCell<WaitingConsumers>,
-    pub tiering: OnceCell<Rc<Tiering<SimHost>>>,
+    pub tier_serial: Cell<u64>,
     pub follower_contacts: RefCell<Contacts>,
-    pub cores: RefCell<Vec<Core>>,
-    pub hosted: RefCell<BTreeMap<PartitionKey, Hosted>>,
-    /// A replica that returns is opened there.
-    pub dropped_by: RefCell<BTreeMap<PartitionKey, Core>>,
-    pub lost: RefCell<Vec<PartitionKey>>,
-    /// The last one that all replicas have followed.
-    image: RefCell<MetadataImage>,
+    shards: OnceCell<Vec<Rc<Shard>>>,
+    /// From the end of the recovery to the shutdown.
+    pub is_serving: Cell<bool>,
+    pub observed: RefCell<BTreeMap<PartitionKey, Observed>>,
+    /// The replicas that a reassignment has taken away in this run.
+    pub unassigned: RefCell<BTreeSet<PartitionKey>>,
     pub image_changed: Notify,
-    /// Held while an image is applied and while a replica moves.
-    pub placement_lock: Semaphore,
-    /// Closed while a replica moves.
-    pub calls: Gate,
+    /// Held while an image goes to the cores.
+    pub publishing_lock: Semaphore,
     pub is_disk_stalled: Cell<bool>,
     pub is_stopping: Cell<bool>,
-    pub has_exited: Cell<bool>,
 }
 
-#[derive(Clone)]
-pub struct Core {
-    pub dir: DirIndex,
-    /// Among the cores of its disk.
-    pub position: ShardId,
-    pub storage: Rc<CoreStorage<SimDisk>>,
-    pub logs: Rc<LogManager<SimDisk, Replica>>,
-    pub repairs: Rc<Repairs<SimDisk>>,
-    pub admission: Rc<RefCell<Admission>>,
-}
+fn config_of(world: &World, node: NodeId) -> BrokerConfig {
+    static DEFAULTS: LazyLock<BrokerConfig> = LazyLock::new(|| {
+        let file = "node.id=1\nlisteners=PLAINTEXT://localhost:1,CONTROLLER://localhost:2\n\
+            controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:3";
+        let files = [(Path::new("simulated.properties"), file)];
+        BrokerConfig::from_texts(&files, Overrides::default())
+            .unwrap()
+            .0
+    });
+    let interval_ms = || 300 + world.below(1_000);
 
-/// An open replica.
-pub struct Hosted {
-    pub replica: Replica,
-    pub core: Core,
-    pub observed: Cell<Option<Observed>>,
-}
-
-pub fn placement(topic: TopicId, _: PartitionIndex, core_count: u16) -> ShardId {
-    ShardId(topic.0.as_u128() as u16 % core_count)
-}
-
-impl World {
-    pub fn topic_name(&self, key: PartitionKey) -> String {
-        self.image()
-            .topic_by_id(key.topic_id)
-            .expect("no topic is deleted")
-            .name
-            .to_string()
+    let numbers = [
+        ("node.id", node.0 as u64),
+        ("replica.lag.time.max.ms", world.plan.replica_lag_ms_max),
+        (
+            "replica.high.watermark.checkpoint.interval.ms",
+            interval_ms(),
+        ),
+        ("log.retention.check.interval.ms", interval_ms()),
+        ("log.cleaner.backoff.ms", interval_ms()),
+        ("log.cleaner.dedupe.buffer.size", 8_192),
+        (
+            "ringmain.scrub.bytes.per.second",
+            u64::from(world.plan.scrubs) << 20,
+        ),
+        ("ringmain.scrub.interval.ms", 3_000),
+    ];
+    let mut entries = BTreeMap::from(numbers.map(|(key, it)| (key.to_owned(), it.to_string())));
+    if world.plan.has_rack_selector {
+        let class = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+        entries.insert("replica.selector.class".to_owned(), class.to_owned());
     }
-
-    pub fn folder(&self, key: PartitionKey) -> String {
-        format!("{}-{}", self.topic_name(key), key.partition)
-    }
+    let mut config = DEFAULTS.clone();
+    config.node_id = node;
+    config.settings.static_entries.extend(entries);
+    let mut config = config.with_dynamic([].into(), [].into()).unwrap();
+    config.commit_log_bytes = COMMIT_LOG_BYTES;
+    config.checkpoint_interval_ms = world.pick(&[1_000, 3_000, 6_000]);
+    config
 }
 
 impl Broker {
@@ -126,42 +116,38 @@ impl Broker {
         let disks = world.machine(node).disks.borrow().clone();
         disks.iter().for_each(SimDisk::hold_flushes);
         let incarnation = Incarnation(world.next_seed());
-        let broker = Rc::new_cyclic(|broker| Self {
+        let broker = Rc::new(Self {
             world: Rc::clone(world),
             node,
             incarnation,
             process: Process::new(&world.clock, node, world.next_seed()),
             disks,
-            has_failed_disk: world.machine(node).is_second_disk_unmounted.clone(),
-            disk_move_turn: Semaphore::new(1),
+            config: Arc::new(config_of(world, node)),
+            dirs: OnceCell::new(),
+            lacks_disk: world.machine(node).is_second_disk_unmounted.get(),
             control: Control::open(world, node, incarnation),
-            coordinators: Coordinators::new(broker),
             connections: Connections::default(),
-            routing: Routing::default(),
+            early_batches: EarlyBatches::default(),
             waiting: RefCell::default(),
-            tiering: OnceCell::new(),
+            tier_serial: Cell::new(0),
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
-            cores: RefCell::default(),
-            hosted: RefCell::default(),
-            dropped_by: RefCell::default(),
-            lost: RefCell::default(),
-            image: RefCell::new(MetadataImage::empty("")),
+            shards: OnceCell::new(),
+            is_serving: Cell::new(false),
+            observed: RefCell::default(),
+            unassigned: RefCell::default(),
             image_changed: Notify::new(),
-            placement_lock: Semaphore::new(1),
-            calls: Gate::opened(),
+            publishing_lock: Semaphore::new(1),
             is_disk_stalled: Cell::new(false),
             is_stopping: Cell::new(false),
-            has_exited: Cell::new(false),
         });
+        broker.process.broker.replace(Rc::downgrade(&broker));
         broker.start_control();
         broker
     }
 
     pub fn kill(&self) {
         self.process.kill();
-        for core in self.cores.take() {
-            core.storage.drop_commit_log();
-        }
+        self.stores().for_each(|it| it.storage.drop_commit_log());
     }
 
     pub fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
@@ -183,270 +169,121 @@ impl Broker {
     }
 
     /// Opens the replicas of the saved image, on any number of cores.
-    pub async fn recover(self: &Rc<Self>, image: &MetadataImage) {
-        let world = &self.world;
-        if self.has_failed_disk.get() {
-            world.trace.count(self.node, "unmounted disk");
-        }
-        for dir in self.online_dirs() {
-            self.disk(dir).create_dir_all(path_of(dir)).await.unwrap();
-            self.disk(dir).sync_dir(Path::new("/")).await.unwrap();
-        }
-        if world.plan.disk_count > 1 {
-            let is_gone = |key| image.is_assigned_elsewhere(key, self.node);
-            let replica_dirs = &world.machine(self.node).replica_dirs;
-            (replica_dirs.borrow_mut()).remap(|key, dir| (!is_gone(key)).then_some(dir));
-            self.settle_moves().await;
-        }
-        self.sweep_unassigned(image).await;
-        self.place_new(&MetadataImage::empty(""), image);
-        for dir in self.online_dirs() {
-            self.recover_dir(dir, image).await;
-        }
-        for core in self.cores() {
-            core.logs.save_first_checkpoint().await.unwrap();
-        }
-        for core in self.cores() {
-            core.logs.start_commit_log().await.unwrap();
-        }
+    pub async fn recover(self: &Rc<Self>, image: &Arc<MetadataImage>) {
+        let (world, deleted) = (&self.world, &self.control.deleted_topics);
+        let dirs = self.dirs.get_or_init(|| self.prepare_dirs(image, deleted));
+        let (readers, compaction) = (DirReaders::new(Arc::clone(dirs)), Arc::default());
+        let recover = async |shard: ShardId| {
+            let metrics = Arc::new(ShardMetrics::new(shard.0, 0));
+            let parts = ManagerParts {
+                shard,
+                dirs: Arc::clone(dirs),
+                routes: Rc::new(Routes::new(dirs.shard_count())),
+                metrics: Arc::clone(&metrics),
+                hooks: Rc::new(SimHooks),
+                incarnation: Some(self.incarnation),
+            };
+            let mut setup = StoreSetup {
+                shard,
+                config: Arc::clone(&self.config),
+                image: Arc::clone(image),
+                core_config: self.config.of_core(0),
+                budgets: self.config.internal_budgets(1),
+                open_segments_max: 8,
+                backlog: |_, _, _, _| BacklogSetup::SIMULATED,
+                compaction_share: Arc::clone(&compaction),
+            };
+            setup.core_config.tail_cache_bytes = world.pick(&[1_000, 100_000]);
+            setup.core_config.direct_bytes = world.pick(&[400, 9_000]);
+            // The small one has pages of two entries, and saves entries early.
+            setup.budgets.index_cache = setup.core_config.tail_cache_bytes;
+            match ReplicaManager::recover(parts, readers.clone(), setup, deleted).await {
+                Ok(replicas) => Shard::new(self, replicas, metrics),
+                Err(reason) => SimRuntime::exit(&reason),
+            }
+        };
+        let shards = join_all((0..dirs.shard_count()).map(|it| recover(ShardId(it)))).await;
+        let all = self
+            .shards
+            .get_or_init(|| shards)
+            .iter()
+            .map(|it| &it.replicas);
+        let saved = join_all(all.clone().map(|it| it.save_first_checkpoint())).await;
+        let started = join_all(all.clone().map(|it| it.start_commit_log())).await;
+        saved.into_iter().chain(started).for_each(Result::unwrap);
         // Recovery reads through extents too, but no consumer has those.
         self.disks.iter().for_each(SimDisk::forget_fetches);
-        for replica in self.replicas() {
-            if !world.has_damaged_segment(self.node, replica.key()) {
+        for (key, replica) in all.flat_map(|it| it.online()) {
+            // Recovery does not notice the absence of an old segment that has no index.
+            if !world.has_damaged_segment(self.node, key)
+                && !world.machine(self.node).lacks_file.get()
+            {
                 world.audit(self.node, &replica).await;
             }
         }
-        self.apply(image).await;
-        self.start_coordinators();
-        self.start_upkeep();
-    }
-
-    async fn recover_dir(self: &Rc<Self>, dir: DirIndex, image: &MetadataImage) {
-        let (world, disk, data_dir) = (&self.world, self.disk(dir), path_of(dir));
-        let is_here = |key| world.dir_of(self.node, key) == dir;
-        let shard_count = world.pick(&[1, 1, 2]);
-        let reader = StartupReader::new(data_dir, shard_count, placement);
-        for shard in (0..shard_count).map(ShardId) {
-            let mut replicas = folders_of(image, self.node);
-            replicas.retain(|(key, _)| is_here(*key));
-            let mut found = reader.read(disk, shard, Some(replicas)).await.unwrap();
-            let tail_bytes = world.pick(&[1_000, 100_000]);
-            let storage = CoreStorage::new(
-                disk.clone(),
-                Rc::clone(&self.process.spawner),
-                tail_bytes,
-                // The small one has pages of two entries, and saves entries early.
-                tail_bytes,
-                8,
-            );
-            storage.backlog.attach(reader.backlog());
-            storage.set_direct_bytes_min(world.pick(&[400, 9_000]));
-            let setup = ManagerSetup {
-                data_dir: data_dir.to_owned(),
-                shard,
-                shard_count,
-                placement,
-                generation: found.generation() + 1,
-                commit_log_bytes: COMMIT_LOG_BYTES,
-                reserve_bytes: 1,
-                backlog: BacklogSetup::SIMULATED,
-                yield_point: || Box::pin(yield_now()),
-            };
-            let logs = LogManager::new(Rc::clone(&storage), setup);
-            let core = Core {
-                dir,
-                position: shard,
-                admission: Rc::default(),
-                repairs: Rc::new(Repairs::new(self.node, Rc::clone(&logs))),
-                logs,
-                storage,
-            };
-            self.cores.borrow_mut().push(core.clone());
-            for key in self.unopened(image) {
-                if is_here(key) && placement(key.topic_id, key.partition, shard_count) == shard {
-                    self.open(&core, key, &mut found).await;
-                }
-            }
-            (found.logged.partitions).retain(|&(topic_id, partition), _| {
-                is_here(PartitionKey {
-                    topic_id,
-                    partition,
-                })
-            });
-            core.logs.finish_recovery(found).await.unwrap();
+        self.is_serving.set(true);
+        for shard in self.shards() {
+            shard.start(self, Arc::clone(&compaction));
         }
     }
 
-    pub async fn apply(self: &Rc<Self>, image: &MetadataImage) {
-        let _lock = self.placement_lock.acquire(1).await;
-        self.apply_locked(image).await;
-    }
-
-    pub async fn apply_locked(self: &Rc<Self>, image: &MetadataImage) {
-        self.place_new(&self.image(), image);
-        self.drop_unassigned(image).await;
-        for key in self.unopened(image) {
-            let former = self.dropped_by.borrow_mut().remove(&key);
-            let core = former
-                .inspect(|_| self.world.trace.count(self.node, "replica returned"))
-                .or_else(|| self.home_of(key));
-            if let Some(core) = core {
-                self.open(&core, key, &mut Found::default()).await;
-            }
+    /// The caller holds the `publishing_lock`.
+    pub async fn publish(&self, image: &Arc<MetadataImage>) {
+        let (former, dirs) = (self.image(), self.dirs());
+        if let Err(error) = dirs.place_new(&former, image, &self.config) {
+            SimRuntime::exit(&format!("cannot write metadata/replica-dirs ({error})"));
         }
-        if image
-            .registration(self.node)
-            .is_some_and(|it| it.incarnation == self.incarnation)
-        {
-            for key in self.lost.take() {
-                let (disk, folder) = self.world.locate(self.node, key);
-                lost::clear(&disk, &folder).await.unwrap();
-            }
+        let (opened, others) = flume::bounded(0);
+        let follow = |shard: &Rc<Shard>| {
+            let (shard, image) = (Rc::clone(shard), Arc::clone(image));
+            let (opened, others) = (opened.clone(), others.clone());
+            SimRuntime::spawn(async move {
+                shard.delay().await;
+                shard.follow_image(image, opened, others).await;
+            })
+        };
+        let tasks: Vec<_> = self.shards().iter().map(follow).collect();
+        drop(opened);
+        join_all(tasks.into_iter()).await;
+        let deleted: Vec<_> = former.topics_gone_in(image).map(|it| it.id).collect();
+        if !deleted.is_empty() {
+            let _ = dirs.forget(&deleted);
         }
-        for replica in self.replicas() {
-            self.follow(&replica, image).await;
-            // The next image may end a leadership before this task waits.
-            self.world.observe(self);
-        }
-        self.image.replace(image.clone());
-        self.host_coordinators();
-        self.image_changed.notify_all();
     }
 
     pub async fn close(&self, epoch: Option<BrokerEpoch>) {
-        let _lock = self.placement_lock.acquire(1).await;
-        self.coordinators.groups.stop();
-        self.coordinators.transactions.stop();
+        let _moves = self.dirs().moves.turn.lock().await;
+        for shard in self.shards() {
+            shard.background.take();
+            shard.coordinators.groups.stop();
+            shard.coordinators.transactions.stop();
+        }
+        let _images = join_all(self.shards().iter().map(|it| it.replicas.settle())).await;
+        self.world.observe(self);
+        let replicas = self.replicas();
+        self.is_serving.set(false);
         // As on a shard, a truncation in progress is not cut short.
-        let mut edits = Vec::new();
-        for hosted in self.hosted.take().into_values() {
-            edits.push(hosted.replica.lock_edits().await);
+        let _edits = join_all(replicas.iter().map(|it| it.lock_edits())).await;
+        for closed in join_all(self.shards().iter().map(|it| it.replicas.close_all())).await {
+            assert!(closed.unwrap(), "logs did not close");
         }
-        for core in self.cores() {
-            let unclosed = core.logs.close().await.unwrap();
-            assert!(unclosed.is_empty(), "logs did not close: {unclosed:?}");
-        }
-        // Keeps the lock from an image that would open the logs again.
-        self.has_exited.set(true);
-        self.record_clean_stop(epoch.filter(|_| !self.has_failed_disk.get()));
+        self.process.has_exited.set(true);
+        self.record_clean_stop(epoch.filter(|_| !self.has_failed_disk()));
+        // Keeps the locks from an image that would open the logs again.
         std::future::pending().await
     }
 
-    fn unopened(&self, image: &MetadataImage) -> Vec<PartitionKey> {
-        let mut keys = self.world.keys();
-        keys.retain(|key| {
-            partition_in(image, *key).is_some_and(|it| it.replicas.contains(&self.node))
-        });
-        keys.retain(|key| {
-            self.cores
-                .borrow()
-                .iter()
-                .all(|core| core.logs.get(*key).is_none())
-        });
-        keys
-    }
-
-    pub async fn open(self: &Rc<Self>, core: &Core, key: PartitionKey, found: &mut Found) {
-        let (this, owner) = (Rc::clone(self), core.clone());
-        let open = async move |checkpoint, logged| {
-            let mut setup = PartitionSetup {
-                checkpoint,
-                logged,
-                ..this.setup(&owner, key, 0)
-            };
-            setup.identity = owner.logs.prepare_assigned(key, &setup.dir).await.unwrap();
-            if lost::detect(
-                &owner.storage,
-                &setup.dir,
-                key,
-                setup.checkpoint.as_ref(),
-                &setup.logged,
-            )
-            .await
-            .unwrap()
-            {
-                this.lost.borrow_mut().push(key);
-            }
-            let was_mirror = this.world.image().links().was_mirror(key);
-            let opened =
-                Partition::open_linked(&owner.storage, setup, ReplayBound::None, was_mirror)
-                    .await
-                    .map(Rc::new);
-            match &opened {
-                Ok(replica) => {
-                    if let Some(saved) = this
-                        .world
-                        .machine(this.node)
-                        .high_watermarks
-                        .borrow()
-                        .get(&key)
-                    {
-                        replica.restore_high_watermark(*saved);
-                    }
-                    this.host(&owner, replica);
-                }
-                Err(reason) => this.world.check_offline(this.node, key, reason),
-            }
-            opened
-        };
-        core.logs
-            .open_all([(key, self.world.folder(key), open)].into_iter(), found)
-            .await;
-    }
-
-    pub fn host(&self, core: &Core, replica: &Replica) {
-        let hosted = Hosted {
-            replica: Rc::clone(replica),
-            core: core.clone(),
-            observed: Cell::new(None),
-        };
-        self.hosted.borrow_mut().insert(replica.key(), hosted);
-    }
-
-    pub fn setup(&self, core: &Core, key: PartitionKey, moves: u16) -> PartitionSetup {
-        let world = &self.world;
-        PartitionSetup {
-            dir: path_of(core.dir).join(world.folder(key)),
-            identity: core.logs.identity(key, moves),
-            node: self.node,
-            leader_epoch: LeaderEpoch::UNKNOWN,
-            config: world.plan.config_of(&world.topic_name(key)),
-            checkpoint: None,
-            logged: Vec::new(),
-            on_commit: Box::new(|| ()),
-            on_failed: Box::new(|reason| assert_eq!(reason, DISK_FAILURE, "a log failed")),
-            now: world.clock.timestamp(),
-        }
-    }
-
     pub fn report(&self) -> ReplicaReport {
-        let leaderless = self
-            .replicas()
-            .into_iter()
-            .filter(|it| it.leader().is_none() && it.leader_epoch().0 >= 0);
-        let mut report = ReplicaReport {
-            lost: self.lost.borrow().clone(),
-            log_ends: leaderless
-                .map(|it| (it.key(), it.leader_epoch(), it.end()))
-                .collect(),
-            ..ReplicaReport::default()
-        };
-        report.offline.extend(self.failed_replicas(&self.image()));
-        let cores = self.cores();
-        for core in &cores {
-            core.repairs.report(&mut report, self.world.clock.now());
-        }
-        if self.world.plan.disk_count > 1 {
-            let unwritable = cores.iter().flat_map(|it| it.repairs.unwritable());
-            report.unwritable.extend(unwritable);
-            report.is_disk_full &= cores.iter().all(|it| it.repairs.is_disk_full());
+        let mut report = ReplicaReport::default();
+        for shard in self.shards() {
+            report.merge(shard.replicas.report());
         }
         report
     }
 
-    /// `None` until the replicas have seen this process's registration.
+    /// `None` until all cores have seen this process's registration.
     pub fn own_id(&self) -> Option<ReplicaId> {
-        let image = self.image.borrow();
+        let image = self.image();
         let registration = image
             .registration(self.node)
             .filter(|it| it.incarnation == self.incarnation)?;
@@ -456,36 +293,72 @@ impl Broker {
         })
     }
 
+    /// The last one that all cores have followed.
     pub fn image(&self) -> MetadataImage {
-        self.image.borrow().clone()
+        let images = self.shards().iter().map(|it| it.image());
+        let oldest = images.min_by_key(|it| it.version());
+        oldest.map_or_else(|| MetadataImage::empty(""), Arc::unwrap_or_clone)
     }
 
-    pub fn cores(&self) -> Vec<Core> {
-        self.cores.borrow().clone()
+    /// Empty until the logs are open.
+    pub fn shards(&self) -> &[Rc<Shard>] {
+        self.shards.get().map_or(&[], Vec::as_slice)
     }
 
-    pub fn core_of(&self, key: PartitionKey) -> Option<Core> {
-        self.hosted.borrow().get(&key).map(|it| it.core.clone())
+    pub fn shard(&self, id: ShardId) -> &Rc<Shard> {
+        &self.shards()[usize::from(id.0)]
+    }
+
+    pub fn stores(&self) -> impl Iterator<Item = &Rc<Store<SimRuntime>>> {
+        self.shards().iter().flat_map(|it| it.replicas.stores())
+    }
+
+    /// The core that has the replica, or else responds for it.
+    pub fn owner(&self, key: PartitionKey) -> &Rc<Shard> {
+        let found = (self.shards().iter()).find(|it| it.replicas.store_with(key).is_some());
+        found.unwrap_or_else(|| self.shard(self.shards()[0].replicas.routes().owner_of(key)))
     }
 
     pub fn replica(&self, key: PartitionKey) -> Option<Replica> {
-        self.hosted
-            .borrow()
-            .get(&key)
-            .map(|it| Rc::clone(&it.replica))
+        self.is_serving
+            .get()
+            .then(|| self.owner(key).replicas.get(key).ok())?
     }
 
-    /// For a call from outside, which waits for a move to end.
+    /// For a call that arrives on any core. It waits for a move to end.
     pub async fn route(&self, key: PartitionKey) -> Option<Replica> {
-        self.calls.pass().await;
-        self.replica(key)
+        let routes = self.any_shard()?.replicas.routes();
+        routes.send(|moving| moving == key).await;
+        let replica = self.shard(routes.owner_of(key)).replicas.get(key).ok();
+        replica.filter(|_| self.is_serving.get())
+    }
+
+    pub fn any_shard(&self) -> Option<&Rc<Shard>> {
+        let shards = self.is_serving.get().then(|| self.shards())?;
+        shards.get(self.world.below(shards.len() as u64) as usize)
     }
 
     pub fn replicas(&self) -> Vec<Replica> {
-        self.hosted
-            .borrow()
-            .values()
-            .map(|it| Rc::clone(&it.replica))
+        let stores = self.stores().filter(|_| self.is_serving.get());
+        stores
+            .flat_map(|it| it.logs.online())
+            .map(|it| it.1)
             .collect()
+    }
+
+    pub fn update_cut_off(&self, replica: &Replica) {
+        let owner = self.owner(replica.key());
+        let is_cut_off = self.follower_contacts.borrow().is_cut_off(
+            self.control.quorum_contact(),
+            &owner.image(),
+            (replica.key(), self.node),
+            self.world.clock.now(),
+        );
+        if replica.set_cut_off(is_cut_off) {
+            owner.coordinators.has_cut_off_changed.set(true);
+            if is_cut_off {
+                self.world.trace.count(self.node, "leader cut off");
+            }
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The load: producers of each kind, consumers and DeleteRecords.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use futures_lite::future::zip;
@@ -70,23 +71,28 @@ impl Load {
 
     pub fn start(world: &Rc<World>) -> Rc<Self> {
         let load = Self::new(world);
-        for key in world.data_keys() {
-            world
-                .clients
-                .spawn(Rc::clone(&load).produce_idempotently(key));
-            world
-                .clients
-                .spawn(Rc::clone(&load).produce_without_retries(key));
-            world.clients.spawn(Rc::clone(&load).consume(key));
-            world
-                .clients
-                .spawn(Rc::clone(&load).consume_from_any_replica(key));
-        }
+        world.clients.spawn(Rc::clone(&load).follow_topics());
         if world.plan.has_coordinators() {
             load.start_transactional_producers();
             load.start_members();
         }
         load
+    }
+
+    /// Each partition has its clients until it is deleted.
+    async fn follow_topics(self: Rc<Self>) {
+        let (clients, mut known) = (&self.world.clients, BTreeSet::new());
+        while !self.is_stopping.get() {
+            for key in self.world.data_keys() {
+                if known.insert(key) {
+                    clients.spawn(Rc::clone(&self).produce_idempotently(key));
+                    clients.spawn(Rc::clone(&self).produce_without_retries(key));
+                    clients.spawn(Rc::clone(&self).consume(key));
+                    clients.spawn(Rc::clone(&self).consume_from_any_replica(key));
+                }
+            }
+            clients.sleep(100).await;
+        }
     }
 
     pub fn finish(self: Rc<Self>) {
@@ -106,7 +112,7 @@ impl Load {
     }
 
     async fn produce_without_retries(self: Rc<Self>, key: PartitionKey) {
-        while self.pause(2_000).await {
+        while self.pause(2_000).await && self.world.exists(key) {
             let _ = self
                 .world
                 .call_leader(
@@ -120,7 +126,7 @@ impl Load {
     async fn produce_idempotently(self: Rc<Self>, key: PartitionKey) {
         let world = &self.world;
         let (mut producer, mut sequence) = (world.ledger.new_producer(), 0);
-        while self.pause(1_500).await {
+        while self.pause(1_500).await && self.world.exists(key) {
             let is_new = sequence == 0;
             let mut next = || self.next_batch(producer, &mut sequence, None);
             let is_delivered = if is_new {
@@ -175,7 +181,7 @@ impl Load {
     /// A consumer may come to a follower in any state, since it keeps its preferred replica for minutes.
     async fn consume_from_any_replica(self: Rc<Self>, key: PartitionKey) {
         let (world, mut position) = (&self.world, Offset::ZERO);
-        while self.pause(600).await {
+        while self.pause(600).await && self.world.exists(key) {
             let node = world.pick(&world.partition(key).replicas);
             let from = position.plus(-world.pick(&[0, 0, 5, 50]));
             position = world
@@ -188,7 +194,7 @@ impl Load {
     /// Reads on, goes back now and then, and deletes some of what it has read.
     async fn consume(self: Rc<Self>, key: PartitionKey) {
         let (world, mut position) = (&self.world, Offset::ZERO);
-        while self.pause(1_000).await {
+        while self.pause(1_000).await && self.world.exists(key) {
             position = world
                 .call_leader(key, Request::Consume(position))
                 .await

@@ -1,18 +1,18 @@
 //! A broker's control plane, driven as `node` drives it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::broker::{Broker, DATA_DIR};
 use super::network::Message;
-use super::plan::Cleanup;
 use super::world::World;
 use crate::base::{NodeId, TopicId};
 use crate::cluster::control::Request;
-use crate::cluster::controller::{NewTopic, ReplicaAssignment};
 use crate::cluster::plane::{
     Action, BrokerIdentity, ControlPlane, Event, PlaneSettings, TICK_INTERVAL,
 };
@@ -20,9 +20,8 @@ use crate::cluster::quorum::{Quorum, QuorumRequest, QuorumSettings};
 use crate::cluster::reports::{BrokerEpoch, Incarnation, QuorumContact};
 use crate::cluster::store::sim::SimFiles;
 use crate::cluster::store::{MetadataFiles, SnapshotPolicy};
-use crate::cluster::{Command, ControllerContext, Defaults};
+use crate::cluster::{ControllerContext, Defaults};
 use crate::config::cluster::{ClusterConfig, ControllerListener};
-use crate::config::tier::ENABLE;
 use crate::config::{BrokerConfig, Endpoint, Overrides};
 use crate::io::local::Gate;
 
@@ -34,6 +33,8 @@ pub struct Control {
     /// Closed while the replicas get no new image.
     pub publishing: Gate,
     pub is_ready: Cell<bool>,
+    /// As of the stored metadata.
+    pub deleted_topics: BTreeSet<TopicId>,
     observed_version: Cell<i64>,
 }
 
@@ -92,11 +93,16 @@ impl Control {
         ]
         .map(|(name, value)| (name.to_owned(), value))
         .into();
-        let mut topic_ids = (100..).map(|number| TopicId(uuid::Uuid::from_u128(number)));
+        let (deleted_topics, last_id) = (quorum.deleted_topics(), Arc::clone(&world.last_topic_id));
         let context = ControllerContext {
             defaults: Defaults::default(),
             features: &[],
-            new_topic_id: Box::new(move || topic_ids.next().unwrap()),
+            new_topic_id: Box::new(move || {
+                TopicId(uuid::Uuid::from_u64_pair(
+                    0,
+                    last_id.fetch_add(1, Relaxed) + 1,
+                ))
+            }),
             validate_topic_configs: Box::new(|_| Ok(())),
             validate_broker_configs: Box::new(|_| Ok(())),
         };
@@ -115,6 +121,7 @@ impl Control {
             plane: RefCell::new(plane),
             publishing: Gate::opened(),
             is_ready: Cell::new(false),
+            deleted_topics,
             observed_version: Cell::new(0),
         }
     }
@@ -168,6 +175,14 @@ impl Broker {
             loop {
                 this.process.sleep(HEARTBEAT_MS).await;
                 this.handle(Event::ShardsAlive(this.report()));
+                if this.dirs().has_unplaced()
+                    && let Some(lock) = this.publishing_lock.try_acquire(1)
+                {
+                    this.spawn(async |this| {
+                        this.publish(&Arc::new(this.image())).await;
+                        drop(lock);
+                    });
+                }
             }
         });
     }
@@ -203,7 +218,8 @@ impl Broker {
                     {
                         this.world.trace.count(this.node, "skipped image");
                     }
-                    this.apply(&image).await;
+                    let _lock = this.publishing_lock.acquire(1).await;
+                    this.publish(&image).await;
                     this.handle(Event::Published);
                 }),
                 Action::Ready => self.control.is_ready.set(true),
@@ -214,7 +230,7 @@ impl Broker {
                         "node {} ends: {message}",
                         self.node
                     );
-                    self.has_exited.set(true);
+                    self.process.has_exited.set(true);
                 }
             }
         }
@@ -252,32 +268,5 @@ impl Broker {
     pub fn record_clean_stop(&self, epoch: Option<BrokerEpoch>) {
         self.world.trace.count(self.node, "controlled shutdown");
         self.world.machine(self.node).clean_stop.set(epoch);
-    }
-
-    pub fn create_topics(self: &Rc<Self>) {
-        if let [topic] = &self.world.plan.topics[..]
-            && topic.name == super::mirroring::MIRROR
-        {
-            return self.create_mirror(topic.replicas.len());
-        }
-        let topics = self.world.plan.topics.iter().map(|topic| NewTopic {
-            assignments: vec![ReplicaAssignment {
-                partition: 0,
-                replicas: topic.replicas.clone(),
-            }],
-            configs: Vec::from_iter(
-                (self.world.plan.is_tiered && topic.cleanup != Cleanup::Internal)
-                    .then(|| (ENABLE.to_owned(), Some("true".to_owned()))),
-            ),
-            ..NewTopic::with_defaults(&topic.name)
-        });
-        let command = Command::CreateTopics {
-            topics: topics.collect(),
-            validate_only: false,
-        };
-        self.handle(Event::Request(Request::Command(
-            command,
-            flume::bounded(1).0,
-        )));
     }
 }

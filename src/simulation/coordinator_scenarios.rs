@@ -13,10 +13,10 @@ use super::world::{CLIENTS, Cluster, Stop};
 use crate::base::NodeId;
 use crate::coordinator::transaction::messages::EndTransaction;
 use crate::coordinator::transaction::{self, Request};
-use crate::partition::coordinators::groups::OFFSETS_TOPIC;
-use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::partition::flaws::Flaw;
 use crate::protocol::marker::TransactionResult::Commit;
+use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 
 const SEEDS_MAX: u64 = 100;
 

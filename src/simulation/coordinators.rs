@@ -1,42 +1,37 @@
-//! A broker's group and transaction coordinators: their clock and I/O, and the requests that reach them.
+//! A core's group and transaction coordinators, and the requests that reach them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
-
-use bytes::Bytes;
-use futures_lite::future::yield_now;
 
 use super::broker::Broker;
 use super::network::Message;
-use super::records::decode;
 use super::requests::Request;
+use super::runtime::running_broker;
+use super::shard::{Replicas, Shard};
 use super::world::World;
-use crate::base::{LeaderEpoch, NodeId, Offset, ShardId, TimestampMs, TopicPartition};
+use crate::base::{LeaderEpoch, NodeId, ShardId, TopicPartition};
 use crate::cluster::MetadataImage;
-use crate::cluster::reports::BrokerEpoch;
 use crate::config::{BrokerConfig, Overrides};
 use crate::coordinator::messages::CommitRequest;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::coordinator::transaction::{self, TransactionError};
 use crate::coordinator::{self as group, Caller, GroupError, MemoryBudget};
-use crate::io::disk::LocalTask;
 use crate::io::local::{OneshotSender, oneshot};
 use crate::observability::ShardMetrics;
 use crate::partition::PartitionError;
-use crate::partition::coordinators::environment::{Boxed, CoordinatorLog, Environment};
-use crate::partition::coordinators::groups::{GroupCoordinators, OFFSETS_TOPIC};
-use crate::partition::coordinators::markers::{MarkerSender, send_markers};
-use crate::partition::coordinators::transactions::{TRANSACTIONS_TOPIC, TransactionCoordinators};
-use crate::partition::coordinators::verification::{
-    check_coordinator_epoch, check_marker_epochs, coordinator_of,
-};
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
-use crate::protocol::marker::EndMarker;
+use crate::replica_manager::coordinators::groups::{GroupCoordinators, OFFSETS_TOPIC};
+use crate::replica_manager::coordinators::markers::MarkerSender;
+use crate::replica_manager::coordinators::transactions::{
+    TRANSACTIONS_TOPIC, TransactionCoordinators,
+};
+use crate::replica_manager::coordinators::verification::{
+    check_coordinator_epoch, check_marker_epochs, coordinator_of, knows_partitions,
+};
+use crate::replica_manager::core::Core;
 use crate::storage::log_manager::PartitionKey;
 
 pub const SESSION_TIMEOUT_MS: i32 = 2_000;
@@ -68,7 +63,7 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    pub fn new(broker: &Weak<Broker>) -> Self {
+    pub fn new(replicas: &Replicas, metrics: &Arc<ShardMetrics>) -> Self {
         static CONFIG: LazyLock<BrokerConfig> = LazyLock::new(|| {
             let mut config = BrokerConfig::load(Overrides::default()).unwrap().0;
             config.groups.initial_rebalance_delay_ms = 100;
@@ -77,27 +72,25 @@ impl Coordinators {
             config.transactions.abort_interval_ms = 500;
             config
         });
-        static METRICS: LazyLock<Arc<ShardMetrics>> =
-            LazyLock::new(|| Arc::new(ShardMetrics::new(0, 0)));
         let callers = Rc::<RefCell<BTreeMap<_, OneshotSender<_>>>>::default();
         let waiting = Rc::clone(&callers);
         let respond = move |caller: Caller, reply: group::Reply| {
             let sender = waiting.borrow_mut().remove(&caller);
             drop(sender.expect("a caller gets one reply").send(reply));
         };
-        let environment = || Box::new(OnBroker(Weak::clone(broker)));
+        let environment = || Box::new(replicas.clone());
         let budget = MemoryBudget::new(1 << 20);
         Self {
             groups: GroupCoordinators::of_groups(
                 environment(),
                 Box::new(respond),
-                Arc::clone(&METRICS),
+                Arc::clone(metrics),
                 &CONFIG.groups,
                 Rc::clone(&budget),
             ),
             transactions: TransactionCoordinators::of_transactions(
                 environment(),
-                Arc::clone(&METRICS),
+                Arc::clone(metrics),
                 &CONFIG.transactions,
                 budget,
             ),
@@ -138,36 +131,24 @@ impl World {
 }
 
 impl Broker {
-    pub fn start_coordinators(self: &Rc<Self>) {
-        if self.world.plan.has_coordinators() {
-            self.coordinators.groups.start(Arc::new(self.image()));
-            self.coordinators.transactions.start(Arc::new(self.image()));
-            self.process.spawn(send_markers(Rc::clone(self)));
-        }
-    }
-
-    pub fn host_coordinators(&self) {
-        let image = Arc::new(self.image());
-        self.coordinators.groups.follow(&image);
-        self.coordinators.transactions.follow(&image);
-    }
-
     /// `None` if the call is dropped, because `is_wanted` has turned false.
     pub async fn coordinate(&self, call: Call, is_wanted: impl Fn() -> bool) -> Option<Reply> {
+        self.own_id().filter(|_| self.is_serving.get())?;
         let request = match call {
             Call::Group(request, transaction) => {
                 return self.coordinate_group(request, transaction, is_wanted).await;
             }
             Call::ShareState(key, request) => {
                 let home = self.world.key_of(OFFSETS_TOPIC);
-                let response =
-                    self.coordinators
-                        .groups
-                        .decide_share(home, true, move |machine, _| {
-                            let id = group::Text::from("share");
-                            machine.reset_share_offsets(&id, &[])?;
-                            Ok(machine.access_share_state(&id, key, request))
-                        });
+                let response = self.owner(home).coordinators.groups.decide_share(
+                    home,
+                    true,
+                    move |machine, _| {
+                        let id = group::Text::from("share");
+                        machine.reset_share_offsets(&id, &[])?;
+                        Ok(machine.access_share_state(&id, key, request))
+                    },
+                );
                 return Some(Reply::ShareState(
                     response.await.unwrap_or(StateResponse::Unavailable),
                 ));
@@ -179,8 +160,12 @@ impl Broker {
             }
         };
         let key = is_wanted().then(|| self.world.key_of(TRANSACTIONS_TOPIC))?;
+        let transactions = &self.owner(key).coordinators.transactions;
         Some(Reply::Transaction(
-            self.coordinators.transactions.take(key, request).await,
+            match knows_partitions(&Core::image(&**self.owner(key)), &request) {
+                true => transactions.take(key, request).await,
+                false => request.refuse(TransactionError::NotAvailable),
+            },
         ))
     }
 
@@ -198,11 +183,9 @@ impl Broker {
                 shard: ShardId(0),
                 id: self.world.ledger.next_number(),
             };
-            self.coordinators
-                .callers
-                .borrow_mut()
-                .insert(caller, sender);
-            self.coordinators
+            let coordinators = &self.owner(key).coordinators;
+            coordinators.callers.borrow_mut().insert(caller, sender);
+            coordinators
                 .groups
                 .take_resolved(key, caller, request.clone());
             match (reply.await.ok()?, &mut request) {
@@ -263,7 +246,7 @@ impl Broker {
     }
 }
 
-impl MarkerSender for Broker {
+impl MarkerSender for Shard {
     const MARKERS_PER_MESSAGE_MAX: usize = 2;
 
     fn transactions(&self) -> &TransactionCoordinators {
@@ -271,15 +254,11 @@ impl MarkerSender for Broker {
     }
 
     fn image(&self) -> Arc<MetadataImage> {
-        Arc::new(Broker::image(self))
+        Core::image(self)
     }
 
     fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
-        MarkerSerial {
-            coordinator_epoch,
-            broker_epoch: self.own_id().map_or(BrokerEpoch(0), |own| own.broker_epoch),
-            number: self.world.ledger.next_number(),
-        }
+        self.replicas.next_marker_serial(coordinator_epoch)
     }
 
     async fn send(
@@ -287,105 +266,14 @@ impl MarkerSender for Broker {
         leader: NodeId,
         markers: Vec<StampedMarker>,
     ) -> Vec<MarkerOutcome> {
-        let mut outcomes = Vec::new();
+        let (broker, mut outcomes) = (running_broker(), Vec::new());
         for StampedMarker { key, marker, stamp } in markers {
-            let response = self
+            let response = broker
                 .world
-                .call(self.node, leader, key, Request::Marker(marker, stamp))
+                .call(broker.node, leader, key, Request::Marker(marker, stamp))
                 .await;
             outcomes.push(MarkerOutcome::of(response.map(drop).map_err(Into::into)));
         }
         outcomes
-    }
-}
-
-struct OnBroker(Weak<Broker>);
-
-impl OnBroker {
-    fn broker(&self) -> Rc<Broker> {
-        self.0.upgrade().expect("its tasks end with the broker")
-    }
-}
-
-impl Environment for OnBroker {
-    fn now(&self) -> Instant {
-        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-        *START + self.broker().world.clock.now()
-    }
-
-    fn timestamp(&self) -> TimestampMs {
-        self.broker().world.clock.timestamp()
-    }
-
-    fn commit_deadline(&self) -> Duration {
-        self.broker().world.clock.now() + Duration::from_secs(3)
-    }
-
-    fn spawn(&self, task: LocalTask) {
-        self.broker().process.spawn(task);
-    }
-
-    fn sleep(&self, duration: Duration) -> LocalTask {
-        let process = Rc::clone(&self.broker().process);
-        Box::pin(async move { process.sleep(duration.as_millis() as u64).await })
-    }
-
-    fn yield_if_needed(&self) -> LocalTask {
-        Box::pin(yield_now())
-    }
-
-    fn log(&self, key: PartitionKey) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
-        Ok(self.broker().replica(key).ok_or(PartitionError::NotHere)?)
-    }
-
-    fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
-        let broker = self.broker();
-        let replica = broker.replica(key).ok_or(PartitionError::NotHere)?;
-        let (base, (records, _)) = (replica.log_end(), decode(batch.clone()));
-        let end = replica.append_own(batch.into(), self.timestamp())?;
-        let contents = records.iter().map(|record| record.content);
-        broker.world.history(key).appended(
-            replica.leader_epoch(),
-            base,
-            records[0].producer,
-            contents,
-        );
-        Ok(end)
-    }
-
-    fn append_marker(
-        &self,
-        key: PartitionKey,
-        marker: &EndMarker,
-    ) -> Result<Offset, PartitionError> {
-        let broker = self.broker();
-        let replica = broker.replica(key).ok_or(PartitionError::NotHere)?;
-        let end = replica.end_transaction(marker, self.timestamp())?;
-        broker.world.history(key).appended_marker(&replica, marker);
-        Ok(end)
-    }
-
-    fn save_log_start(&self, key: PartitionKey) -> Boxed<'_, io::Result<()>> {
-        let broker = self.broker();
-        broker.world.observe(&broker);
-        broker
-            .world
-            .trace
-            .count(broker.node, "coordinator log rewritten");
-        Box::pin(async move {
-            if let Some(replica) = broker.replica(key) {
-                broker.save_log_start(&replica).await;
-            }
-            Ok(())
-        })
-    }
-
-    fn load_buffer_bytes(&self, _: &str) -> usize {
-        2_000
-    }
-
-    /// Every other process leaves its logs to compaction.
-    fn rewrite_bytes_min(&self) -> u64 {
-        [3_000, u64::MAX][self.broker().incarnation.0 as usize % 2]
     }
 }

@@ -11,6 +11,7 @@ use crate::base::NodeId;
 use crate::cluster::store::{MetadataFile, MetadataFiles};
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
+use crate::storage::checkpoint;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::PARTITION_METADATA;
@@ -48,9 +49,26 @@ impl World {
     pub fn scrub_damaged(&self) {
         for broker in self.plan.nodes().filter_map(|node| self.broker(node)) {
             if self.machine(broker.node).damaged.get().is_some() {
-                self.block_on(broker.node, async move { broker.scrub().await });
+                self.block_on(broker.node, async move {
+                    for store in broker.stores() {
+                        store
+                            .repairs
+                            .scrub(async |_| broker.process.sleep(1).await)
+                            .await;
+                    }
+                });
             }
         }
+    }
+
+    /// Whether a checkpoint of a stopped node has flushed records of the replica.
+    pub fn is_checkpointed(&self, node: NodeId, key: PartitionKey) -> bool {
+        let dir = self.dir_of(node, key);
+        let found = block_on(checkpoint::read_all(&self.disk(node, dir), path_of(dir)));
+        let found = found
+            .ok()
+            .and_then(|mut it| it.partitions.remove(&(key.topic_id, key.partition)));
+        found.is_some_and(|it| it.flushed_offset.0 > 0)
     }
 
     pub fn damage_folder(&self, node: NodeId, key: PartitionKey) {
@@ -87,6 +105,9 @@ impl World {
 
     /// Down to the reserve: appends are refused, and other writes go on.
     pub fn fill_disk(&self, node: NodeId, is_full: bool) {
+        if is_full {
+            self.count_excuse(node, "full disk");
+        }
         match is_full {
             true => self.disk(node, self.any_dir()).report_free_bytes(0),
             false => (self.machine(node).disks.borrow().iter())

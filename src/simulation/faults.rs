@@ -33,6 +33,10 @@ const FAULTS: &[Fault] = &[
     Injector::hold_link,
     Injector::change_voters,
     Injector::move_replicas,
+    Injector::move_replicas,
+    Injector::slow_core,
+    Injector::recreate_topic,
+    Injector::add_partition,
     Injector::reassign,
     Injector::reassign,
     Injector::destroy_data,
@@ -41,7 +45,11 @@ const FAULTS: &[Fault] = &[
 ];
 
 /// Further ones, for nodes with two disks.
-const DISK_FAULTS: &[Fault] = &[Injector::fail_disk, Injector::move_between_disks];
+const DISK_FAULTS: &[Fault] = &[
+    Injector::fail_disk,
+    Injector::move_between_disks,
+    Injector::disturb_handover,
+];
 
 pub struct Injector {
     world: Rc<World>,
@@ -276,7 +284,7 @@ impl Injector {
         self.later(move |world| world.release(link));
     }
 
-    fn move_replicas(&mut self, key: PartitionKey, _: NodeId) {
+    fn move_replicas(&mut self, key: PartitionKey, node: NodeId) {
         for node in self.world.plan.nodes() {
             self.world
                 .on_broker(node, self.world.below(50), move |broker| {
@@ -286,15 +294,66 @@ impl Injector {
                 });
         }
         self.write_burst(key);
+        if self.world.percent(30) {
+            self.world.run_for(self.world.below(200));
+            self.crash(key, node);
+        }
+    }
+
+    /// Moves time out, and the other cores get images first.
+    fn slow_core(&mut self, key: PartitionKey, node: NodeId) {
+        if let Some(shard) = self
+            .world
+            .broker(node)
+            .and_then(|it| it.any_shard().cloned())
+        {
+            self.world.trace.count(node, "slow core");
+            shard.delay_ms_max.set(self.world.pick(&[50, 700, 2_000]));
+            self.later(move |_| shard.delay_ms_max.set(1));
+            self.move_replicas(key, node);
+        }
+    }
+
+    fn recreate_topic(&mut self, key: PartitionKey, node: NodeId) {
+        self.world.recreate_topic(self.any_node());
+        if self.world.percent(50) {
+            self.move_replicas(key, node);
+        }
+    }
+
+    fn add_partition(&mut self, _: PartitionKey, node: NodeId) {
+        self.world.add_partition(node);
+    }
+
+    /// The disks pause, or the map cannot be written, or it is in doubt whether it was.
+    fn disturb_handover(&mut self, key: PartitionKey, node: NodeId) {
+        let world = Rc::clone(&self.world);
+        world.on_broker(node, 0, move |it| it.request_disk_move(key));
+        world.run_for(world.below(150));
+        if world.percent(50) {
+            return self.stall_disk(key, node);
+        }
+        let is_full = world.percent(50);
+        world.count_excuse(node, "unwritable map");
+        world.machine(node).map_files.borrow().set_faults(Faults {
+            is_full,
+            fails_dir_syncs: !is_full,
+            ..Faults::default()
+        });
+        self.later(move |world| {
+            world
+                .machine(node)
+                .map_files
+                .borrow()
+                .set_faults(Faults::default())
+        });
     }
 
     fn move_between_disks(&mut self, key: PartitionKey, node: NodeId) {
         for node in self.world.plan.nodes() {
             self.world
                 .on_broker(node, self.world.below(50), move |broker| {
-                    broker.spawn(async move |it| {
-                        it.move_to_other_disk(key).await.unwrap_or_default()
-                    });
+                    broker.request_disk_move(key)
                 });
         }
         self.write_burst(key);
@@ -313,7 +372,7 @@ impl Injector {
         self.has_failed_disk = true;
         self.write_burst(key);
         let world = Rc::clone(&self.world);
-        world.on_broker(node, 0, |it| it.spawn(Broker::fail_second_disk));
+        world.on_broker(node, 0, Broker::fail_second_disk);
         match world.below(3) {
             0 if !std::mem::replace(&mut self.has_destroyed_data, true) => {
                 world.on_broker(node, 1, |it| it.spawn(Broker::forget_second_disk));
@@ -349,13 +408,12 @@ impl Injector {
             1 => world.damage_metadata(node),
             2 => world.damage_folder(node, key),
             // Before that, a start cannot tell a removed folder from one that was never durable.
-            _ if !world.machine(node).checkpointed.borrow().contains(&key) => world.wipe(node),
+            _ if !world.is_checkpointed(node, key) => world.wipe(node),
             _ => world.remove_folder(node, key),
         }
     }
 
     fn fill_disk(&mut self, _: PartitionKey, node: NodeId) {
-        self.world.trace.count(node, "full disk");
         self.world.fill_disk(node, true);
         self.later(move |world| world.fill_disk(node, false));
     }
@@ -408,6 +466,18 @@ impl World {
         self.on_broker(node, 0, move |broker| {
             broker.is_disk_stalled.set(is_stalled)
         });
+        // A device notices a stall after a while, and its end at once.
+        self.on_broker(node, u64::from(is_stalled) * 600, |broker| {
+            for (_, dir) in broker
+                .dirs
+                .get()
+                .iter()
+                .filter(|it| it.has_map())
+                .flat_map(|it| it.iter())
+            {
+                dir.device.set_stalled(broker.is_disk_stalled.get());
+            }
+        });
     }
 
     /// Keeps new images from a node's replicas. Afterwards they get only the newest.
@@ -429,12 +499,10 @@ impl World {
             .disks
             .borrow_mut()
             .fill_with(|| SimDisk::new(self.next_seed()));
-        machine.replica_dirs.take();
+        machine.map_files.replace(SimFiles::new(self.next_seed()));
         machine.is_second_disk_unmounted.set(false);
         machine.metadata.replace(SimFiles::new(self.next_seed()));
         machine.clean_stop.take();
-        machine.checkpointed.take();
-        machine.high_watermarks.take();
         machine.destroyed.borrow_mut().extend(self.keys());
     }
 
@@ -452,7 +520,7 @@ impl World {
     /// Does nothing to a node whose disks work.
     fn restart_with_both_disks(&self, node: NodeId) {
         self.machine(node).is_second_disk_unmounted.set(false);
-        if self.broker(node).is_some_and(|it| it.has_failed_disk.get()) {
+        if self.broker(node).is_some_and(|it| it.has_failed_disk()) {
             self.stop_node(node, self.any_stop());
         }
     }

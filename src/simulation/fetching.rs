@@ -18,6 +18,7 @@ use crate::partition::fetch_plan::{Applied, FetchPlan, FetchSettings, Next, Upda
 use crate::partition::replica::follower::FetchError;
 use crate::partition::replica::serving::FollowerMessage;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Position, ReplicaId};
+use crate::replica_manager::core::Core;
 use crate::storage::log_manager::PartitionKey;
 
 const BACKOFF_MAX: Duration = Duration::from_millis(300);
@@ -289,7 +290,7 @@ impl Broker {
                 let _ = replica.record_progress(FollowerMessage {
                     from,
                     position: &position,
-                    image: &this.image(),
+                    image: &this.owner(key).image(),
                     now: this.world.clock.now(),
                 });
             }
@@ -304,7 +305,7 @@ impl Broker {
                 let message = FollowerMessage {
                     from,
                     position: &position,
-                    image: &self.image(),
+                    image: &self.owner(key).image(),
                     now: world.clock.now(),
                 };
                 replica

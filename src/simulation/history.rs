@@ -22,6 +22,8 @@ pub struct History {
     pub appended: BTreeMap<(LeaderEpoch, Offset), Record>,
     /// By offset, each with the epoch of the leader that committed it.
     pub committed: Vec<(Record, LeaderEpoch)>,
+    /// Acknowledged by a replica that could no longer be observed, and not yet seen as committed.
+    pub promised: BTreeMap<Offset, Content>,
     /// By a leader's epoch and an offset: the epoch of a record that it was seen to hold uncommitted.
     uncommitted: BTreeMap<(LeaderEpoch, Offset), LeaderEpoch>,
     /// The highest that a leader has had.
@@ -57,6 +59,7 @@ impl History {
             leaders: BTreeMap::new(),
             appended: BTreeMap::new(),
             committed: Vec::new(),
+            promised: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
             log_start: Offset::ZERO,
             latest: [None; 2],
@@ -143,6 +146,11 @@ impl History {
             let Some(&record) = self.appended.get(&(epoch, offset)) else {
                 panic!("offset {offset} is committed in epoch {epoch}, in which nobody wrote it");
             };
+            let promised = self.promised.remove(&offset);
+            assert!(
+                promised.is_none_or(|it| it == record.content),
+                "an acknowledged record is lost: offset {offset}"
+            );
             self.committed.push((record, leader.leader_epoch()));
             let is_own = !self.is_mirror || record.epoch >= PROMOTED_EPOCH;
             if is_own && record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {

@@ -21,6 +21,8 @@ use crate::storage::partition_files::PARTITION_METADATA;
 /// A replica is checked again when this changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Observed {
+    /// Rises with each move.
+    ownership: u64,
     epoch: LeaderEpoch,
     start: Offset,
     high_watermark: Offset,
@@ -30,6 +32,7 @@ pub struct Observed {
 impl Observed {
     fn of(replica: &Replica) -> Self {
         Self {
+            ownership: replica.log().identity().ownership,
             epoch: replica.leader_epoch(),
             start: replica.log_start(),
             high_watermark: replica.high_watermark(),
@@ -40,10 +43,16 @@ impl Observed {
 
 impl World {
     pub fn observe(&self, broker: &Broker) {
-        for (&key, hosted) in &*broker.hosted.borrow() {
-            let (node, replica, observed) =
-                (broker.node, &hosted.replica, Observed::of(&hosted.replica));
-            if hosted.observed.replace(Some(observed)) == Some(observed) {
+        for replica in &broker.replicas() {
+            let (node, key, observed) = (broker.node, replica.key(), Observed::of(replica));
+            assert!(
+                !replica.log().is_damaged() || self.has_damaged_segment(node, key),
+                "node {node} takes an intact replica for damaged"
+            );
+            if broker.unassigned.borrow_mut().remove(&key) {
+                self.trace.count(node, "replica returned");
+            }
+            if broker.observed.borrow_mut().insert(key, observed) == Some(observed) {
                 continue;
             }
             self.trace.log(
@@ -95,7 +104,7 @@ impl World {
             } else {
                 Offset::ZERO
             };
-            let tier_end = self.image().tier(key).map(|it| it.end.offset);
+            let tier_end = self.last_image_with(key).tier(key).map(|it| it.end.offset);
             assert!(
                 observed.start <= start_max.max(tier_end.unwrap_or_default()),
                 "records are deleted that nobody gave up: node {node}, {observed:?}"
@@ -139,11 +148,19 @@ impl World {
                 self.machine(broker.node).destroyed.take();
             }
         }
-        for topic in image.topics() {
-            let key = PartitionKey {
-                topic_id: topic.id,
-                partition: 0,
-            };
+        for _ in former.topics_gone_in(image) {
+            self.trace.count(node, "topic deleted");
+        }
+        for (topic, key) in image
+            .topics()
+            .flat_map(|it| it.keys().map(move |key| (it, key)))
+        {
+            if former.partition(key).is_none() && former.topics().next().is_some() {
+                self.trace.count(
+                    node,
+                    ["topic created again", "partition added"][usize::from(key.partition > 0)],
+                );
+            }
             self.histories
                 .borrow_mut()
                 .entry(key)
@@ -153,8 +170,8 @@ impl World {
                 format_args!(
                     "image {}: {} {:?}, ELR {:?}",
                     image.version(),
-                    topic.name,
-                    topic.partitions[0],
+                    self.folder(key),
+                    self.partition(key),
                     image.eligible_leaders(key)
                 ),
             );
@@ -174,7 +191,8 @@ impl World {
         let in_sync = partition_in(&image, key)
             .into_iter()
             .flat_map(|it| it.isr.iter().copied());
-        for node in in_sync.chain(image.eligible_leaders(key)) {
+        let eligible = image.eligible_leaders(key).into_iter();
+        for node in in_sync.chain(eligible.filter(|it| !self.machine(*it).is_restored.get())) {
             if let Some(replica) = self.broker(node).and_then(|it| it.replica(key))
                 && !self.machine(node).destroyed.borrow().contains(&key)
             {
@@ -229,6 +247,17 @@ impl World {
         self.observe(broker);
         for (offset, content) in (base.0..).map(Offset).zip(contents) {
             let committed = self.history(key).committed_at(offset).map(|it| it.content);
+            // The flush of a move or a shutdown may have committed it. The replica's successor must have it.
+            if committed.is_none()
+                && (broker.replica(key).is_none() || broker.owner(key).replicas.is_moving(key))
+            {
+                let former = self.history(key).promised.insert(offset, content);
+                assert!(
+                    former.is_none_or(|it| it == content),
+                    "offset {offset} is acknowledged twice"
+                );
+                continue;
+            }
             assert_eq!(
                 committed,
                 Some(content),
@@ -291,6 +320,8 @@ impl World {
         let is_expected = (reason.contains(PARTITION_METADATA)
             && self.trace.count_of("damaged folder") > 0)
             || (reason.contains("commit log") && self.trace.count_of("damaged commit log") > 0)
+            || self.machine(node).lacks_file.get()
+            || (reason.contains("disk is full") && self.has_excuse(node, "full disk"))
             || self.has_damaged_segment(node, key);
         assert!(
             is_expected,
@@ -298,6 +329,23 @@ impl World {
             self.folder(key)
         );
         self.trace.count(node, "offline replica");
+    }
+
+    pub fn count_excuse(&self, node: NodeId, fault: &'static str) {
+        self.trace.count(node, fault);
+        self.machine(node).excuses.borrow_mut().insert(fault);
+    }
+
+    fn has_excuse(&self, node: NodeId, fault: &str) -> bool {
+        self.machine(node).excuses.borrow().contains(fault)
+    }
+
+    /// Only the faults that were meant to end a process.
+    pub fn check_exit(&self, node: NodeId, message: &str) {
+        let is_expected = self.machine(node).lacks_file.get()
+            || (message.contains("replica-dirs") && self.has_excuse(node, "unwritable map"));
+        assert!(is_expected, "node {node} ends: {message}");
+        self.trace.count(node, "exit");
     }
 
     pub fn describe(&self) -> String {

@@ -16,7 +16,7 @@ use crate::coordinator::messages::{
     SyncRequest, TopicPartitions,
 };
 use crate::coordinator::{GroupError as Error, Reply, Request, Text};
-use crate::partition::coordinators::groups::OFFSETS_TOPIC;
+use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 
 /// All offsets are of this topic. The coordinator does not check their partitions.
 const TOPIC: &str = "t1";
@@ -109,7 +109,7 @@ impl Load {
         }
     }
 
-    /// It subscribes to all topics, and a topic's id stands for its only partition.
+    /// It subscribes to all topics. One number stands for a topic and a partition.
     async fn run_consumer_member(self: Rc<Self>) {
         let world = &self.world;
         let mut topics: Vec<Text> = world
@@ -154,7 +154,7 @@ impl Load {
             }
             let numbers = owned
                 .iter()
-                .map(|(topic, _)| topic.0.as_u128() as PartitionIndex);
+                .map(|(topic, index)| 10 * topic.0.as_u128() as PartitionIndex + index);
             self.consume_as(&own, &self.accept(&own, numbers)).await;
             if world.percent(4) {
                 (own, owned) = start();

@@ -1,15 +1,15 @@
-//! A deterministic simulation of a whole cluster: the real control plane, replicas, logs, commit logs and coordinators, on
+//! A deterministic simulation of a whole cluster: the real control plane, replica managers, logs and coordinators, on
 //! simulated disks, a simulated network and a virtual clock. The same seed gives the same run.
 //!
 //! | files | what |
 //! |---|---|
-//! | [`scheduler`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, messages and machines |
-//! | [`broker`], [`control`], [`fetching`], [`requests`], [`admitting`], [`upkeep`], [`repairing`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
-//! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`] | the load, and what goes wrong |
-//! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`mirroring`] | the tests |
+//! | [`scheduler`], [`runtime`], [`network`], [`plan`], [`object_store`], [`world`], [`trace`] | time, messages and machines |
+//! | [`broker`], [`shard`], [`hooks`], [`control`], [`fetching`], [`requests`], [`admitting`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
+//! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | the load, and what goes wrong |
+//! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`warnings`], [`audit`] | what was written, committed and promised, and the checks against it |
+//! | [`seeds`], [`script`], [`scenarios`], [`move_scenarios`], [`operator_scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`mirroring`] | the tests |
 //!
-//! Deliberately absent: `shard`, which is tied to real I/O. Tests with real processes cover it.
+//! Deliberately absent: threads, sockets, the wire protocol and the ballast. Tests with real processes cover them.
 
 mod admission_scenarios;
 mod admitting;
@@ -25,29 +25,35 @@ mod disks;
 mod faults;
 mod fetching;
 mod history;
+mod hooks;
 mod invariants;
 mod ledger;
 mod lost_epochs;
 mod members;
 mod mirroring;
+mod move_scenarios;
+mod moves;
 mod network;
 mod object_store;
+mod operator_scenarios;
 mod plan;
 mod reassigning;
 mod records;
 mod repair_scenarios;
-mod repairing;
 mod requests;
 mod restore_scenarios;
+mod runtime;
 mod scenarios;
 mod scheduler;
 mod script;
 mod seeds;
+mod shard;
 mod share_scenarios;
 mod tier_scenarios;
 mod tiering;
+mod topics;
 mod trace;
 mod transacting;
-mod upkeep;
 mod waiting;
+mod warnings;
 mod world;

@@ -3,9 +3,9 @@
 use crate::base::NodeId;
 use crate::config::TopicConfig;
 use crate::io::sim_disk::SimRandom;
-use crate::partition::coordinators::groups::OFFSETS_TOPIC;
-use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
+use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -13,7 +13,7 @@ pub struct Plan {
     pub node_count: i32,
     /// Of each node: 1 or 2.
     pub disk_count: u16,
-    /// Each has one partition.
+    /// Each begins with one partition.
     pub topics: Vec<Topic>,
     pub min_in_sync: usize,
     /// Committed records may be lost then, so the checks that need them are off.
@@ -27,8 +27,10 @@ pub struct Plan {
     pub pipelined_bytes_min: usize,
     /// To their preferred replicas.
     pub returns_leaders: bool,
-    /// The share of repair rounds that verify all logs.
-    pub scrub_percent: u64,
+    /// Whether nodes verify all their logs every few seconds.
+    pub scrubs: bool,
+    /// Followers hear of each commit at once, for their consumers.
+    pub has_rack_selector: bool,
     /// The share of ticks after which a core has no memory for another producer.
     pub full_producer_state_percent: u64,
     /// By how much the first leaders hear of their topics later than the other nodes.
@@ -87,10 +89,11 @@ impl Plan {
             replica_lag_ms_max: pick(random, &[600, 1_200, 3_000]),
             fetch_bytes_max: pick(random, &[1, 1_000, 100_000]),
             returns_leaders: random.percent(40),
-            scrub_percent: pick(random, &[0, 10]),
+            scrubs: pick(random, &[false, true]),
             pipelined_bytes_min: pick(random, &[1, 300, PIPELINED_BYTES_MIN]),
             full_producer_state_percent: pick(random, &[0, 0, 25]),
             topics_late_ms: pick(random, &[0, 0, 400, 1_000]),
+            has_rack_selector: seed % 4 < 2,
             is_tiered: false,
             keeps_trace: false,
         };
@@ -136,6 +139,7 @@ impl Plan {
                 Cleanup::Delete | Cleanup::Compact => 2_000,
             },
             index_interval_bytes: 300,
+            file_delete_delay_ms: self.seed % 2,
             min_cleanable_dirty_ratio: 0.0,
             // A coordinator that loads its log must not miss a marker.
             delete_retention_ms: if cleanup == Cleanup::Internal {

@@ -9,7 +9,6 @@ use futures_lite::future::{FutureExt, ready};
 use super::broker::{Broker, Replica};
 use super::records::{Batch, Content, bytes_of, decode};
 use crate::base::{LeaderEpoch, Offset};
-use crate::partition::coordinators::markers::confirm_marker;
 use crate::partition::producers::verification::Opening;
 use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::replica::remote_reads::ReadRequest;
@@ -17,6 +16,7 @@ use crate::partition::replication::MarkerStamp;
 use crate::partition::state::Isolation;
 use crate::partition::{PartitionError, Produced};
 use crate::protocol::marker::EndMarker;
+use crate::replica_manager::coordinators::markers::confirm_marker;
 use crate::storage::log_manager::PartitionKey;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +63,6 @@ impl Broker {
                     .await
             }
             Request::ConsumeNearby(from) => {
-                replica.set_announces_commits(true);
                 self.consume(&replica, from.max(replica.earliest_offset()))
                     .await
             }
@@ -71,9 +70,10 @@ impl Broker {
                 replica.check_deletable()?;
                 self.world.observe(self);
                 let start = replica
-                    .delete_records_with(self.tiering(), Some(before))
+                    .delete_records_with(self.tiering(replica.key()), Some(before))
                     .await?;
-                self.save_log_start(&replica).await;
+                let saved = self.owner(key).replicas.give_up_segments(&[key]).await;
+                saved.map_err(|error| PartitionError::Storage(error.to_string()))?;
                 self.commit(replica, CommitTarget::LogStart(start)).await?;
                 self.world.trace.count(self.node, "DeleteRecords");
                 Ok(start)
@@ -168,7 +168,7 @@ impl Broker {
             .expire_producer(&replica, batch.producer.id);
         let now = world.clock.timestamp();
         let ingested = replica.ingest(PRODUCE_VERSION, now).run(records.into())?;
-        let produced = replica.append_admitted(ingested, &self.admission(key), || (), now)?;
+        let produced = replica.append_admitted(ingested, self.admission(key), || (), now)?;
         if produced.record_count == 0 {
             world.trace.count(self.node, "retry recognized");
         } else {
@@ -193,11 +193,16 @@ impl Broker {
             .admit_marker(stamp)
             .inspect_err(|_| world.trace.count(self.node, "stale marker refused"))?;
         replica.check_in_sync()?;
-        let appended = match self.coordinators.groups.end_transaction(key, &marker) {
+        let appended = match self
+            .owner(key)
+            .coordinators
+            .groups
+            .end_transaction(key, &marker)
+        {
             Some(committed) => committed.boxed_local(),
             None => {
                 let appended =
-                    replica.append_marker(&marker, &self.admission(key), world.clock.timestamp());
+                    replica.append_marker(&marker, self.admission(key), world.clock.timestamp());
                 ready(appended.map(|_| world.history(key).appended_marker(&replica, &marker)))
                     .boxed_local()
             }
@@ -237,7 +242,9 @@ impl Broker {
             bytes_max: 2_000,
             at_least_one: true,
         };
-        let read = replica.read_with(self.tiering(), request, read_local).await;
+        let read = replica
+            .read_with(self.tiering(replica.key()), request, read_local)
+            .await;
         let is_remote = (replica.earliest_offset()..replica.log_start()).contains(&from);
         assert!(
             !is_remote || !matches!(read, Err(PartitionError::OffsetOutOfRange { .. })),

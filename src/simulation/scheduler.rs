@@ -2,11 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_lite::future::{or, pending};
 
+use super::broker::Broker;
+use super::runtime::run_in;
 use crate::base::{NodeId, TimestampMs};
 use crate::io::disk::Spawn;
 use crate::io::local::oneshot;
@@ -59,8 +61,10 @@ impl Clock {
                 continue;
             }
             if let Some(executor) = &*process.executor.borrow() {
-                callback();
-                executor.run(pending::<()>());
+                run_in(&process, || {
+                    callback();
+                    executor.run(pending::<()>());
+                });
                 return Some(Rc::clone(&process));
             }
         }
@@ -76,7 +80,10 @@ impl Clock {
 pub struct Process {
     pub node: NodeId,
     pub spawner: Spawn,
-    clock: Rc<Clock>,
+    pub clock: Rc<Clock>,
+    /// Unset for the clients.
+    pub broker: RefCell<Weak<Broker>>,
+    pub has_exited: Cell<bool>,
     executor: Rc<RefCell<Option<SimExecutor>>>,
     /// While it is paused: the timers that became due.
     backlog: RefCell<Option<Vec<Callback>>>,
@@ -95,6 +102,8 @@ impl Process {
         Rc::new(Self {
             node,
             spawner,
+            broker: RefCell::default(),
+            has_exited: Cell::new(false),
             clock: Rc::clone(clock),
             executor,
             backlog: RefCell::default(),

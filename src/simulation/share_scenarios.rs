@@ -19,10 +19,10 @@ use super::world::{Cluster, Stop, World, partition_in};
 use crate::base::{NodeId, Offset};
 use crate::config::share::ShareConfig;
 use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
-use crate::partition::coordinators::groups::OFFSETS_TOPIC;
 use crate::partition::share::lease::Leased;
 use crate::partition::share::window::{Demand, Holder, Span};
 use crate::protocol::share::{AcknowledgeType, Acknowledgement};
+use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 
 const TOPIC: &str = "t1";
 const LOG_END: Offset = Offset(1 << 40);

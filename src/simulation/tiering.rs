@@ -1,17 +1,16 @@
-//! A broker's tiered storage, driven as a shard drives it.
+//! A core's object store and its commits.
 
-use std::cell::Cell;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::broker::{Broker, Replica};
 use super::object_store::SimStore;
-use crate::base::{LeaderEpoch, TimestampMs};
-use crate::cluster::MetadataImage;
+use super::runtime::{SimRuntime, running_broker};
+use super::shard::Replicas;
+use crate::base::LeaderEpoch;
 use crate::cluster::control::Request;
 use crate::cluster::controller::tiers::{TierCommit, TierRequest};
 use crate::cluster::plane::Event;
-use crate::config::tier::TierConfig;
 use crate::partition::replica::remote_reads::OffsetRequest;
 use crate::partition::replication::ReplicaId;
 use crate::partition::state::Isolation;
@@ -22,37 +21,17 @@ use crate::tier::cache::Host;
 use crate::tier::store::StoreError;
 use crate::tier::writers::Access;
 
-const TICK_MS: u64 = 100;
-
 pub struct SimHost {
     store: SimStore,
-    broker: Weak<Broker>,
-    serial: Cell<u64>,
-}
-
-impl SimHost {
-    fn broker(&self) -> Rc<Broker> {
-        self.broker.upgrade().expect("its tasks end with it")
-    }
+    replicas: Replicas,
 }
 
 impl Host for SimHost {
+    type Runtime = SimRuntime;
     type Store = SimStore;
 
     fn store(&self) -> &SimStore {
         &self.store
-    }
-
-    fn now(&self) -> Duration {
-        self.store.world.clock.now()
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.store.process.spawn(task);
-    }
-
-    async fn sleep(&self, duration: Duration) {
-        self.store.process.sleep(duration.as_millis() as u64).await;
     }
 
     /// Consumers poll.
@@ -60,24 +39,17 @@ impl Host for SimHost {
 }
 
 impl TierHost for SimHost {
-    fn timestamp(&self) -> TimestampMs {
-        self.store.world.clock.timestamp()
-    }
-
     fn own_id(&self) -> Option<ReplicaId> {
-        self.broker().own_id()
+        self.replicas.own_id()
     }
 
     fn next_serial(&self) -> u64 {
-        self.serial.replace(self.serial.get() + 1)
-    }
-
-    async fn pause(&self) {
-        self.store.process.sleep(1).await;
+        let serial = &running_broker().tier_serial;
+        serial.replace(serial.get() + 1)
     }
 
     async fn commit(&self, commit: TierCommit) -> Result<(), String> {
-        let (broker, (reply, answer)) = (self.broker(), flume::bounded(1));
+        let (broker, (reply, answer)) = (running_broker(), flume::bounded(1));
         let request = Request::Tiers(TierRequest::Commit(vec![commit]), reply);
         broker.handle(Event::Request(request));
         let answer = answer.recv_async().await.map_err(|it| it.to_string())?;
@@ -108,14 +80,11 @@ impl TierHost for SimHost {
     }
 
     async fn assign_role(&self, key: PartitionKey) {
-        let broker = self.broker();
-        if let Some(replica) = broker.replica(key) {
-            broker.follow(&replica, &broker.image()).await;
-            broker
-                .world
-                .trace
-                .count(broker.node, "leader reset to the tier end");
-        }
+        self.replicas.assign_roles([key]).await;
+        let SimStore { world, process } = &self.store;
+        world
+            .trace
+            .count(process.node, "leader reset to the tier end");
     }
 
     fn log_expiry(&self, _: PartitionKey, _: &Expiry) {
@@ -124,16 +93,15 @@ impl TierHost for SimHost {
     }
 }
 
-impl Broker {
-    pub fn start_tiering(self: &Rc<Self>) {
-        let world = &self.world;
+impl SimHost {
+    pub fn tiering(broker: &Broker, replicas: &Replicas) -> Rc<Tiering<Self>> {
+        let world = &broker.world;
         let host = SimHost {
             store: SimStore {
                 world: Rc::clone(world),
-                process: Rc::clone(&self.process),
+                process: Rc::clone(&broker.process),
             },
-            broker: Rc::downgrade(self),
-            serial: Cell::new(0),
+            replicas: replicas.clone(),
         };
         let settings = TieringSettings {
             task_interval: Duration::from_millis(700),
@@ -143,34 +111,13 @@ impl Broker {
             range_bytes: world.pick(&[1, 400, 10_000]),
             cache_bytes: world.pick(&[1_000, 100_000]),
         };
-        let tiering = self.tiering.get_or_init(|| Tiering::new(host, settings));
-        let tiering = Rc::clone(tiering);
-        self.spawn(async move |this| {
-            loop {
-                this.replicas().iter().for_each(|it| tiering.poll(it));
-                this.process.sleep(TICK_MS).await;
-            }
-        });
+        Tiering::new(host, settings)
     }
+}
 
-    pub fn tiering(&self) -> Option<&Tiering<SimHost>> {
-        self.tiering.get().map(Rc::as_ref)
-    }
-
-    /// Gives a replica its role. Nodes differ in what they keep and copy.
-    pub async fn follow(&self, replica: &Replica, image: &MetadataImage) {
-        let (world, number) = (&self.world, self.world.plan.seed + self.node.0 as u64);
-        let config = TierConfig {
-            local_retention_bytes: Some([0, 1, 1_000][number as usize % 3]),
-            copy_lag_ms: Some(0),
-            skips_uploaded: number.is_multiple_of(2),
-            ..TierConfig::default()
-        };
-        let is_tiered = world.plan.is_tiered && !world.is_internal(replica.key());
-        replica.configure_tier(is_tiered.then_some(config), image);
-        replica
-            .follow_image(image, self.node, self.incarnation, world.clock.now())
-            .await;
+impl Broker {
+    pub fn tiering(&self, key: PartitionKey) -> Option<&Tiering<SimHost>> {
+        self.owner(key).tiering.as_deref()
     }
 
     /// A search for the earliest time finds the log start.
@@ -182,7 +129,7 @@ impl Broker {
             isolation: Isolation::LogEnd,
         };
         let start = replica.earliest_offset();
-        let found = replica.search_tiers(self.tiering(), request, Duration::MAX);
+        let found = replica.search_tiers(self.tiering(replica.key()), request, Duration::MAX);
         let found = found.await;
         if start == replica.earliest_offset() && start < replica.log_start() {
             let found = found.map(|it| it.map(|it| it.offset));

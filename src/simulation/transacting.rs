@@ -12,9 +12,9 @@ use crate::coordinator::Text;
 use crate::coordinator::messages::{self as group, Membership};
 use crate::coordinator::transaction::messages::{AddPartitions, EndTransaction, InitProducer};
 use crate::coordinator::transaction::{Reply, Request, TransactionError as Error};
-use crate::partition::coordinators::groups::OFFSETS_TOPIC;
-use crate::partition::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::protocol::marker::TransactionResult::{self, Abort, Commit};
+use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::storage::log_manager::PartitionKey;
 
 /// A transaction's offset is for the partition of its own number, so a fetch shows its outcome.

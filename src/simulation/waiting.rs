@@ -29,27 +29,31 @@ struct Consumer {
 
 impl WaitingConsumers {
     pub fn check(&mut self, broker: &Broker) {
-        let (world, hosted) = (&broker.world, broker.hosted.borrow());
+        let (world, hosted) = (&broker.world, broker.replicas());
         let now_ms = world.clock.now_ms();
-        for (key, it) in hosted.iter() {
-            if !self.consumers.iter().any(|known| known.key == *key) {
+        for replica in &hosted {
+            if !self
+                .consumers
+                .iter()
+                .any(|known| known.key == replica.key())
+            {
                 self.watch.reset(self.consumers.len());
                 self.consumers.push(Consumer {
-                    key: *key,
-                    position: end_of(&it.replica),
+                    key: replica.key(),
+                    position: end_of(replica),
                     hosted_at_ms: now_ms,
                 });
             }
         }
         self.watch.take_changes(drop);
-        // No read reaches a replica while it moves.
-        if !broker.calls.is_open() {
-            return;
-        }
         for (slot, consumer) in self.consumers.iter_mut().enumerate() {
             let (node, key) = (broker.node, consumer.key);
+            // No read reaches a replica while it moves.
+            if broker.shards().iter().any(|it| it.replicas.is_moving(key)) {
+                continue;
+            }
             let status = self.watch.status(slot, consumer.position);
-            let Some(replica) = hosted.get(&key).map(|it| &it.replica) else {
+            let Some(replica) = hosted.iter().find(|it| it.key() == key) else {
                 assert!(
                     status == Status::Unknown || now_ms < consumer.hosted_at_ms + REMOVAL_MS_MAX,
                     "a wakeup is lost: node {node} no longer has {key:?}"

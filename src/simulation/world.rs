@@ -4,6 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use tracing::subscriber::DefaultGuard;
 
 use super::broker::Broker;
 use super::history::History;
@@ -13,13 +17,12 @@ use super::object_store::Objects;
 use super::plan::{Cleanup, Plan, pick};
 use super::scheduler::{Clock, Process};
 use super::trace::Trace;
+use super::warnings::watch_warnings;
 use crate::base::NodeId;
-use crate::cluster::log_dirs::ReplicaDirs;
 use crate::cluster::reports::BrokerEpoch;
 use crate::cluster::store::sim::{Faults, SimFiles};
 use crate::cluster::{MetadataImage, PartitionImage};
 use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::storage::high_watermarks::SavedOffset;
 use crate::storage::log_manager::PartitionKey;
 
 /// The address of the clients.
@@ -38,6 +41,7 @@ pub struct World {
     /// Every image that a node has applied, by version.
     pub images: RefCell<BTreeMap<i64, MetadataImage>>,
     pub histories: RefCell<BTreeMap<PartitionKey, History>>,
+    pub last_topic_id: Arc<AtomicU64>,
     machines: Vec<Machine>,
     random: RefCell<SimRandom>,
 }
@@ -45,15 +49,18 @@ pub struct World {
 /// What outlives a broker's process.
 pub struct Machine {
     pub disks: RefCell<Vec<SimDisk>>,
-    /// Empty with one disk.
-    pub replica_dirs: RefCell<ReplicaDirs>,
+    /// They have the map of replicas, and faults of their own.
+    pub map_files: RefCell<SimFiles>,
     /// Counts at startup.
     pub is_second_disk_unmounted: Cell<bool>,
     pub metadata: RefCell<SimFiles>,
     pub clean_stop: Cell<Option<BrokerEpoch>>,
-    pub high_watermarks: RefCell<BTreeMap<PartitionKey, SavedOffset>>,
-    /// Replicas of which a checkpoint has recorded flushed records.
-    pub checkpointed: RefCell<BTreeSet<PartitionKey>>,
+    /// The operator has taken one away, so replicas may be offline and the startup may fail.
+    pub lacks_file: Cell<bool>,
+    /// The faults since the last stop that excuse an error.
+    pub excuses: RefCell<BTreeSet<&'static str>>,
+    /// An older copy stays in the ELR, where it loses to any longer log.
+    pub is_restored: Cell<bool>,
     /// With power and without a process, it refuses connections.
     pub has_power: Cell<bool>,
     /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
@@ -70,7 +77,10 @@ pub enum Stop {
 }
 
 /// Owns a world, whose tasks and timers refer back to it.
-pub struct Cluster(Rc<World>);
+pub struct Cluster {
+    world: Rc<World>,
+    _warnings: DefaultGuard,
+}
 
 impl Cluster {
     /// Forms a cluster of empty nodes and creates the plan's topics.
@@ -82,18 +92,19 @@ impl Cluster {
                     .map(|_| SimDisk::new(random.next_u64()))
                     .collect(),
             ),
-            replica_dirs: RefCell::default(),
+            map_files: RefCell::new(SimFiles::new(random.next_u64())),
             is_second_disk_unmounted: Cell::new(false),
             metadata: RefCell::new(SimFiles::new(random.next_u64())),
             clean_stop: Cell::new(None),
-            checkpointed: RefCell::default(),
-            high_watermarks: RefCell::default(),
+            lacks_file: Cell::new(false),
+            excuses: RefCell::default(),
+            is_restored: Cell::new(false),
             has_power: Cell::new(true),
             destroyed: RefCell::default(),
             damaged: Cell::new(None),
             broker: RefCell::default(),
         });
-        let cluster = Self(Rc::new(World {
+        let world = Rc::new(World {
             machines: machines.collect(),
             trace: Trace::new(&clock, plan.keeps_trace),
             network: RefCell::default(),
@@ -102,10 +113,13 @@ impl Cluster {
             images: RefCell::new(BTreeMap::from([(-1, MetadataImage::empty(""))])),
             histories: RefCell::default(),
             objects: Objects::default(),
+            last_topic_id: Arc::default(),
             random: RefCell::new(random),
             clock,
             plan,
-        }));
+        });
+        let _warnings = watch_warnings();
+        let cluster = Self { world, _warnings };
         cluster
             .trace
             .log(CLIENTS, format_args!("{:?}", cluster.plan));
@@ -131,7 +145,7 @@ impl Deref for Cluster {
     type Target = Rc<World>;
 
     fn deref(&self) -> &Rc<World> {
-        &self.0
+        &self.world
     }
 }
 
@@ -154,9 +168,10 @@ impl World {
                 continue;
             };
             broker.schedule_flushes();
+            broker.check_dirs();
             self.observe(&broker);
             broker.waiting.borrow_mut().check(&broker);
-            if broker.has_exited.get() || broker.disks.iter().any(SimDisk::has_crashed) {
+            if process.has_exited.get() || broker.disks.iter().any(SimDisk::has_crashed) {
                 self.stop_node(broker.node, self.any_stop());
             }
         }
@@ -206,6 +221,7 @@ impl World {
             broker.kill();
         }
         metadata.set_faults(Faults::default());
+        machine.excuses.take();
         machine.has_power.set(stop == Stop::Kill);
         match stop {
             Stop::Kill => {
@@ -215,6 +231,7 @@ impl World {
             Stop::PowerLoss => {
                 self.trace.count(node, "power loss");
                 metadata.power_cut();
+                machine.map_files.borrow().power_cut();
             }
         }
         for disk in machine.disks.borrow_mut().iter_mut() {
@@ -280,7 +297,12 @@ impl World {
     }
 
     pub fn keys(&self) -> Vec<PartitionKey> {
-        self.histories.borrow().keys().copied().collect()
+        let histories = self.histories.borrow();
+        histories
+            .keys()
+            .copied()
+            .filter(|it| self.exists(*it))
+            .collect()
     }
 
     /// Those that clients write to.
@@ -301,10 +323,10 @@ impl World {
         }
     }
 
-    /// In the newest image.
+    /// In the newest image that has it.
     pub fn partition(&self, key: PartitionKey) -> PartitionImage {
-        partition_in(&self.image(), key)
-            .expect("no topic is deleted")
+        partition_in(&self.last_image_with(key), key)
+            .unwrap()
             .clone()
     }
 

@@ -82,7 +82,7 @@ use super::waiters::Waiters;
 use crate::base::limits::DISK_BLOCK_BYTES;
 use crate::base::{Offset, PartitionIndex, PartitionKey, TimestampMs, TopicId};
 use crate::io::disk::{Disk, Spawn};
-use crate::io::local::Semaphore;
+use crate::io::local::{Notified, Notify, Semaphore};
 use crate::observability::snapshot::DiskWrites;
 use data_dir::DataDirFlushes;
 use deferring::Deferring;
@@ -136,6 +136,10 @@ pub struct CoreStorage<D: Disk> {
     in_flight: InFlight,
     noted_keys: Rc<keys::KeyMemory>,
     unwritten_bytes: Cell<usize>,
+    awaited_bytes: Cell<usize>,
+    /// Notified when the unwritten bytes are down to `awaited_bytes`, when a log leaves, and
+    /// when appends may have begun to be refused.
+    pub(crate) capacity_changed: Notify,
     segment_writes: RefCell<DiskWrites>,
     /// What stored batches decompressed to on the executor since that last yielded for it.
     expanded_bytes: Cell<usize>,
@@ -204,6 +208,8 @@ impl<D: Disk> CoreStorage<D> {
             in_flight: InFlight::default(),
             noted_keys: Rc::default(),
             unwritten_bytes: Cell::new(0),
+            awaited_bytes: Cell::new(0),
+            capacity_changed: Notify::new(),
             segment_writes: RefCell::default(),
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
@@ -258,9 +264,20 @@ impl<D: Disk> CoreStorage<D> {
         self.unwritten_bytes.get()
     }
 
+    /// All who wait at one time name the same limit.
+    pub(crate) fn capacity_change(&self, unwritten_bytes_max: usize) -> Notified {
+        self.awaited_bytes.set(unwritten_bytes_max);
+        self.capacity_changed.notified()
+    }
+
     fn note_unwritten(&self, more: usize, less: usize) {
         let bytes = self.unwritten_bytes.get() + more;
         self.unwritten_bytes.set(bytes.saturating_sub(less));
+        if self.capacity_changed.waiters() > 0
+            && (self.unwritten_bytes() <= self.awaited_bytes.get() || self.exceeds_free_space())
+        {
+            self.capacity_changed.notify_all();
+        }
     }
 
     /// Compaction asks this now and then whether it may go on.

@@ -155,6 +155,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Takes a log out of later checkpoints. The caller retires it.
     pub fn remove(&self, key: PartitionKey) -> Option<Slot<L>> {
         let slot = self.slots.borrow_mut().remove(&key);
+        self.storage.capacity_changed.notify_all();
         slot.inspect(|slot| self.stop_awaiting(key, slot))
     }
 
@@ -170,6 +171,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Gives up a log that was just [taken apart](Log::take_apart) for another core.
     pub fn depart(&self, key: PartitionKey) {
         let slot = self.slots.borrow_mut().remove(&key);
+        self.storage.capacity_changed.notify_all();
         if let Some(Slot::Online(owner)) = slot {
             let log = owner.log();
             let entry = entry(key, moves_of(log), log.last_checkpoint());

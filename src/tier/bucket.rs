@@ -26,6 +26,7 @@ use super::writers::{Access, WriteGuard};
 use crate::base::TimestampMs;
 use crate::base::sync::lock;
 use crate::base::time::monotonic_now;
+use crate::base::token_bucket::TokenBucket;
 use crate::config::tier::{Location, StoreConfig};
 use crate::io::ring::across_threads;
 use crate::observability::rate_limit::RateLimit;
@@ -410,8 +411,7 @@ impl Client {
 struct Rate {
     /// 0 is no limit.
     bytes_per_second: AtomicU64,
-    /// The bytes to repay, and when they were counted.
-    debt: Mutex<(f64, Duration)>,
+    debt: Mutex<TokenBucket>,
     queue: tokio::sync::Mutex<()>,
 }
 
@@ -429,14 +429,13 @@ impl Rate {
     /// The seconds to wait, if any.
     fn try_admit(&self, bytes: u64, now: Duration) -> Option<f64> {
         let rate = Some(self.bytes_per_second.load(Relaxed)).filter(|it| *it > 0)? as f64;
-        let (debt, counted_at) = &mut *lock(&self.debt);
-        let elapsed = now.saturating_sub(std::mem::replace(counted_at, now));
-        *debt = (*debt - rate * elapsed.as_secs_f64()).max(0.0);
+        let mut debt = lock(&self.debt);
+        let seconds = debt.charge(0, Some(rate), now).as_secs_f64();
         // Timers are coarse, so a debt of a few milliseconds passes.
-        if *debt > rate / 100.0 {
-            return Some(*debt / rate - 0.005);
+        if seconds > 0.01 {
+            return Some(seconds - 0.005);
         }
-        *debt += bytes as f64;
+        debt.adjust(bytes as f64);
         None
     }
 }

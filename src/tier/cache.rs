@@ -18,6 +18,7 @@ use super::keys::{Place, Stamp};
 use super::manifest::{BatchRange, Batches, Manifest, Meta, Object};
 use super::store::{Store, StoreError};
 use crate::io::local::{Notify, Semaphore};
+use crate::io::runtime::{Runtime, Task};
 use crate::storage::log_manager::PartitionKey;
 
 const PINNED: Duration = Duration::from_secs(2);
@@ -32,13 +33,10 @@ const ENTRIES_MAX: usize = 4096;
 
 /// The executor that a cache runs on: a shard, or the simulation.
 pub(crate) trait Host: 'static {
+    type Runtime: Runtime;
     type Store: Store;
 
     fn store(&self) -> &Self::Store;
-    /// Monotonic.
-    fn now(&self) -> Duration;
-    fn spawn(&self, task: impl Future<Output = ()> + 'static);
-    async fn sleep(&self, duration: Duration);
     /// A load for the partition has ended.
     fn wake_fetches(&self, key: PartitionKey);
 }
@@ -198,16 +196,16 @@ impl<H: Host> Cache<H> {
                 Ok(None) | Err(StoreError::Unavailable(_)) => {}
                 Err(error) => return Err(error),
             }
-            if self.host.now() >= deadline {
+            if H::Runtime::now() >= deadline {
                 return Err(StoreError::Unavailable("it did not respond in time".into()));
             }
-            or(loaded, self.host.sleep(RECHECK_INTERVAL)).await;
+            or(loaded, H::Runtime::sleep(RECHECK_INTERVAL)).await;
         }
     }
 
     /// Frees what nobody has used for a while.
     pub fn trim(&self) {
-        let now = self.host.now();
+        let now = H::Runtime::now();
         for pool in [&self.indexes, &self.batches] {
             pool.entries.borrow_mut().retain(|_, it| {
                 let is_kept = it.value.is_none() || now < it.used_at + IDLE_MAX;
@@ -230,7 +228,7 @@ impl<H: Host> Cache<H> {
         T: Send + Sync + 'static,
         F: FnOnce(Bytes) -> Result<(T, usize), String> + Send + 'static,
     {
-        let now = self.host.now();
+        let now = H::Runtime::now();
         if let Some(entry) = pool.entries.borrow_mut().get_mut(&id) {
             match &entry.value {
                 None => return Ok(None),
@@ -261,9 +259,9 @@ impl<H: Host> Cache<H> {
         pool.entries.borrow_mut().insert(id, entry);
         pool.queued.update(|it| it + usize::from(!is_admitted));
         let (host, pool, loaded) = (Rc::clone(&self.host), Rc::clone(pool), self.loaded.clone());
-        self.host.spawn(async move {
+        H::Runtime::spawn(async move {
             if !is_admitted {
-                pool.await_memory(&*host, bytes).await;
+                pool.await_memory::<H>(bytes).await;
             }
             let result = host.store().get(load.key, load.range, load.decode).await;
             let (value, weight) = match result {
@@ -273,7 +271,7 @@ impl<H: Host> Cache<H> {
                 }
                 Err(error) => (Err(error), 0),
             };
-            let now = host.now();
+            let now = H::Runtime::now();
             let entry = Entry {
                 value: Some(value),
                 bytes: weight,
@@ -286,7 +284,8 @@ impl<H: Host> Cache<H> {
             pool.released.notify_all();
             loaded.notify_all();
             host.wake_fetches(id.0);
-        });
+        })
+        .detach();
         Ok(None)
     }
 }
@@ -342,10 +341,14 @@ impl Pool {
         true
     }
 
-    async fn await_memory(&self, host: &impl Host, bytes: usize) {
+    async fn await_memory<H: Host>(&self, bytes: usize) {
         let _turn = self.queue.acquire(1).await;
-        while !self.reserve(bytes, host.now()) {
-            or(self.released.notified(), host.sleep(RECHECK_INTERVAL)).await;
+        while !self.reserve(bytes, H::Runtime::now()) {
+            or(
+                self.released.notified(),
+                H::Runtime::sleep(RECHECK_INTERVAL),
+            )
+            .await;
         }
         self.queued.update(|it| it - 1);
     }

@@ -75,7 +75,7 @@ impl Fetch {
         let delivered = parts.iter().filter(|it| it.bytes() > 0);
         let delivered = delivered.filter_map(|it| Some((it.item?.key, it.read()?)));
         for (key, found) in delivered.clone() {
-            shard.partitions().count_traffic(key, |traffic| {
+            shard.replicas().count_traffic(key, |traffic| {
                 traffic.out_bytes += found.read.bytes;
                 traffic.out_records += found.records;
             });

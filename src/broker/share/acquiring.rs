@@ -223,7 +223,7 @@ impl Fetch<'_> {
                             .watch()
                             .end_call(slot, acquired.is_quiet, has_records);
                         if has_records {
-                            shard.partitions().count_traffic(key, |traffic| {
+                            shard.replicas().count_traffic(key, |traffic| {
                                 traffic.out_bytes += acquired.bytes() as u64;
                                 traffic.out_records += acquired.count() as u64;
                             });

@@ -35,7 +35,7 @@ use crate::config::BrokerConfig;
 use crate::config::dir_moves::CordonedDirs;
 use crate::io::ballast::Ballast;
 use crate::io::device::Device;
-use crate::io::real_disk::RealDisk;
+use crate::io::runtime::Runtime;
 use crate::storage::checkpoint::core_dir;
 use crate::storage::core_folders::BALLAST;
 use crate::storage::error::is_full;
@@ -164,6 +164,8 @@ pub(crate) struct LogDirs {
     shard_count: u16,
     /// Where the map is stored. `None` if the only directory has the metadata too: it then has all replicas.
     metadata_dir: Option<PathBuf>,
+    /// The simulation replaces it.
+    pub write_map: fn(&Path, Vec<KnownDir>, &ReplicaDirs) -> io::Result<()>,
     replicas: Mutex<Arc<ReplicaDirs>>,
     updating: Mutex<()>,
     rebuild_count: AtomicU64,
@@ -174,15 +176,10 @@ pub(crate) struct LogDirs {
 impl LogDirs {
     pub fn single(id: String, path: PathBuf, shard_count: u16) -> Self {
         let shards = (0..shard_count).map(ShardId).collect();
+        let dirs = vec![LogDir::new(id, path, true, shards)];
         Self {
-            dirs: vec![LogDir::new(id, path, true, shards)],
-            shard_count,
             metadata_dir: None,
-            replicas: Mutex::default(),
-            updating: Mutex::default(),
-            rebuild_count: AtomicU64::new(0),
-            has_unplaced: AtomicBool::new(false),
-            moves: DirMoves::default(),
+            ..Self::several(dirs, shard_count, PathBuf::new(), ReplicaDirs::default())
         }
     }
 
@@ -196,6 +193,7 @@ impl LogDirs {
             dirs,
             shard_count,
             metadata_dir: Some(metadata_dir),
+            write_map: |dir, known, replicas| file::write(&RealFiles, dir, known, replicas),
             replicas: Mutex::new(Arc::new(replicas)),
             updating: Mutex::default(),
             rebuild_count: AtomicU64::new(0),
@@ -212,9 +210,14 @@ impl LogDirs {
         self.dirs[usize::from(dir.0)].latest()
     }
 
-    /// For all I/O of a shard in a directory. With one directory, a failure ends the process instead.
-    pub fn disk(&self, dir: DirIndex) -> RealDisk {
-        RealDisk::on(self.has_map().then(|| Arc::clone(&self.get(dir).device)))
+    /// For all I/O of a shard in a directory.
+    pub fn disk<R: Runtime>(&self, dir: DirIndex) -> R::Disk {
+        R::disk(&self.get(dir).path, self.device(dir))
+    }
+
+    /// `None` with one directory, whose failure ends the process.
+    pub fn device(&self, dir: DirIndex) -> Option<Arc<Device>> {
+        self.has_map().then(|| Arc::clone(&self.get(dir).device))
     }
 
     pub fn shard_count(&self) -> u16 {
@@ -261,7 +264,7 @@ impl LogDirs {
                 path: dir.absolute_path().to_string_lossy().into_owned(),
                 has_metadata: dir.has_metadata,
             });
-            file::write(&RealFiles, metadata_dir, known.collect(), &stored)?;
+            (self.write_map)(metadata_dir, known.collect(), &stored)?;
         }
         *lock(&self.replicas) = Arc::new(replicas);
         Ok(result)

@@ -1,5 +1,5 @@
 //! The moves between a node's directories that were asked for. Request handlers add them, and the shards that own the
-//! replicas carry them out (`shard::dir_moves`). A move outlasts a restart only by its future folder.
+//! replicas carry them out (`replica_manager::dir_moves`). A move outlasts a restart only by its future folder.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::DirIndex;
 use crate::base::sync::lock;
+use crate::base::token_bucket::TokenBucket;
 use crate::base::{PartitionIndex, TopicId};
 use crate::cluster::TopicImage;
 use crate::storage::log_manager::PartitionKey;
@@ -23,7 +24,7 @@ const BURST: Duration = Duration::from_millis(100);
 pub(crate) struct DirMoves {
     state: Mutex<State>,
     added: Notify,
-    throttle: Mutex<Throttle>,
+    throttle: Mutex<Option<TokenBucket>>,
     /// Held while a partition changes its core or its disk. Whoever stops the shards takes it for good.
     pub turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -166,7 +167,9 @@ impl DirMoves {
 
     /// Counts bytes that were copied, and returns how long copies are to wait. `rate` is in bytes per second.
     pub fn charge(&self, bytes: u64, rate: Option<u64>, now: Duration) -> Duration {
-        lock(&self.throttle).charge(bytes, rate, now)
+        let mut bucket = lock(&self.throttle);
+        let bucket = bucket.get_or_insert(TokenBucket::new(BURST));
+        bucket.charge(bytes, rate.map(|it| it as f64), now)
     }
 }
 
@@ -225,51 +228,5 @@ impl Claim<'_> {
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         self.moves.update(self.key, |it| it.is_claimed = false);
-    }
-}
-
-/// A token bucket that goes into debt.
-#[derive(Debug, Default)]
-struct Throttle {
-    debt_bytes: f64,
-    settled_at: Duration,
-}
-
-impl Throttle {
-    fn charge(&mut self, bytes: u64, rate: Option<u64>, now: Duration) -> Duration {
-        let elapsed = now.saturating_sub(self.settled_at);
-        self.settled_at += elapsed;
-        let Some(rate) = rate.map(|it| it as f64) else {
-            self.debt_bytes = 0.0;
-            return Duration::ZERO;
-        };
-        let repaid = self.debt_bytes - rate * elapsed.as_secs_f64();
-        self.debt_bytes = repaid.max(-rate * BURST.as_secs_f64()) + bytes as f64;
-        match self.debt_bytes > 0.0 {
-            true => Duration::try_from_secs_f64(self.debt_bytes / rate).unwrap_or(Duration::MAX),
-            false => Duration::ZERO,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_throttle_follows_its_rate_and_saves_little() {
-        let mut throttle = Throttle::default();
-        // The time in ms, the rate, the bytes, and the wait in ms.
-        for (now_ms, rate, bytes, wait_ms) in [
-            (60_000, Some(1000), 600, 500),
-            (60_250, Some(1000), 0, 250),
-            (60_250, Some(2000), 0, 125),
-            (60_250, Some(0), 0, Duration::MAX.as_millis()),
-            (60_250, None, 5000, 0),
-            (60_250, Some(1000), 0, 0),
-        ] {
-            let wait = throttle.charge(bytes, rate, Duration::from_millis(now_ms));
-            assert_eq!(wait.as_millis(), wait_ms, "{now_ms} {rate:?} {bytes}");
-        }
     }
 }

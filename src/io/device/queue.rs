@@ -5,7 +5,6 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_lite::future::or;
@@ -111,10 +110,10 @@ pub(in crate::io) async fn submit<T>(
             device.check()?;
             let output = operation(queue.ticket(permit, kind, true)).await?;
             if matches!(kind, Kind::Read | Kind::Write) {
-                device.progress.fetch_add(1, Relaxed);
+                device.advance(&device.progress);
             }
             if kind == Kind::Write {
-                device.write_progress.fetch_add(1, Relaxed);
+                device.advance(&device.write_progress);
             }
             Ok(output)
         };
@@ -241,19 +240,19 @@ impl Queue {
         while !self.in_flight.borrow().is_empty() && device.failure().is_none() {
             executor::sleep(TICK).await;
             self.ticks.update(|ticks| ticks.wrapping_add(1));
-            progress.tick(device.progress.load(Relaxed));
-            writes.tick(device.write_progress.load(Relaxed));
+            progress.tick(device.progress.count());
+            writes.tick(device.write_progress.count());
             probes.tick(probe.map_or(0, |it| it.successes()));
             if probes.time.min(self.oldest(|_| true)) > device.timeout {
                 device.fail(&no_response(device.timeout));
             }
             if progress.time.min(self.oldest(|it| it.is_in_ring)) > device.stall_time() {
-                device.stalled_at.store(progress.value, Relaxed);
+                device.stall_at(&device.progress, progress.value);
             }
             // Longer, because a helper thread may take seconds to remove a file from a disk that works.
             let is_no_read = |it: &Started| !matches!(it.kind, Kind::Read | Kind::Reply);
             if writes.time.min(self.oldest(is_no_read)) > 2 * device.stall_time() {
-                device.writes_stalled_at.store(writes.value, Relaxed);
+                device.stall_at(&device.write_progress, writes.value);
             }
             if let Some(probe) =
                 probe.filter(|_| device.is_stalled() && !self.oldest(is_no_read).is_zero())
@@ -302,11 +301,10 @@ impl Drop for Ticket {
         let started = queue.in_flight.borrow_mut().remove(*key);
         // The end of whatever caused a stall ends it.
         if queue.age(&started) > queue.device.stall_time() {
-            queue.device.write_progress.fetch_add(1, Relaxed);
-            queue
-                .device
-                .progress
-                .fetch_add(started.is_in_ring.into(), Relaxed);
+            queue.device.advance(&queue.device.write_progress);
+            if started.is_in_ring {
+                queue.device.advance(&queue.device.progress);
+            }
         }
     }
 }

@@ -215,11 +215,11 @@ pub(super) fn apply(kind: &ChangeKind, image: &mut Vec<u8>) {
             let start = *position as usize;
             let end = start + bytes.len();
             if image.len() < end {
-                image.resize(end, 0);
+                resize(image, end);
             }
             image[start..end].copy_from_slice(bytes);
         }
-        ChangeKind::Size(len) => image.resize(*len as usize, 0),
+        ChangeKind::Size(len) => resize(image, *len as usize),
     }
 }
 
@@ -334,7 +334,7 @@ impl File {
                     let start = *position as usize;
                     let end = start + bytes.len();
                     if image.len() < end && random.percent(kept_percent) {
-                        image.resize(end, 0);
+                        resize(&mut image, end);
                     }
                     let is_on_medium = change.completion.is_some_and(|at| at <= reached);
                     for (nth, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
@@ -363,4 +363,10 @@ impl File {
             unflushed: Vec::new(),
         }
     }
+}
+
+/// `Vec::resize` is slow without full optimization.
+fn resize(image: &mut Vec<u8>, len: usize) {
+    image.truncate(len);
+    image.extend_from_slice(&vec![0; len - image.len()]);
 }

@@ -11,8 +11,6 @@ mod checks;
 mod cordons;
 mod forgetting;
 mod preparing;
-#[path = "../../replica_manager/unfinished_moves.rs"]
-mod unfinished_moves;
 mod watching;
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Brings the directories' identities, the map of replicas and the folders up to date with the configuration and the
 //! metadata. A crash at any step leaves what the next startup accepts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 
-use super::{HeldDirs, Listed, unfinished_moves};
-use crate::base::{NodeId, ShardId, TopicId};
+use super::{HeldDirs, Listed};
+use crate::base::{ShardId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::identity::{
     BACKLOG_FORMAT_VERSION, Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity,
@@ -24,9 +24,13 @@ use crate::cluster::store::RealFiles;
 use crate::config::{BrokerConfig, format_cores};
 use crate::io::device::within;
 use crate::io::disk::Space;
+use crate::io::folders::RealFolders;
 use crate::io::topology::Topology;
+use crate::replica_manager::sweep::{
+    attempt, mark_dropped, put_second_copies_aside, reconcile, sweep_data_dir,
+};
+use crate::replica_manager::unfinished_moves;
 use crate::shard::broker_config;
-use crate::shard::sweep::{mark_dropped, replica_folders, stray_name, sweep_data_dir};
 use crate::storage::checkpoint::core_dir;
 use crate::storage::error::is_full;
 use crate::storage::log_manager::PartitionKey;
@@ -55,11 +59,11 @@ impl HeldDirs {
         for (_, dir) in dirs.online() {
             let (image, deleted) = (joined.image.clone(), joined.deleted_topics.clone());
             let sweep = move |path: &Path| {
-                mark_dropped(path, &image, &deleted, node)
+                mark_dropped::<RealFolders>(path, &image, &deleted, node)
                     .and_then(|()| sweep_data_dir(path, &image))
             };
             match dirs.has_map() {
-                true => attempt(dir, sweep).unwrap_or(()),
+                true => attempt::<RealFolders, _>(dir, sweep).unwrap_or(()),
                 false => sweep(&dir.path)
                     .map_err(|error| cannot("read the data directory", &dir.path, error))?,
             }
@@ -92,7 +96,11 @@ impl HeldDirs {
             // The last move off the other directories may be committed, and its folder not renamed yet.
             let dir = [LogDir::new(String::new(), path.clone(), true, Vec::new())];
             let dir = dir.map(|it| it.with_timeout(joined.config));
-            unfinished_moves::settle(&dir, &self.known_replicas(joined), joined.image);
+            unfinished_moves::settle::<RealFolders>(
+                &dir,
+                &self.known_replicas(joined),
+                joined.image,
+            );
             if let Some(reason) = dir[0].failure() {
                 return Err(cannot("use", path, io::Error::other(reason)));
             }
@@ -109,9 +117,14 @@ impl HeldDirs {
         let (identity, image) = (&joined.identity, joined.image);
         let dirs = self.bind_cores(joined);
         let mut replicas = self.known_replicas(joined);
-        unfinished_moves::keep_partial_copies(&dirs, &replicas, image, identity.node_id);
-        let resumed = unfinished_moves::settle(&dirs, &replicas, image);
-        let strays = reconcile(&dirs, &mut replicas, image, identity.node_id)?;
+        unfinished_moves::keep_partial_copies::<RealFolders>(
+            &dirs,
+            &replicas,
+            image,
+            identity.node_id,
+        );
+        let resumed = unfinished_moves::settle::<RealFolders>(&dirs, &replicas, image);
+        let strays = reconcile::<RealFolders>(&dirs, &mut replicas, image, identity.node_id)?;
         let shard_count = joined.cores.len() as u16;
         let dirs = LogDirs::several(dirs, shard_count, self.metadata_dir.clone(), replicas);
         let dirs = Arc::new(dirs);
@@ -144,13 +157,7 @@ impl HeldDirs {
         if self.stored.is_none() {
             raise(&self.metadata_dir, &identity.directory_id)?;
         }
-        for (index, folder) in strays {
-            let name = folder.file_name().unwrap_or_default().to_string_lossy();
-            let aside = folder.with_file_name(stray_name(&name));
-            warn!(dir = %folder.display(), aside = %aside.display(),
-                "this replica lies in another data directory; its old copy is put aside, remove it when it is not needed");
-            attempt(dirs.get(index), move |_| fs::rename(folder, aside));
-        }
+        put_second_copies_aside::<RealFolders>(&dirs, strays);
         announce(&dirs, joined.cores);
         let in_force = broker_config(image, joined.config);
         dirs.place_new(
@@ -194,7 +201,7 @@ impl HeldDirs {
             let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
             let dir = dir.with_timeout(joined.config);
             dir.set_space(
-                attempt(&dir, |path| Ok(Space::of(path).ok()))
+                attempt::<RealFolders, _>(&dir, |path| Ok(Space::of(path).ok()))
                     .flatten()
                     .map(|it| DirSpace {
                         total_bytes: it.total_bytes,
@@ -239,53 +246,6 @@ impl HeldDirs {
         }
         replicas
     }
-}
-
-/// Compares the map with the folders. Returns those that are second copies.
-fn reconcile(
-    dirs: &[LogDir],
-    replicas: &mut ReplicaDirs,
-    image: &MetadataImage,
-    node: NodeId,
-) -> Result<Vec<(DirIndex, PathBuf)>, String> {
-    let mut found: BTreeMap<PartitionKey, Vec<(DirIndex, PathBuf)>> = BTreeMap::new();
-    for (index, dir) in (0..).map(DirIndex).zip(dirs) {
-        let image = image.clone();
-        let folders = attempt(dir, move |path| replica_folders(path, &image, node));
-        for (key, folder) in folders.into_iter().flatten() {
-            found.entry(key).or_default().push((index, folder));
-        }
-    }
-    let mut strays = Vec::new();
-    for (key, mut copies) in found {
-        let home = replicas.get(key).unwrap_or(copies[0].0);
-        replicas.set(key, home);
-        let dir = &dirs[usize::from(home.0)];
-        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) {
-            return Err(format!(
-                "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
-                 folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
-                copies[0].1.display(),
-                dir.path.display()
-            ));
-        }
-        copies.retain(|(at, _)| *at != home);
-        strays.extend(copies);
-    }
-    Ok(strays)
-}
-
-/// Runs blocking work in one of several directories. `None` if that has failed, before or by this.
-pub(super) fn attempt<T: Send + 'static>(
-    dir: &LogDir,
-    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-) -> Option<T> {
-    let path = dir.path.clone();
-    let output = dir.device.run(&dir.path.join(".lock"), move || work(&path));
-    let failed = |error: &io::Error| {
-        dir.fail(error.to_string());
-    };
-    output.and_then(|it| it).inspect_err(failed).ok()
 }
 
 fn device_of(path: &Path) -> Option<rustix::fs::Dev> {

@@ -14,6 +14,7 @@ use crate::cluster::image::tiers::TierState;
 use crate::cluster::reports::LogEnd;
 use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
+use crate::io::runtime::Runtime;
 use crate::observability::snapshot::TierSnapshot;
 use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
 use crate::storage::Retention;
@@ -305,7 +306,7 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    async fn reset_to_lead(&self, host: &impl TierHost) -> Result<(), String> {
+    async fn reset_to_lead<H: TierHost>(&self, host: &H) -> Result<(), String> {
         let Some(tier) = self.tier() else {
             return Ok(());
         };
@@ -316,14 +317,15 @@ impl<D: Disk> Partition<D> {
                 warn!(dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
                     "the new leader lacks tiered records; its log begins again behind them");
             }
-            self.reset_to_boundary(start, producers, host).await?;
+            self.reset_to_boundary(start, producers, H::Runtime::timestamp())
+                .await?;
         }
         drop(lock);
         host.assign_role(self.key()).await;
         Ok(())
     }
 
-    async fn reset_to_follow(&self, host: &impl TierHost, restart: Restart) -> Result<(), String> {
+    async fn reset_to_follow<H: TierHost>(&self, host: &H, restart: Restart) -> Result<(), String> {
         // Otherwise the leader has a newer image.
         let Some(tier) = self
             .tier()
@@ -342,7 +344,8 @@ impl<D: Disk> Partition<D> {
         if self.restart() == Some(restart) && self.leader_epoch() == epoch {
             info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
                 "earlier records are in the object store; copying the leader's log from there on");
-            self.reset_to_boundary(start, producers, host).await?;
+            self.reset_to_boundary(start, producers, H::Runtime::timestamp())
+                .await?;
             self.restarted(restart);
         }
         Ok(())
@@ -352,10 +355,10 @@ impl<D: Disk> Partition<D> {
         &self,
         start: LogEnd,
         producers: Option<Vec<u8>>,
-        host: &impl TierHost,
+        now: TimestampMs,
     ) -> Result<(), String> {
         self.state.borrow_mut().leader_committed(Offset::ZERO);
-        let reset = self.reset_with(start, None, producers, host.timestamp());
+        let reset = self.reset_with(start, None, producers, now);
         reset.await.map_err(|error| error.to_string())?;
         self.log_start_saved(start.offset);
         Ok(())

@@ -21,6 +21,7 @@ use crate::cluster::reports::LogEnd;
 use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
 use crate::io::local::Permit;
+use crate::io::runtime::Runtime;
 use crate::partition::tiering::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
 use crate::tier::keys::{Place, Stamp};
@@ -135,7 +136,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     }
 
     async fn run(&self) -> Result<bool, String> {
-        let (replica, now) = (self.replica, self.host.now());
+        let (replica, now) = (self.replica, H::Runtime::now());
         // Records may have been deleted while the first commit was under way.
         let local_start = replica.log_start();
         let Some(tier) = replica.tier().filter(|it| it.end.offset >= local_start) else {
@@ -244,7 +245,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         if self.is_upload_due(tier).await? {
             // Retention must not wait for the uploads of other partitions.
             let check_is_due = async {
-                self.host.sleep(self.tiering.settings.task_interval).await;
+                H::Runtime::sleep(self.tiering.settings.task_interval).await;
                 None
             };
             let acquired = async { Some(self.tiering.uploads.acquire(1).await) };
@@ -311,7 +312,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         self.commit(stamp, update, |it| it.manifest == Some(stamp))
             .await?;
         replica.keep_manifest(next);
-        let spared_until = self.host.now() + self.tiering.settings.sweep_delay;
+        let spared_until = H::Runtime::now() + self.tiering.settings.sweep_delay;
         replica.with_tiered(|it| {
             (it.needs_manifest, it.lagging_since) = (false, None);
             it.replaced = previous.map(|stamp| (stamp, spared_until));
@@ -333,7 +334,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             let newest = log.segment_time(tier.end.offset).await;
             let newest = newest.map_err(|error| error.to_string())?;
             // A timestamp in the future delays nothing.
-            let age_ms = self.host.timestamp().0.saturating_sub(newest.0);
+            let age_ms = H::Runtime::timestamp().0.saturating_sub(newest.0);
             is_due = age_ms < 0 || age_ms.unsigned_abs() >= lag_ms;
         }
         self.replica.with_tiered(|it| it.is_copy_delayed = !is_due);

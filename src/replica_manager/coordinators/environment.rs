@@ -9,16 +9,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::groups::OFFSETS_TOPIC;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::io::disk::{Disk, LocalTask};
+use crate::io::runtime::{Runtime, Task};
 use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::{Partition, PartitionError};
 use crate::protocol::marker::EndMarker;
+use crate::replica_manager::ReplicaManager;
+use crate::replica_manager::hooks::ReplicaEvent;
 use crate::storage::log_manager::PartitionKey;
 
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// A shard, or a simulated broker.
+/// A [`ReplicaManager`] on any runtime.
 pub(crate) trait Environment {
     fn now(&self) -> Instant;
     fn timestamp(&self) -> TimestampMs;
@@ -43,6 +47,81 @@ pub(crate) trait Environment {
     fn load_buffer_bytes(&self, topic: &str) -> usize;
     /// A shorter log is not rewritten.
     fn rewrite_bytes_min(&self) -> u64;
+}
+
+impl<R: Runtime> Environment for ReplicaManager<R> {
+    fn now(&self) -> Instant {
+        R::instant()
+    }
+
+    fn timestamp(&self) -> TimestampMs {
+        R::timestamp()
+    }
+
+    fn commit_deadline(&self) -> Duration {
+        R::now() + self.0.hooks.commit_timeout()
+    }
+
+    fn spawn(&self, task: LocalTask) {
+        R::spawn(task).detach();
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalTask {
+        Box::pin(R::sleep(duration))
+    }
+
+    fn yield_if_needed(&self) -> LocalTask {
+        Box::pin(R::yield_if_needed())
+    }
+
+    fn log(&self, key: PartitionKey) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
+        // Nobody appends to a partition that moves.
+        if self.is_moving(key) {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(self.get(key)?)
+    }
+
+    fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
+        let replica = self.get(key)?;
+        // A shared batch has to be copied, and only the simulation looks at it.
+        let observed = cfg!(test).then(|| (replica.log_end(), batch.clone()));
+        let end = replica.append_own(batch.into(), R::timestamp())?;
+        if let Some((base, batch)) = observed {
+            self.0
+                .hooks
+                .observe(key, ReplicaEvent::Appended(base, &batch));
+        }
+        Ok(end)
+    }
+
+    fn append_marker(
+        &self,
+        key: PartitionKey,
+        marker: &EndMarker,
+    ) -> Result<Offset, PartitionError> {
+        let end = self.get(key)?.end_transaction(marker, R::timestamp())?;
+        self.0
+            .hooks
+            .observe(key, ReplicaEvent::MarkerAppended(marker));
+        Ok(end)
+    }
+
+    fn save_log_start(&self, key: PartitionKey) -> Boxed<'_, io::Result<()>> {
+        self.0.hooks.observe(key, ReplicaEvent::Rewritten);
+        Box::pin(async move { self.give_up_segments(&[key]).await })
+    }
+
+    fn load_buffer_bytes(&self, topic: &str) -> usize {
+        match topic {
+            OFFSETS_TOPIC => self.config().offsets_load_buffer_bytes(),
+            _ => self.config().transactions_load_buffer_bytes(),
+        }
+    }
+
+    fn rewrite_bytes_min(&self) -> u64 {
+        self.0.hooks.rewrite_bytes_min()
+    }
 }
 
 /// A [`Partition`] on any disk.

@@ -21,8 +21,8 @@ use super::outbox::BATCH_BYTES;
 use super::{Condition, Coordinators, Hosted, Kind};
 use crate::base::{Offset, ProducerSession, TimestampMs};
 use crate::coordinator::Text;
-use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitTarget;
+use crate::partition::{PartitionError, flaw};
 use crate::protocol::contents::BatchContents;
 use crate::protocol::marker::EndMarker;
 

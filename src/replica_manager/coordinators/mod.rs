@@ -15,7 +15,7 @@
 //! the partition is loaded again as soon as all is committed that its log took.
 //!
 //! Reading order: [`Kind`] (what sets groups and transactions apart), `environment` (the clock, tasks and logs, which
-//! a shard or the cluster simulation provides), [`outbox`] (what gathers), [`log`] (reads the log at the start, and
+//! the replica manager provides), [`outbox`] (what gathers), [`log`] (reads the log at the start, and
 //! keeps it short), [`groups`] with the [`ends`] of their transactions and with `shares`, [`transactions`] with their `markers` and
 //! `verification`, `events` (for the event log).
 
@@ -40,14 +40,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tracing::{debug, warn};
 
-use super::PartitionError;
-use super::replica::commit::CommitTarget;
 use crate::base::timers::Timers;
 use crate::base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::coordinator::Text;
 use crate::io::disk::local_task;
 use crate::io::local::{Notify, OneshotReceiver};
+use crate::partition::PartitionError;
+use crate::partition::flaw;
+use crate::partition::replica::commit::CommitTarget;
 use crate::protocol::batch::Compression;
 use crate::protocol::marker::EndMarker;
 use crate::storage::log_manager::PartitionKey;

@@ -6,7 +6,7 @@ use super::groups::{GroupCoordinators, decided};
 use super::{Condition, Hosted};
 use crate::coordinator::share::messages::Outcome;
 use crate::coordinator::{Decision, GroupCoordinator, GroupError, Text};
-use crate::partition::coordinators::groups::Groups;
+use crate::replica_manager::coordinators::groups::Groups;
 use crate::storage::log_manager::PartitionKey;
 
 impl GroupCoordinators {

@@ -1,10 +1,12 @@
 //! Which coordinator may confirm that a partition is in a transaction (KIP-890). A deposed one would confirm a
 //! transaction that its successor has ended in that partition.
 
+use super::markers::key_of;
 use super::partition_of_group;
 use super::transactions::TRANSACTIONS_TOPIC;
 use crate::base::LeaderEpoch;
 use crate::cluster::{MetadataImage, PartitionImage};
+use crate::coordinator::transaction;
 use crate::coordinator::transaction::TransactionError;
 
 pub(crate) fn coordinator_of<'a>(
@@ -41,4 +43,14 @@ pub(crate) fn check_coordinator_epoch(
         true => Err(TransactionError::NotCoordinator),
         false => Ok(()),
     }
+}
+
+/// Whether all partitions that a transaction takes in, or is to have taken in, are in a core's picture of the
+/// cluster, which may lag behind another one's. Whoever is to get its end later and is not there has been deleted.
+pub(crate) fn knows_partitions(image: &MetadataImage, request: &transaction::Request) -> bool {
+    let transaction::Request::AddPartitions(request) = request else {
+        return true;
+    };
+    let is_known = |it| key_of(image, it).is_some();
+    request.partitions.iter().all(is_known)
 }

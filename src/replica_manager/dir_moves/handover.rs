@@ -1,91 +1,92 @@
-//! The end of a move: calls are held as for a [migration](crate::shard::moves), the copy is sealed, the map is changed,
+//! The end of a move: calls are held as for a [core move](crate::replica_manager::core_moves), the copy is sealed, the map is changed,
 //! and the replica opens on its home shard in the target directory, which may be this one.
 //!
 //! Every wait while calls are held has a limit, except that for the map: a node does not outlive its metadata's disk.
 
-use std::future::ready;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_lite::future::{or, zip};
 use tracing::warn;
 
 use super::{Job, POLL_INTERVAL, STEP_BYTES_MAX, Stop};
-use crate::base::{ShardId, TimestampMs};
+use crate::base::ShardId;
 use crate::cluster::log_dirs::DirIndex;
 use crate::cluster::log_dirs::file::is_in_doubt;
-use crate::io::executor;
 use crate::io::local::{Permit, oneshot};
 use crate::io::ring::across_threads;
-use crate::observability::logging;
-use crate::shard::calls::{Lane, Pending};
-use crate::shard::core::Shard;
-use crate::shard::moves::Departed;
+use crate::io::runtime::{Runtime, Task};
+use crate::partition::flaw;
+use crate::replica_manager::core::Core;
+use crate::replica_manager::core_moves::{
+    Departed, MoveRefusal, all_shards, check_image, hold_calls, release_calls, send_departed,
+};
 use crate::storage::log::copy::CopyError;
 use crate::storage::log_manager::{FormerLog, moves_of};
+
+const LOGGER: &str = "ringmain::shard::dir_moves::handover";
 
 /// What each disk gets to finish its part while calls are held. It doubles with each attempt, so that a slow disk
 /// succeeds in the end.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const PATIENCE_MAX: Duration = Duration::from_secs(8);
 
-/// Why a handover is to be tried again.
-type Obstacle = String;
-
-impl Job<'_> {
+impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     /// Returns for how long the replica's clients waited at most.
     pub(super) async fn hand_over(
         &mut self,
         attempts: u32,
-    ) -> Result<Result<Duration, Obstacle>, Stop> {
+    ) -> Result<Result<Duration, MoveRefusal>, Stop> {
         let (mover, key) = (self.mover, self.claim.key);
-        let shard = &mover.shard;
+        let shard = &*mover.shard;
         let owner = mover.dirs.get(self.target).home_of(key);
         let Some(owner) = self.ready_owner(owner).await else {
-            return Ok(Err("the other disk is not in service yet".into()));
+            return Ok(Err(MoveRefusal::TargetUnused));
         };
         let turn = across_threads(mover.dirs.moves.turn.lock()).await;
-        let image_turn = mover.image_turn.acquire(1).await;
+        let image_turn = shard.replicas().image_lock().acquire(1).await;
+        if let Err(refusal) = check_image(shard, owner).await {
+            return Ok(Err(refusal));
+        }
         self.check()?;
         let partition = Rc::clone(&self.partition);
-        let image = shard.partitions().image();
+        let image = shard.replicas().image();
         let topic = Arc::clone(image.topic_by_id(key.topic_id).ok_or(Stop::Gone)?);
         let moves = moves_of(partition.log()).checked_add(1);
-        let moves =
-            moves.ok_or_else(|| Stop::Failed("it moved too often since the start".into()))?;
+        let moves = moves.ok_or_else(|| Stop::Failed(MoveRefusal::TooManyMoves.to_string()))?;
         if self.copy.missing_bytes() > 2 * STEP_BYTES_MAX {
-            return Ok(Err("it is written faster than it is copied".into()));
+            return Ok(Err(MoveRefusal::CopyBehind));
         }
-        let Ok(segments) = executor::timeout(POLL_INTERVAL, partition.keep_segments()).await else {
-            return Ok(Err("its segments are in use".into()));
+        let Ok(segments) = R::timeout(POLL_INTERVAL, partition.keep_segments()).await else {
+            return Ok(Err(MoveRefusal::SegmentsInUse));
         };
 
-        let (begun, patience) = (Instant::now(), PATIENCE_MIN * (1 << attempts.min(8)));
+        let (begun, patience) = (R::now(), PATIENCE_MIN * (1 << attempts.min(8)));
         let patience = patience.min(PATIENCE_MAX);
         let frozen = async {
-            shard.hold_calls(key).await?;
-            let frozen = executor::timeout(patience, partition.freeze(segments)).await;
-            let frozen = frozen.map_err(|_| "its disk takes too long".to_owned())?;
-            frozen.map_err(|error| error.to_string())
+            hold_calls(shard, key).await?;
+            let frozen = R::timeout(patience, partition.freeze(segments)).await;
+            let frozen = frozen.map_err(|_| MoveRefusal::SlowSource)?;
+            frozen.map_err(|error| MoveRefusal::Log(error.to_string()))
         };
         let (frozen, seal) = match frozen.await {
             Ok(frozen) => frozen,
             Err(obstacle) => {
-                shard.release_calls(key, shard.id()).await;
+                release_calls(shard, key, shard.replicas().shard()).await;
                 return Ok(Err(obstacle));
             }
         };
         let sealed = {
             let dirs = [self.source.dir, self.target];
             let mut sealing = pin!(self.copy.seal(&seal));
-            match executor::timeout(patience, &mut sealing).await {
+            match R::timeout(patience, &mut sealing).await {
                 Ok(sealed) => sealed,
                 Err(_) => {
                     drop(frozen);
                     let release = async {
-                        shard.release_calls(key, shard.id()).await;
+                        release_calls(shard, key, shard.replicas().shard()).await;
                         drop((turn, image_turn));
                     };
                     // Its writes must end before those of the next attempt begin.
@@ -93,7 +94,7 @@ impl Job<'_> {
                     let ended = async {
                         match sealing.await {
                             Err(error @ CopyError::Target(_)) => Err(error.into()),
-                            _ => Ok(Err("the other disk takes too long".to_owned())),
+                            _ => Ok(Err(MoveRefusal::SlowTarget)),
                         }
                     };
                     return zip(release, or(failure, ended)).await.1;
@@ -106,14 +107,14 @@ impl Job<'_> {
         };
         if let Err(stop) = committed {
             drop(frozen);
-            shard.release_calls(key, shard.id()).await;
+            release_calls(shard, key, shard.replicas().shard()).await;
             self.tell_shards(None);
             return Err(stop);
         }
 
         let former = FormerLog::of(partition.log());
-        let parts = frozen.into_parts(seal, TimestampMs::now());
-        shard.partitions().vacate(&self.source, key);
+        let parts = frozen.into_parts(seal, R::timestamp());
+        shard.replicas().vacate(&self.source, key);
         self.claim.complete();
         let departed = Departed {
             key,
@@ -121,9 +122,9 @@ impl Job<'_> {
             moves,
             parts,
         };
-        shard.send_departed(departed, owner).await;
-        shard.release_calls(key, owner).await;
-        let pause = begun.elapsed();
+        send_departed(shard, departed, owner).await;
+        release_calls(shard, key, owner).await;
+        let pause = R::now() - begun;
         drop(turn);
         self.tell_shards(Some(former));
         self.drop_original(image_turn).await;
@@ -133,21 +134,19 @@ impl Job<'_> {
     /// A disk that failed during the commit may have been charged with the replica. `former` is the log that has moved.
     fn tell_shards(&self, former: Option<FormerLog>) {
         let (shard, key) = (&self.mover.shard, self.claim.key);
-        for other in shard.all() {
+        for other in all_shards(&**shard) {
             // One that is stopping opens no replica any more.
-            let _ = shard.run_on(other, move |it| it.partitions().end_disk_move(key, former));
+            shard.send_job(other, move |it| it.replicas().end_disk_move(key, former));
         }
     }
 
     /// The shard, if it has its store in the target. On a disk that has just replaced another, that takes a while.
     async fn ready_owner(&self, owner: Option<ShardId>) -> Option<ShardId> {
         let (owner, target) = (owner?, self.target);
-        let has_store = move |shard: &Rc<Shard>| -> Pending<bool> {
-            let mut stores = shard.partitions().stores().iter();
-            Box::pin(ready(stores.any(|it| it.dir == target && !it.has_failed())))
-        };
-        let callee = self.mover.shard.callee(owner, Lane::Request).await;
-        callee.call(has_store, || false).await.then_some(owner)
+        let has_store = self.mover.shard.call(owner, move |replicas| {
+            (replicas.stores().iter()).any(|it| it.dir == target && !it.has_failed())
+        });
+        has_store.await?.then_some(owner)
     }
 
     /// Afterwards the map names the target, which has the replica's folder. After an error it names the source.
@@ -155,8 +154,11 @@ impl Job<'_> {
         let (source, target) = (self.source.dir, self.target);
         self.check()?;
         self.remap(source, target).await.map_err(Stop::Failed)?;
-        let disk = self.mover.dirs.disk(target);
-        let installed = executor::timeout(PATIENCE_MAX, self.paths.install(&disk));
+        if flaw!(HandoverWithoutInstall) {
+            return Ok(());
+        }
+        let disk = self.mover.dirs.disk::<R>(target);
+        let installed = R::timeout(PATIENCE_MAX, self.paths.install(&disk));
         let reason = match installed.await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => CopyError::Target(error).to_string(),
@@ -167,7 +169,7 @@ impl Job<'_> {
             let message = format!(
                 "a move between data directories can be neither finished ({reason}) nor undone ({error}); check the disks, then start the broker again"
             );
-            logging::exit(1, &message);
+            R::exit(&message);
         }
         Err(Stop::Failed(reason))
     }
@@ -181,17 +183,14 @@ impl Job<'_> {
                 is_due.then(|| replicas.set(key, to))
             })
         };
-        match executor::run_blocking(remap).await {
+        match R::run_blocking(remap).await {
             Ok(remapped) => remapped.ok_or_else(|| "a data directory has failed".to_owned()),
             Err(error) if !is_in_doubt(&error) => Err(format!(
                 "cannot write metadata/replica-dirs: {error}; check that disk"
             )),
-            Err(error) => logging::exit(
-                1,
-                &format!(
-                    "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
-                ),
-            ),
+            Err(error) => R::exit(&format!(
+                "cannot write metadata/replica-dirs ({error}); check the disk, then start the broker again"
+            )),
         }
     }
 
@@ -200,21 +199,21 @@ impl Job<'_> {
         let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
         let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());
         let may_be_last_copy = self.mover.dirs.get(self.target).failure().is_some();
-        executor::spawn_local(async move {
+        R::spawn(async move {
             let retired = async {
                 if may_be_last_copy {
                     partition.log().abandon().await;
                     source.logs.keep_as_stray(partition.log().dir()).await?;
                 } else {
                     let folder = source.using_ballast(|| partition.log().retire()).await?;
-                    (source.doomed).add_folder(folder, partition.file_delete_delay_ms());
+                    (source.doomed).add_folder::<R>(folder, partition.file_delete_delay_ms());
                 }
                 paths.unmark_source(source.disk()).await
             };
             let _ = done.send(retired.await);
         })
         .detach();
-        let early = executor::timeout(PATIENCE_MAX, &mut deleted).await;
+        let early = R::timeout(PATIENCE_MAX, &mut deleted).await;
         drop(image_turn);
         let deleted = async {
             match early {
@@ -224,7 +223,7 @@ impl Job<'_> {
             .unwrap_or(Ok(()))
         };
         if let Err(error) = deleted.await {
-            warn!(%error, dir = %self.partition.log().dir().display(), "cannot remove the old folder of a replica that has moved; the next start removes it");
+            warn!(target: LOGGER, %error, dir = %self.partition.log().dir().display(), "cannot remove the old folder of a replica that has moved; the next start removes it");
         }
     }
 }

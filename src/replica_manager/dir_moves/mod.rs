@@ -15,23 +15,25 @@ use std::time::Duration;
 use futures_lite::future::{or, zip};
 use tracing::{debug, info, warn};
 
-use super::core::Shard;
-use super::messages::{PartitionKey, ShardDisk};
-use super::partitions::{OTHER_RESERVE_BYTES, Store};
-use crate::base::time::monotonic_now;
+use super::core::Core;
+use super::hooks::ReplicaEvent;
+use super::{OTHER_RESERVE_BYTES, Replica, Store};
+use crate::base::PartitionKey;
 use crate::cluster::log_dirs::failure::is_last_copy;
 use crate::cluster::log_dirs::moves::{Claim, Move, Progress};
 use crate::cluster::log_dirs::{DirIndex, LogDirs};
 use crate::config::dir_moves::MOVE_RATE;
 use crate::io::disk::Disk;
-use crate::io::executor;
-use crate::io::local::{Semaphore, join_all};
+use crate::io::local::join_all;
 use crate::io::ring::across_threads;
+use crate::io::runtime::Runtime;
+use crate::partition::PartitionError;
 use crate::partition::replayed::Replayed;
-use crate::partition::{Partition, PartitionError};
 use crate::storage::dir_moves::MovePaths;
 use crate::storage::log::RESERVE_PART;
 use crate::storage::log::copy::{CopyError, LogCopy};
+
+const LOGGER: &str = "ringmain::shard::dir_moves";
 
 /// Replicas that a core copies at the same time. Each takes two steps' worth of memory.
 const COPIES_AT_A_TIME: usize = 2;
@@ -42,7 +44,7 @@ const STEP_BYTES_MAX: u64 = 4 << 20;
 /// The handover begins when no more than this is missing.
 const HANDOVER_BYTES_MAX: u64 = 1 << 20;
 
-/// A cancellation, another throttle or a failed directory is noticed within this.
+/// A cancellation or another throttle is noticed within this.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Failed handovers are usual under load. They are logged every so many attempts.
@@ -63,51 +65,49 @@ impl From<CopyError> for Stop {
     }
 }
 
-/// Runs until it is dropped. `image_turn` keeps images and the shutdown out.
-pub(super) async fn keep_moving(shard: Rc<Shard>, image_turn: Semaphore) {
+/// Runs until it is dropped.
+pub(super) async fn keep_moving(shard: Rc<impl Core>) {
     let mover = Mover {
-        dirs: Arc::clone(shard.partitions().log_dirs()),
+        dirs: Arc::clone(shard.replicas().log_dirs()),
         shard,
-        image_turn,
     };
     let copies = (0..COPIES_AT_A_TIME).map(|_| mover.keep_copying());
     zip(mover.keep_folders(), join_all(copies)).await;
 }
 
-struct Mover {
-    shard: Rc<Shard>,
+struct Mover<C> {
+    shard: Rc<C>,
     dirs: Arc<LogDirs>,
-    image_turn: Semaphore,
 }
 
 /// A move that is being copied.
-struct Job<'a> {
-    mover: &'a Mover,
+struct Job<'a, R: Runtime, C> {
+    mover: &'a Mover<C>,
     claim: &'a Claim<'a>,
-    partition: Rc<Partition<ShardDisk>>,
-    source: Rc<Store>,
+    partition: Replica<R>,
+    source: Rc<Store<R>>,
     target: DirIndex,
     paths: MovePaths,
-    copy: LogCopy<ShardDisk, Replayed>,
+    copy: LogCopy<R::Disk, Replayed>,
     /// What may be copied without regard to the throttle, and the log's size when that was last raised.
     credit_bytes: u64,
     size_bytes: u64,
 }
 
-impl Mover {
+impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
     /// Waits for a move of this shard that `is_due`, given its destination.
     async fn claim(&self, is_due: impl Fn(&Move, Option<DirIndex>) -> bool) -> Claim<'_> {
         loop {
             across_threads(self.dirs.moves.any()).await;
-            let (homes, version) = (self.dirs.homes(), self.shard.partitions().image().version());
+            let (homes, version) = (self.dirs.homes(), self.shard.replicas().image().version());
             let claim = self.dirs.moves.claim(|key, it| {
-                self.shard.owner_of(key) == self.shard.id()
+                self.shard.replicas().routes().owner_of(key) == self.shard.replicas().shard()
                     && it.image_version <= version
                     && is_due(it, it.destination(homes.dir_of(key)))
             });
             match claim {
                 Some(claim) => return claim,
-                None => executor::sleep(POLL_INTERVAL).await,
+                None => R::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -123,7 +123,7 @@ impl Mover {
     }
 
     fn is_failed_last_copy(&self, key: PartitionKey) -> bool {
-        let partitions = self.shard.partitions();
+        let partitions = self.shard.replicas();
         (self.dir_of(key)).is_some_and(|dir| self.dirs.get(dir).failure().is_some())
             && is_last_copy(&partitions.image(), key, partitions.config().node_id)
     }
@@ -138,27 +138,27 @@ impl Mover {
             let (known, current) = (claim.get(), self.dir_of(claim.key));
             match (known.future_in, known.destination(current)) {
                 (Some(dir), destination) if destination != Some(dir) => {
-                    let (paths, disk) = (self.paths(&claim, dir), self.dirs.disk(dir));
+                    let (paths, disk) = (self.paths(&claim, dir), self.dirs.disk::<R>(dir));
                     let ended = match self.is_failed_last_copy(claim.key) {
                         true => paths.keep_future(&disk).await,
                         false => paths.discard_future(&disk).await,
                     };
                     if let Err(error) = ended {
-                        warn!(%error, dir = %paths.future.display(), "cannot remove the copy of a replica that does not move; remove it");
+                        warn!(target: LOGGER, %error, dir = %paths.future.display(), "cannot remove the copy of a replica that does not move; remove it");
                     }
                     claim.set_future_in(None);
                 }
                 (None, Some(target)) => {
                     let paths = self.paths(&claim, target);
                     claim.set_future_in(Some(target));
-                    if let Err(error) = paths.announce(&self.dirs.disk(target)).await {
+                    if let Err(error) = paths.announce(&self.dirs.disk::<R>(target)).await {
                         self.give_up(&claim, target, CopyError::Target(error).to_string());
                     }
                 }
                 _ => {}
             }
             claim.finish(current);
-            executor::yield_if_needed().await;
+            R::yield_if_needed().await;
         }
     }
 
@@ -173,7 +173,7 @@ impl Mover {
             };
             match self.carry_out(&claim, target).await {
                 Ok(()) => {}
-                Err(Stop::Superseded) => executor::sleep(POLL_INTERVAL).await,
+                Err(Stop::Superseded) => R::sleep(POLL_INTERVAL).await,
                 Err(Stop::Gone) => claim.give_up(target, None),
                 Err(Stop::Failed(reason)) => self.give_up(&claim, target, reason),
             }
@@ -184,13 +184,13 @@ impl Mover {
 
     fn give_up(&self, claim: &Claim<'_>, target: DirIndex, reason: String) {
         let partition = format!("{}-{}", claim.get().topic, claim.key.partition);
-        warn!(partition, to = %self.dirs.get(target).path.display(), reason, "a replica stays in its data directory");
+        warn!(target: LOGGER, partition, to = %self.dirs.get(target).path.display(), reason, "a replica stays in its data directory");
         claim.give_up(target, Some(reason));
     }
 
     async fn carry_out(&self, claim: &Claim<'_>, target: DirIndex) -> Result<(), Stop> {
         let partition = self.replica(claim, target)?;
-        let source = self.shard.partitions().store_with(claim.key);
+        let source = self.shard.replicas().store_with(claim.key);
         let source = Rc::clone(source.ok_or(Stop::Superseded)?);
         let paths = self.paths(claim, target);
         let mut job = Job {
@@ -198,7 +198,7 @@ impl Mover {
             claim,
             copy: LogCopy::new(
                 partition.log(),
-                self.dirs.disk(target),
+                self.dirs.disk::<R>(target),
                 paths.future.clone(),
             ),
             credit_bytes: 0,
@@ -218,12 +218,8 @@ impl Mover {
     }
 
     /// The replica, if its move is to go on.
-    fn replica(
-        &self,
-        claim: &Claim<'_>,
-        target: DirIndex,
-    ) -> Result<Rc<Partition<ShardDisk>>, Stop> {
-        let (key, partitions) = (claim.key, self.shard.partitions());
+    fn replica(&self, claim: &Claim<'_>, target: DirIndex) -> Result<Replica<R>, Stop> {
+        let (key, partitions) = (claim.key, self.shard.replicas());
         let image = partitions.image();
         let assigned = image.partition(key);
         if !assigned.is_some_and(|(_, it)| it.replicas.contains(&partitions.config().node_id)) {
@@ -246,48 +242,65 @@ impl Mover {
     }
 
     /// Resolves when one of the directories has failed.
-    async fn failure_of(&self, dirs: &[DirIndex]) -> String {
+    async fn failure_of(&self, dirs: &[DirIndex; 2]) -> String {
+        let dirs = dirs.map(|it| self.dirs.get(it));
         loop {
-            for dir in dirs.iter().map(|it| self.dirs.get(*it)) {
+            let changed = or(dirs[0].device.changed(), dirs[1].device.changed());
+            for dir in dirs {
                 if let Some(reason) = dir.failure() {
                     return format!("{} has failed: {reason}", dir.path.display());
                 }
             }
-            executor::sleep(POLL_INTERVAL).await;
+            changed.await;
         }
     }
 }
 
-impl Job<'_> {
+impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     async fn run(&mut self) -> Result<(), Stop> {
         let (mover, dirs) = (self.mover, [self.source.dir, self.target]);
         let failure = async || Err(Stop::Failed(mover.failure_of(&dirs).await));
         let partition = format!("{}-{}", self.claim.get().topic, self.claim.key.partition);
         let [from, to] = dirs.map(|dir| mover.dirs.get(dir).path.display());
-        info!(partition, %from, %to, bytes = self.size_bytes, "moving a replica to another data directory");
+        info!(target: LOGGER, partition, %from, %to, bytes = self.size_bytes, "moving a replica to another data directory");
         or(failure(), self.prepare()).await?;
         let mut attempts = 0;
         loop {
             or(failure(), self.catch_up()).await?;
-            let obstacle = match self.hand_over(attempts).await {
+            let outcome = self.hand_over(attempts).await;
+            let event = match outcome {
+                Ok(Ok(_)) => ReplicaEvent::MovedToDisk,
+                _ => ReplicaEvent::HandoverFailed,
+            };
+            mover
+                .shard
+                .replicas()
+                .0
+                .hooks
+                .observe(self.claim.key, event);
+            let obstacle = match outcome {
                 Ok(Ok(pause)) => {
-                    info!(partition, %from, %to, ?pause, "a replica moved to another data directory");
+                    info!(target: LOGGER, partition, %from, %to, ?pause, "a replica moved to another data directory");
                     return Ok(());
                 }
-                Ok(Err(obstacle)) => obstacle,
+                Ok(Err(obstacle)) => obstacle.to_string(),
                 Err(stop) => return Err(stop),
             };
             attempts += 1;
             match attempts % ATTEMPTS_PER_LOG_LINE {
-                0 => warn!(partition, %to, obstacle, "a copied replica cannot take over yet"),
-                _ => debug!(partition, %to, obstacle, "a copied replica cannot take over yet"),
+                0 => {
+                    warn!(target: LOGGER, partition, %to, obstacle, "a copied replica cannot take over yet")
+                }
+                _ => {
+                    debug!(target: LOGGER, partition, %to, obstacle, "a copied replica cannot take over yet")
+                }
             }
-            executor::sleep(POLL_INTERVAL * attempts.min(10)).await;
+            R::sleep(POLL_INTERVAL * attempts.min(10)).await;
         }
     }
 
     async fn prepare(&self) -> Result<(), Stop> {
-        let disk = &self.mover.dirs.disk(self.target);
+        let disk = &self.mover.dirs.disk::<R>(self.target);
         (self.paths.prepare_target(disk).await).map_err(CopyError::Target)?;
         let marked = self.paths.mark_source(self.source.disk()).await;
         marked.map_err(|error| Stop::Failed(format!("cannot write beside the replica: {error}")))
@@ -307,7 +320,7 @@ impl Job<'_> {
         loop {
             while !self.step().await? {}
             self.copy.flush().await?;
-            let idle = executor::timeout(POLL_INTERVAL, self.partition.keep_segments());
+            let idle = R::timeout(POLL_INTERVAL, self.partition.keep_segments());
             if idle.await.is_ok() && self.copy.missing_bytes() <= STEP_BYTES_MAX {
                 return Ok(());
             }
@@ -343,18 +356,18 @@ impl Job<'_> {
     }
 
     fn rate(&self) -> Option<u64> {
-        (self.mover.shard.partitions().config()).throttled_rate(MOVE_RATE)
+        (self.mover.shard.replicas().config()).throttled_rate(MOVE_RATE)
     }
 
     async fn throttle(&self, mut bytes: u64) -> Result<(), Stop> {
         loop {
             let moves = &self.mover.dirs.moves;
-            let wait = moves.charge(std::mem::take(&mut bytes), self.rate(), monotonic_now());
+            let wait = moves.charge(std::mem::take(&mut bytes), self.rate(), R::now());
             if wait.is_zero() {
-                executor::yield_if_needed().await;
+                R::yield_if_needed().await;
                 return Ok(());
             }
-            executor::sleep(wait.clamp(Duration::from_millis(1), POLL_INTERVAL)).await;
+            R::sleep(wait.clamp(Duration::from_millis(1), POLL_INTERVAL)).await;
             self.check()?;
         }
     }
@@ -362,10 +375,16 @@ impl Job<'_> {
     /// The rest of the copy must leave the target's reserve free, or its replicas would refuse appends.
     async fn check_room(&self) -> Result<(), Stop> {
         let target = self.mover.dirs.get(self.target);
-        let Ok(space) = self.mover.dirs.disk(self.target).space(&target.path).await else {
+        let Ok(space) = self
+            .mover
+            .dirs
+            .disk::<R>(self.target)
+            .space(&target.path)
+            .await
+        else {
             return Ok(());
         };
-        let commit_log_bytes = self.mover.shard.partitions().config().commit_log_bytes;
+        let commit_log_bytes = self.mover.shard.replicas().config().commit_log_bytes;
         let reserve = commit_log_bytes * u64::from(target.shard_count()) + OTHER_RESERVE_BYTES;
         let room = (space.free_bytes).saturating_sub(reserve.min(space.total_bytes / RESERVE_PART));
         match self.copy.missing_bytes() {

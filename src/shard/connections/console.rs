@@ -159,7 +159,7 @@ async fn admit(
 }
 
 fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String> {
-    let (image, node) = (shard.image(), shard.partitions().config().node_id);
+    let (image, node) = (shard.image(), shard.replicas().config().node_id);
     if *hello.cluster_id != **image.cluster_id() || hello.to != node {
         return Err(format!(
             "its address is that of node {node} of cluster {}; check advertised.listeners",

@@ -59,14 +59,14 @@ impl FetcherHandle {
         let fetcher = Rc::new(Fetcher {
             shard: Rc::clone(shard),
             leader,
-            config: shard.partitions().config().cluster(),
+            config: shard.replicas().config().cluster(),
             followed: RefCell::default(),
             due: KeyQueue::new(),
             retries: RefCell::default(),
             throttle: Throttle::new(
                 shard,
                 &throttle::FOLLOWER,
-                shard.partitions().config().node_id,
+                shard.replicas().config().node_id,
             ),
             truncations: Semaphore::new(TRUNCATIONS_AT_A_TIME),
             stopped: Gate::closed(),
@@ -202,7 +202,7 @@ impl Fetcher {
         let mut all = self.followed.borrow_mut();
         let Some(partition) = self
             .shard
-            .partitions()
+            .replicas()
             .get(key)
             .ok()
             .filter(|it| it.leader() == Some(self.leader))
@@ -244,7 +244,7 @@ impl Fetcher {
                 let batches = batches.split_to(length);
                 self.throttle.record(fetched.key, fetched.batch_bytes);
                 if length > 0 {
-                    let partitions = self.shard.partitions();
+                    let partitions = self.shard.replicas();
                     partitions
                         .count_traffic(fetched.key, |it| it.replication_in_bytes += length as u64);
                 }
@@ -262,12 +262,12 @@ impl Fetcher {
                         drop(permit);
                     })
                     .detach();
-                } else if self.shard.partitions().log_dirs().has_map() {
+                } else if self.shard.replicas().log_dirs().has_map() {
                     // It must not be cancelled, and the other disks must not wait for a stalled one.
                     let (this, key) = (Rc::clone(self), fetched.key);
                     let mut applying =
                         executor::spawn_local(async move { this.apply(fetched, batches).await });
-                    let partitions = self.shard.partitions();
+                    let partitions = self.shard.replicas();
                     if partitions.unless_stalled(key, &mut applying).await.is_err() {
                         applying.detach();
                     }
@@ -276,20 +276,20 @@ impl Fetcher {
                 }
                 executor::yield_if_needed().await;
             }
-            self.shard.partitions().wait_for_room(|_| true).await;
+            self.shard.replicas().wait_for_room(|_| true).await;
         }
     }
 
     async fn apply(&self, Fetched { key, response, .. }: Fetched, batches: Bytes) {
         let (leader_epoch, batch_bytes) = (response.leader_epoch, batches.len());
-        let (result, position) = match self.shard.partitions().get(key) {
+        let (result, position) = match self.shard.replicas().get(key) {
             Ok(partition) if partition.leader() == Some(self.leader) => {
                 let known = partition.producer_count();
                 let result = partition
                     .apply_fetched(response, batches, TimestampMs::now())
                     .await;
                 let added = partition.producer_count().saturating_sub(known);
-                self.shard.partitions().producers_added(&partition, added);
+                self.shard.replicas().producers_added(&partition, added);
                 (result, partition.position())
             }
             _ => (Err(FetchError::Stale), None),

@@ -31,9 +31,9 @@ pub(super) async fn connect(
     to: NodeId,
     purpose: Purpose,
 ) -> Result<(Transport, u16), PeerError> {
-    let image = shard.partitions().image();
+    let image = shard.replicas().image();
     let (from, registration) = shard
-        .partitions()
+        .replicas()
         .own_id()
         .zip(image.registration(to))
         .ok_or(PeerError::Closed)?;
@@ -164,7 +164,7 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>
         let response = check(&shard, &hello, place.is_some());
         peer::send(&transport, &response).await?;
         response.map_err(PeerError::Refused)?;
-        socket.detect_dead_peer(shard.partitions().config().cluster().replica_socket_timeout)?;
+        socket.detect_dead_peer(shard.replicas().config().cluster().replica_socket_timeout)?;
         match hello.purpose {
             Purpose::Fetch {
                 partition_bytes_max,
@@ -198,7 +198,7 @@ async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>
 }
 
 fn check(shard: &Shard, hello: &Hello, has_place: bool) -> Result<(), String> {
-    let (image, node) = (shard.image(), shard.partitions().config().node_id);
+    let (image, node) = (shard.image(), shard.replicas().config().node_id);
     let (from, to) = (hello.from.node, hello.to);
     if *hello.cluster_id != **image.cluster_id() {
         return Err(format!(

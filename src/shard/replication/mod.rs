@@ -23,17 +23,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::calls::{Lane, Pending};
 use super::connections::ConsoleLink;
 use super::contacts::{Contacts, NodeContacts, SharedQuorumContact};
-use super::core::Shard;
-use crate::base::{NodeId, ShardId, TopicId};
+use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::log_dirs::LogDirs;
 use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use crate::io::local::{Gate, Notify, Semaphore};
 use crate::observability::rate_limit::RateLimit;
-use crate::partition::replication::MarkerSerial;
 use crate::security::node::NodeSecurity;
 
 pub(super) use handshake::accept_peer;
@@ -82,7 +79,6 @@ pub(super) struct Peers {
     image_changed: Notify,
     places: Semaphore,
     clients: RefCell<BTreeMap<NodeId, Rc<requests::Client>>>,
-    marker_count: Cell<u64>,
     refusals: LogLimit,
     request_failures: LogLimit,
 }
@@ -100,7 +96,6 @@ impl Peers {
             image_changed: Notify::new(),
             places: Semaphore::new(PEER_CONNECTIONS_PER_CORE_MAX),
             clients: RefCell::default(),
-            marker_count: Cell::new(0),
             refusals: LogLimit::default(),
             request_failures: LogLimit::default(),
         }
@@ -124,31 +119,6 @@ impl Peers {
             .borrow()
             .values()
             .for_each(|client| client.close());
-    }
-}
-
-impl Shard {
-    pub(super) fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial {
-        let count = &self.peers().marker_count;
-        MarkerSerial {
-            coordinator_epoch,
-            broker_epoch: self
-                .partitions()
-                .own_id()
-                .map_or(BrokerEpoch(0), |own| own.broker_epoch),
-            number: count.replace(count.get() + 1),
-        }
-    }
-
-    /// Before a transaction coordinator moves to `to`. It keeps its epoch, so only their numbers tell its new markers
-    /// from those that are still on their way.
-    pub(super) async fn pass_on_marker_serial(&self, to: ShardId) {
-        let used = self.peers().marker_count.get();
-        let raise = move |shard: &Rc<Shard>| -> Pending<()> {
-            shard.peers().marker_count.update(|own| own.max(used));
-            Box::pin(std::future::ready(()))
-        };
-        self.callee(to, Lane::Marker).await.call(raise, || ()).await;
     }
 }
 

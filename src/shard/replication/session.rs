@@ -156,7 +156,7 @@ impl Session<'_> {
                 let batch_bytes = extents.iter().map(Extent::len).sum();
                 self.throttle.record(fetch.key, batch_bytes);
                 if batch_bytes > 0 {
-                    let partitions = self.shard.partitions();
+                    let partitions = self.shard.replicas();
                     partitions
                         .count_traffic(fetch.key, |it| it.replication_out_bytes += batch_bytes);
                 }
@@ -200,7 +200,7 @@ impl PartitionCall for RecordProgress {
     fn start(self, shard: &Rc<Shard>, updates: Vec<PositionUpdate>) -> Replies<()> {
         let (image, now) = (shard.image(), monotonic_now());
         for PositionUpdate { key, position, .. } in &updates {
-            if let Ok(partition) = shard.partitions().get(*key) {
+            if let Ok(partition) = shard.replicas().get(*key) {
                 // The response to the follower's fetch says what is wrong.
                 let _ = partition.record_progress(FollowerMessage {
                     from: self.0,
@@ -254,7 +254,7 @@ impl PartitionCall for Serve {
                 waker,
             } in &fetches
             {
-                let served = match shard.partitions().get(*key) {
+                let served = match shard.replicas().get(*key) {
                     _ if bytes >= self.response_bytes_max => {
                         waker.wake_by_ref();
                         None
@@ -262,8 +262,7 @@ impl PartitionCall for Serve {
                     Ok(partition) => {
                         if position.need == Need::Summary {
                             // The follower would give overdue producers a whole idle time more.
-                            let expiration_ms =
-                                shard.partitions().config().producer_id_expiration_ms;
+                            let expiration_ms = shard.replicas().config().producer_id_expiration_ms;
                             partition.expire_producers(TimestampMs::now(), expiration_ms);
                         }
                         let message = FollowerMessage {
@@ -274,7 +273,7 @@ impl PartitionCall for Serve {
                         };
                         let served =
                             partition.serve_fetch(message, self.partition_bytes_max, waker);
-                        let served = shard.partitions().unless_stalled(*key, served).await;
+                        let served = shard.replicas().unless_stalled(*key, served).await;
                         served.unwrap_or_else(|_| {
                             Some((position.respond(FetchOutcome::Stale), Vec::new()))
                         })

@@ -29,7 +29,7 @@ pub(crate) struct ReplicaLag {
 
 impl ReplicaStatus {
     pub(in crate::shard) fn of(shard: &Shard) -> Self {
-        let partitions = shard.partitions();
+        let partitions = shard.replicas();
         let report = partitions.report();
         let has_one_disk = !partitions.log_dirs().has_map();
         let mut status = Self {
@@ -37,12 +37,6 @@ impl ReplicaStatus {
             ..Self::default()
         };
         for (key, partition) in partitions.online() {
-            if partition.leader().is_none() && partition.leader_epoch().0 >= 0 {
-                status
-                    .report
-                    .log_ends
-                    .push((key, partition.leader_epoch(), partition.end()));
-            }
             status.has_stuck_flush |= has_one_disk && partition.flush_delay() > FLUSH_DELAY_MAX;
             status.lag.extend(
                 partition
@@ -59,12 +53,7 @@ impl ReplicaStatus {
     }
 
     pub(in crate::shard) fn merge(&mut self, other: Self) {
-        self.report.offline.extend(other.report.offline);
-        self.report.damaged.extend(other.report.damaged);
-        self.report.is_disk_full |= other.report.is_disk_full;
-        self.report.unwritable.extend(other.report.unwritable);
-        self.report.lost.extend(other.report.lost);
-        self.report.log_ends.extend(other.report.log_ends);
+        self.report.merge(other.report);
         self.has_stuck_flush |= other.has_stuck_flush;
         self.lag.extend(other.lag);
     }

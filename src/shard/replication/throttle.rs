@@ -13,6 +13,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use crate::base::time::monotonic_now;
+use crate::base::token_bucket::TokenBucket;
 use crate::base::{NodeId, PartitionIndex, TopicId};
 use crate::cluster::TopicImage;
 use crate::io::executor;
@@ -52,7 +53,7 @@ impl Quota {
         Self {
             rate_setting,
             replicas_setting,
-            bucket: Mutex::new(TokenBucket::EMPTY),
+            bucket: Mutex::new(TokenBucket::new(INTERVAL)),
         }
     }
 
@@ -61,30 +62,14 @@ impl Quota {
     }
 }
 
-/// Goes negative, because a response's size is known only afterwards.
-struct TokenBucket {
-    bytes: f64,
-    refilled_at: Duration,
-}
-
-impl TokenBucket {
-    const EMPTY: Self = Self {
-        bytes: 0.0,
-        refilled_at: Duration::ZERO,
-    };
-
-    /// Takes the deposit, or says when to try again.
-    fn take_deposit(&mut self, rate: f64, now: Duration) -> Result<(), Duration> {
-        let elapsed = now.saturating_sub(self.refilled_at);
-        self.refilled_at += elapsed;
-        self.bytes = (self.bytes + rate * elapsed.as_secs_f64()).min(rate * INTERVAL.as_secs_f64());
-        if self.bytes <= 0.0 {
-            let wait = Duration::try_from_secs_f64(-self.bytes / rate).unwrap_or(INTERVAL);
-            return Err(wait.clamp(PAUSE_MIN, INTERVAL));
-        }
-        self.bytes -= DEPOSIT_BYTES;
-        Ok(())
+/// Takes the deposit, or says when to try again.
+fn take_deposit(bucket: &mut TokenBucket, rate: f64, now: Duration) -> Result<(), Duration> {
+    match bucket.charge(0, Some(rate), now) {
+        _ if rate == 0.0 => return Err(INTERVAL),
+        Duration::ZERO => bucket.adjust(DEPOSIT_BYTES),
+        wait => return Err(wait.clamp(PAUSE_MIN, INTERVAL)),
     }
+    Ok(())
 }
 
 /// Returns the deposit when dropped.
@@ -92,7 +77,7 @@ struct Deposit(&'static Quota);
 
 impl Drop for Deposit {
     fn drop(&mut self) {
-        self.0.bucket().bytes += DEPOSIT_BYTES;
+        self.0.bucket().adjust(-DEPOSIT_BYTES);
     }
 }
 
@@ -194,7 +179,7 @@ impl Throttle {
     pub fn record(&self, key: PartitionKey, bytes: u64) {
         let was_granted = self.granted.get() == Some(key);
         if bytes > 0 && (was_granted || self.applies_to(key)) {
-            self.quota.bucket().bytes -= bytes as f64;
+            self.quota.bucket().adjust(bytes as f64);
         }
         if was_granted {
             self.granted.set(None);
@@ -221,10 +206,7 @@ impl Throttle {
             let rates =
                 [self.quota.rate_setting, REASSIGNMENT_RATE].map(|setting| self.rate(setting));
             let rate = rates.into_iter().flatten().min().unwrap_or(u64::MAX);
-            let taken = self
-                .quota
-                .bucket()
-                .take_deposit(rate as f64, monotonic_now());
+            let taken = take_deposit(&mut self.quota.bucket(), rate as f64, monotonic_now());
             match taken {
                 Ok(()) => self.grant_next(Deposit(self.quota)).await,
                 Err(wait) => executor::sleep(wait).await,
@@ -271,7 +253,7 @@ impl Throttle {
         if std::mem::replace(parsed_at, version) != version {
             lists.clear();
         }
-        let parse = || Listed::parse(list, self.shard.partitions().config().node_id);
+        let parse = || Listed::parse(list, self.shard.replicas().config().node_id);
         lists
             .entry(topic.id)
             .or_insert_with(parse)
@@ -279,7 +261,7 @@ impl Throttle {
     }
 
     fn rate(&self, setting: &str) -> Option<u64> {
-        self.shard.partitions().config().throttled_rate(setting)
+        self.shard.replicas().config().throttled_rate(setting)
     }
 }
 
@@ -291,11 +273,11 @@ mod tests {
     fn the_bucket_keeps_its_rate_whatever_the_size_of_responses() {
         for (rate, response) in [(0.0, 1e3), (1e4, 1e2), (1e6, 1e6), (1e6, 5e6), (1e9, 1e6)] {
             let (mut bucket, mut now, mut sent) =
-                (TokenBucket::EMPTY, Duration::from_secs(1000), 0.0);
+                (TokenBucket::new(INTERVAL), Duration::from_secs(1000), 0.0);
             while now < Duration::from_secs(1100) {
-                match bucket.take_deposit(rate, now) {
+                match take_deposit(&mut bucket, rate, now) {
                     Ok(()) => {
-                        bucket.bytes += DEPOSIT_BYTES - response;
+                        bucket.adjust(response - DEPOSIT_BYTES);
                         sent += response;
                     }
                     Err(wait) => now += wait,

@@ -1,4 +1,4 @@
-//! The regular round over a shard's replicas: fetchers for followers, ISR changes for leaders, log starts.
+//! Runs the replicas' regular round, with a fetcher for each leader that they follow.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,45 +10,35 @@ use tracing::{info, warn};
 
 use super::fetcher::FetcherHandle;
 use super::{ClusterLink, live_epoch};
-use crate::base::Offset;
-use crate::base::time::monotonic_now;
+use crate::base::NodeId;
 use crate::io::executor;
-use crate::io::local::{Permit, Semaphore};
 use crate::partition::Partition;
 use crate::shard::core::Shard;
 use crate::shard::messages::ShardDisk;
 
 /// Also the precision of a request's timeout, and the most by which an idle follower's high watermark lags.
 const TICK: Duration = Duration::from_millis(200);
-const CHECKPOINT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs until the task is dropped, which stops the fetchers.
 pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
-    let config = shard.partitions().config().cluster();
-    let lag_max = config.replica_lag_max;
+    let config = shard.replicas().config().cluster();
     let quorum_contact = &shard.peers().quorum_contact;
     quorum_contact.get_or_init(|| Arc::clone(&link.quorum_contact));
-    let partitions = shard.partitions().clone();
+    let partitions = shard.replicas().clone();
     let _saving =
         executor::spawn_local(async move { partitions.keep_saving_high_watermarks().await });
-    let checkpointing = Semaphore::new(1);
     let mut fetchers = BTreeMap::new();
     let mut was_cut_off = false;
     loop {
         let image_changed = shard.peers().image_changed.notified();
         let image = shard.image();
         let mut unused = std::mem::take(&mut fetchers);
-        let (mut isr_changes, mut log_starts) = (Vec::new(), Vec::new());
         let mut cut_off = 0;
-        for (key, partition) in shard.partitions().online() {
-            if partition.is_sole_replica() {
-                continue;
-            }
-            partition.set_announces_commits(config.has_rack_selector);
-            shard.update_cut_off(key, &partition);
+        let visit = |partition: &Rc<Partition<ShardDisk>>, leader: Option<NodeId>| {
+            let key = partition.key();
+            shard.update_cut_off(key, partition);
             cut_off += usize::from(partition.is_cut_off());
-            isr_changes.extend(partition.tick(&image, lag_max, monotonic_now()));
-            if let Some(leader) = partition.leader().filter(|_| !partition.is_leader()) {
+            if let Some(leader) = leader {
                 if !shard.hears_leader(leader) {
                     partition.notify_consumers();
                 }
@@ -60,10 +50,12 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
                         .unwrap_or_else(|| FetcherHandle::start(&shard, leader))
                 };
                 fetchers.entry(id).or_insert_with(start).follow(key);
-                log_starts.extend(partition.follow_log_start().map(|start| (partition, start)));
             }
-            executor::yield_if_needed().await;
-        }
+        };
+        let isr_changes = shard
+            .replicas()
+            .tick_replication(&image, &config, visit)
+            .await;
         drop(unused);
         if shard.peers().has_cut_off_changed.take() {
             shard.host_coordinators(&shard.image());
@@ -74,11 +66,6 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
         if !isr_changes.is_empty() {
             // Leaders repeat what gets no result.
             let _ = link.isr_changes.try_send(isr_changes);
-        }
-        if !log_starts.is_empty()
-            && let Some(permit) = checkpointing.try_acquire(1)
-        {
-            executor::spawn_local(save_log_starts(Rc::clone(&shard), log_starts, permit)).detach();
         }
         or(image_changed, executor::sleep(TICK)).await;
     }
@@ -95,25 +82,5 @@ fn log_cut_off(shard: &Shard, partitions: usize) {
             "cut off from the quorum and the followers: refusing writes and sending clients to other brokers; \
              check the network and the other nodes"
         );
-    }
-}
-
-async fn save_log_starts(
-    shard: Rc<Shard>,
-    starts: Vec<(Rc<Partition<ShardDisk>>, Offset)>,
-    _permit: Permit,
-) {
-    let keys: Vec<_> = starts
-        .iter()
-        .map(|(partition, _)| partition.key())
-        .collect();
-    match shard.partitions().give_up_segments(&keys).await {
-        Ok(()) => starts
-            .iter()
-            .for_each(|(partition, start)| partition.log_start_saved(*start)),
-        Err(error) => {
-            warn!(%error, "cannot write the checkpoint with the followers' log starts; retrying");
-            executor::sleep(CHECKPOINT_RETRY_PAUSE).await;
-        }
     }
 }

@@ -62,7 +62,7 @@ impl Shard {
             return StateResponse::Unavailable;
         };
         let coordinator = self.image().partition(home).map(|(_, it)| it.leader);
-        let Some(node) = coordinator.filter(|it| *it != self.partitions().config().node_id) else {
+        let Some(node) = coordinator.filter(|it| *it != self.replicas().config().node_id) else {
             return self.access_local_share_state(group, key, request).await;
         };
         match self

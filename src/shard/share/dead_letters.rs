@@ -138,12 +138,12 @@ impl Hosted {
         };
         let letters = Letters {
             group: self.group.clone(),
-            topic: shard.partitions().topic_name(self.key).unwrap_or_default(),
+            topic: shard.replicas().topic_name(self.key).unwrap_or_default(),
             partition: self.key.partition,
             ranges,
             originals,
         };
-        let broker = shard.partitions().config();
+        let broker = shard.replicas().config();
         let bytes_max =
             TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides).max_message_bytes;
         let build = move || {

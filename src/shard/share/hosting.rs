@@ -81,7 +81,7 @@ fn known_end(replica: &Replica, isolation: Isolation) -> Option<Offset> {
 
 /// Resolves when the shard has all metadata changes that any node has confirmed. That needs the quorum.
 async fn await_current_image(shard: &Shard) {
-    if shard.partitions().config().cluster().is_clustered()
+    if shard.replicas().config().cluster().is_clustered()
         && let Some(control) = shard.shares().control.get()
     {
         while Box::pin(control.await_current_image()).await.is_err() {
@@ -175,7 +175,7 @@ impl Hosted {
     /// Has the next commit to the partition wake a member.
     pub fn watch(&self, shard: &Shard) {
         if self.subscription.borrow().is_none()
-            && let Ok(replica) = shard.partitions().get(self.key)
+            && let Ok(replica) = shard.replicas().get(self.key)
         {
             let (subscription, notifier) = self.subscriber.subscribe(0);
             replica.subscribe(notifier);
@@ -200,7 +200,7 @@ impl Hosted {
             .borrow()
             .as_ref()
             .and_then(|it| it.window.next_offset(&config));
-        let replica = shard.partitions().get(self.key).ok();
+        let replica = shard.replicas().get(self.key).ok();
         next.zip(replica)
             .is_some_and(|(next, it)| next < it.visible_end(isolation(&config)))
     }
@@ -247,10 +247,7 @@ impl Hosted {
         // Each attempt has its own, or one that arrives after a reset would let this leader write again.
         let next_fence = || Fence {
             leader_epoch: self.leader_epoch,
-            broker_epoch: shard
-                .partitions()
-                .own_id()
-                .map_or(0, |it| it.broker_epoch.0),
+            broker_epoch: shard.replicas().own_id().map_or(0, |it| it.broker_epoch.0),
             load: shard.share_sessions().next_id(),
         };
         // Before the load, so that `latest` misses nothing that is produced meanwhile.
@@ -392,7 +389,7 @@ impl Hosted {
             let now = monotonic_now();
             match self.replica(shard) {
                 Ok(replica) => self.expire(shard, &replica, &shard.share_config(&self.group)),
-                Err(_) if self.has_departed.get() || shard.partitions().is_moving(self.key) => {
+                Err(_) if self.has_departed.get() || shard.replicas().is_moving(self.key) => {
                     self.waiting.notify_all()
                 }
                 Err(error) => return error.into(),

@@ -77,7 +77,7 @@ impl Shard {
         let overrides = image.group_overrides(group);
         let key = (!overrides.is_empty()).then(|| group.clone());
         let read = || {
-            let mut config = ShareConfig::new(&self.partitions().config().settings, overrides);
+            let mut config = ShareConfig::new(&self.replicas().config().settings, overrides);
             config
                 .dead_letters
                 .take_if(|_| image.feature_level("share.version") < 2);

@@ -152,7 +152,7 @@ impl Hosted {
     ) -> Result<ReadBatches, PartitionError> {
         let item = self.read_item(offset, isolation, bytes_max);
         let read = async {
-            let partition = shard.partitions().get(item.key)?;
+            let partition = shard.replicas().get(item.key)?;
             let read = shard
                 .read_replica(&partition, &item, bytes_max, at_least_one, false)
                 .await?
@@ -177,7 +177,7 @@ impl Hosted {
                 is_cold,
             })
         };
-        shard.partitions().unless_stalled(self.key, read).await?
+        shard.replicas().unless_stalled(self.key, read).await?
     }
 
     fn read_item(&self, offset: Offset, isolation: Isolation, bytes_max: usize) -> ReadItem {

@@ -403,6 +403,7 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
     }
 
     fn out_of_space(&self) {
+        self.core.capacity_changed.notify_all();
         self.durable_waiters.wake_all();
     }
 

@@ -107,6 +107,7 @@ impl<D: Disk> CoreStorage<D> {
                 tracing::info!(free_bytes, "there is space again: appends are taken");
             }
         }
+        self.capacity_changed.notify_all();
         is_used
     }
 
@@ -159,7 +160,9 @@ impl<D: Disk> CoreStorage<D> {
 
     /// True if that is news.
     pub(crate) fn set_stalled(&self, is_stalled: bool) -> bool {
-        self.is_stalled.replace(is_stalled) != is_stalled
+        let was_stalled = self.is_stalled.replace(is_stalled);
+        self.capacity_changed.notify_all();
+        was_stalled != is_stalled
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -177,10 +180,12 @@ impl<D: Disk> CoreStorage<D> {
 
     /// Whether appends are refused at present, because the device is stalled or full, or the commit log is full.
     pub fn refuses_appends(&self) -> bool {
+        self.is_stalled() || self.is_full() || self.exceeds_free_space()
+    }
+
+    pub(super) fn exceeds_free_space(&self) -> bool {
         let unwritten_bytes_max = self.reserve.unwritten_bytes_max.get();
-        self.is_stalled()
-            || self.is_full()
-            || unwritten_bytes_max.is_some_and(|max| self.unwritten_bytes() as u64 > max)
+        unwritten_bytes_max.is_some_and(|max| self.unwritten_bytes() as u64 > max)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -23,6 +23,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// startup recovers them as after a crash. A further call takes the logs that were being opened.
     pub fn fail(&self, reason: &str) -> Vec<(PartitionKey, Slot<L>)> {
         self.has_failed.set(true);
+        self.storage.capacity_changed.notify_all();
         self.checkpoints.is_closed.set(true);
         self.storage.backlog.is_stopping.set(true);
         self.storage.backlog.close_files();

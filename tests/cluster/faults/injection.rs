@@ -280,8 +280,25 @@ fn damage_segment(cluster: &mut Cluster, nodes: &[i32]) {
     let id = nodes
         .iter()
         .find(|id| cluster[**id].data_dir.join(&folder).exists());
+    let id = *id.expect("a replica");
+    let keep_locally = |cluster: &Cluster, bytes: i64| {
+        cluster.run(&format!(
+            "topic alter {EVENTS} -c local.retention.bytes={bytes}"
+        ));
+    };
+    let mut damaged = None;
+    if cluster.store.is_some() {
+        // Local retention would delete the segment before anything reads it.
+        keep_locally(cluster, -2);
+        let older = cluster[id].segments(&folder).pop();
+        damaged = Some(wait_for("a closed segment that stays", || {
+            let mut newer = cluster[id].segments(&folder);
+            newer.retain(|it| Some(it) > older.as_ref());
+            newer.iter().rev().nth(1).cloned().ok_or(newer)
+        }));
+    }
     let mut write_back = cluster.command("log write-back");
-    let node = &mut cluster[*id.expect("a replica")];
+    let node = &mut cluster[id];
     node.stop();
     // The stop puts all other records into the segments.
     if is_marked(&node.data_dir.join(&folder)) {
@@ -290,7 +307,13 @@ fn damage_segment(cluster: &mut Cluster, nodes: &[i32]) {
     }
     let rebuilds = |log: String| log.matches("rebuilding a damaged replica").count();
     let before = rebuilds(node.log());
-    flip(&node.segments(&folder)[0], FIRST_RECORD);
+    flip(
+        &damaged.unwrap_or_else(|| node.segments(&folder).remove(0)),
+        FIRST_RECORD,
+    );
     node.start();
     wait_until("a rebuild", || rebuilds(node.log()) > before);
+    if cluster.store.is_some() {
+        keep_locally(cluster, 1);
+    }
 }

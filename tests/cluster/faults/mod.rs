@@ -190,8 +190,6 @@ fn inject_faults(cluster: &mut Cluster, network: Option<&Network>, clients: &Wor
     kinds.extend(with_two_disks.flat_map(|_| SECOND_DISK_FAULTS));
     // Secured nodes take no password for `disk forget` over plain HTTP from another host.
     kinds.retain(|it| *it != Fault::DiskReplaced || cluster.security.is_none());
-    // Local retention deletes a tiered segment before anything reads it.
-    kinds.retain(|it| *it != Fault::DamageSegment || cluster.store.is_none());
     kinds.extend(network.iter().flat_map(|_| NETWORK_FAULTS));
     wait_for_progress(cluster, clients);
     for number in 0..variable("RINGMAIN_FAULTS", kinds.len() as u64) as usize {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::Step;
 use crate::base::Offset;
 use crate::io::disk::Disk;
+use crate::io::runtime::Runtime;
 use crate::partition::tiering::TierHost;
 use crate::storage::BatchView;
 use crate::tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
@@ -86,7 +87,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             if cursor.unread.start <= from {
                 break;
             }
-            self.host.pause().await;
+            H::Runtime::yield_to_ring().await;
         }
         Ok(cursor.read.pop_front())
     }

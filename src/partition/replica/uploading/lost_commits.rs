@@ -9,6 +9,7 @@ use tracing::warn;
 use super::Step;
 use crate::base::Offset;
 use crate::io::disk::Disk;
+use crate::io::runtime::Runtime;
 use crate::partition::tiering::TierHost;
 use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::keys::{CLAIMED, Stamp};
@@ -36,7 +37,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 store,
                 place: &self.place,
                 listing: &listing,
-                untimed_from: self.host.timestamp().0,
+                untimed_from: H::Runtime::timestamp().0,
             };
             let found = rebuild.newest().await?;
             found.map_or((None, false), |it| {

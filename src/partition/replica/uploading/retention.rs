@@ -3,6 +3,7 @@
 use super::Step;
 use crate::cluster::image::tiers::TierState;
 use crate::io::disk::Disk;
+use crate::io::runtime::Runtime;
 use crate::partition::tiering::{self, Span, TierHost};
 use crate::storage::Retention;
 use crate::tier::manifest::Manifest;
@@ -14,7 +15,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         tier: TierState,
         manifest: Option<&Manifest>,
     ) -> Result<(), String> {
-        let (replica, log, now) = (self.replica, &self.replica.log, self.host.timestamp());
+        let (replica, log, now) = (self.replica, &self.replica.log, H::Runtime::timestamp());
         let segment_ms = log.config().segment_ms.unsigned_abs();
         let idle = Retention {
             ms: Some(segment_ms.min(self.config.local_retention_ms.unwrap_or(u64::MAX))),

@@ -6,6 +6,7 @@ use super::Step;
 use crate::base::Offset;
 use crate::base::compact::SortCompact;
 use crate::io::disk::{Disk, Extent};
+use crate::io::runtime::Runtime;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::replica::bytes_of;
@@ -39,7 +40,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         last: Option<&Object>,
         epochs: &mut LeaderEpochs,
     ) -> Result<Object, String> {
-        let (replica, store, now) = (self.replica, self.host.store(), self.host.timestamp());
+        let (replica, store, now) = (self.replica, self.host.store(), H::Runtime::timestamp());
         let mut object = Object {
             end,
             end_epoch: replica.epoch_before(end),
@@ -61,7 +62,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 object.bytes += piece.len() as u64;
                 upload.write(piece).await?;
             }
-            self.host.pause().await;
+            H::Runtime::yield_to_ring().await;
         }
         if scan.next < end && replica.log.gaps_below() < end {
             return Err(format!("the log has no batch at offset {}", scan.next));
@@ -96,7 +97,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 producers: Vec::new(),
             },
             // It keeps only the producers that have not expired.
-            producers: replayed.without_producers(self.host.timestamp()),
+            producers: replayed.without_producers(H::Runtime::timestamp()),
             epochs,
             has_untimed: false,
         }

@@ -4,6 +4,7 @@ use tracing::warn;
 
 use super::Step;
 use crate::io::disk::Disk;
+use crate::io::runtime::Runtime;
 use crate::partition::tiering::{Garbage, TierHost};
 use crate::tier::catalog::load_restored_end;
 use crate::tier::inspect::Listing;
@@ -16,14 +17,14 @@ const KEYS_PER_PAUSE: usize = 1024;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     pub(super) fn sweep_soon(&self) {
-        let at = self.host.now() + self.tiering.settings.sweep_delay;
+        let at = H::Runtime::now() + self.tiering.settings.sweep_delay;
         self.replica
             .with_tiered(|it| it.sweep_at = it.sweep_at.min(at));
     }
 
     /// Deletes the partition's garbage, if it is time to look for any.
     pub(super) async fn sweep(&self) -> Result<(), String> {
-        let (replica, store, now) = (self.replica, self.host.store(), self.host.now());
+        let (replica, store, now) = (self.replica, self.host.store(), H::Runtime::now());
         if replica.with_tiered(|it| now >= it.sweep_at) != Some(true) {
             return Ok(());
         }
@@ -54,7 +55,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         for (count, it) in listed.into_iter().enumerate() {
             garbage.consider(it.key);
             if (count + 1).is_multiple_of(KEYS_PER_PAUSE) {
-                self.host.pause().await;
+                H::Runtime::yield_to_ring().await;
             }
         }
         let other_writer = Box::pin(self.spare_later_uploads(&mut garbage.deletable)).await?;

@@ -1,0 +1,128 @@
+//! The clock, tasks and disks of the calling core: real ones, or those of the cluster simulation.
+
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+
+use super::device::Device;
+use super::disk::{Disk, Spawn};
+use super::executor::{self, TimedOut};
+use super::real_disk::RealDisk;
+use crate::base::TimestampMs;
+use crate::base::time::monotonic_now;
+use crate::observability::logging;
+
+/// The functions without a comment are those of [`executor`].
+pub(crate) trait Runtime: 'static {
+    type Disk: Disk;
+    type Task<T: 'static>: Task<T>;
+
+    /// Monotonic.
+    fn now() -> Duration;
+    /// The same clock, for released interfaces that take an `Instant`.
+    fn instant() -> Instant;
+    /// The wall clock.
+    fn timestamp() -> TimestampMs;
+    /// The task runs at once, until it first waits.
+    fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Self::Task<T>;
+    /// Starts detached tasks, also from destructors.
+    fn spawner() -> Spawn;
+    async fn sleep(duration: Duration);
+    async fn yield_if_needed();
+    async fn yield_to_ring();
+    async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T;
+    /// For all I/O in a data directory.
+    fn disk(path: &Path, device: Option<Arc<Device>>) -> Self::Disk;
+    /// Runs a blocking call of the disk's [ballast](super::ballast). Without one, the result is the default.
+    async fn resize_ballast<T: Default + Send + 'static>(
+        disk: &Self::Disk,
+        resize: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T>;
+    /// Ends the process with a last line.
+    fn exit(message: &str) -> !;
+
+    async fn timeout<T>(
+        duration: Duration,
+        future: impl Future<Output = T>,
+    ) -> Result<T, TimedOut> {
+        or(async { Ok(future.await) }, async {
+            Self::sleep(duration).await;
+            Err(TimedOut(duration))
+        })
+        .await
+    }
+}
+
+/// Awaiting gives its output, and dropping ends it.
+pub(crate) trait Task<T>: Future<Output = T> + Unpin + 'static {
+    fn detach(self);
+}
+
+/// The executor of the calling thread.
+pub(crate) struct RealRuntime;
+
+impl Runtime for RealRuntime {
+    type Disk = RealDisk;
+    type Task<T: 'static> = executor::Task<T>;
+
+    fn now() -> Duration {
+        monotonic_now()
+    }
+
+    fn instant() -> Instant {
+        Instant::now()
+    }
+
+    fn timestamp() -> TimestampMs {
+        TimestampMs::now()
+    }
+
+    fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Self::Task<T> {
+        executor::spawn_local(future)
+    }
+
+    fn spawner() -> Spawn {
+        Rc::new(|task| executor::spawn_local(task).detach())
+    }
+
+    async fn sleep(duration: Duration) {
+        executor::sleep(duration).await;
+    }
+
+    async fn yield_if_needed() {
+        executor::yield_if_needed().await;
+    }
+
+    async fn yield_to_ring() {
+        executor::yield_to_ring().await;
+    }
+
+    async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+        executor::run_blocking(work).await
+    }
+
+    fn disk(_: &Path, device: Option<Arc<Device>>) -> RealDisk {
+        RealDisk::on(device)
+    }
+
+    async fn resize_ballast<T: Default + Send + 'static>(
+        disk: &RealDisk,
+        resize: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        disk.run_blocking(resize).await
+    }
+
+    fn exit(message: &str) -> ! {
+        logging::exit(1, message)
+    }
+}
+
+impl<T: 'static> Task<T> for executor::Task<T> {
+    fn detach(self) {
+        self.detach();
+    }
+}

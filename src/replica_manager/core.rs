@@ -1,0 +1,65 @@
+//! What a [`ReplicaManager`] needs of the core that runs it, and the steps that involve the node's other cores.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::ReplicaManager;
+use super::core_moves::MoveStep;
+use crate::base::{PartitionKey, ShardId};
+use crate::cluster::MetadataImage;
+use crate::io::ring::across_threads;
+use crate::io::runtime::Runtime;
+
+/// How long a core waits for the others to open their replicas, before it tells clients of them.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A shard, or a simulated one.
+pub(crate) trait Core: Sized + 'static {
+    type Runtime: Runtime;
+
+    fn replicas(&self) -> &ReplicaManager<Self::Runtime>;
+    /// The one that requests see.
+    fn image(&self) -> Arc<MetadataImage>;
+    /// [`ReplicaManager::apply`], and whatever else follows the settings.
+    async fn open_partitions(&self, image: &Arc<MetadataImage>);
+    /// Has requests see the image.
+    fn show_image(&self, image: &Arc<MetadataImage>);
+    /// Starts and ends coordinators, as the partitions that this core can write to have changed.
+    fn host_coordinators(&self);
+    /// Queues a job on any core. One that is stopping drops it.
+    fn send_job(&self, to: ShardId, job: impl FnOnce(&Rc<Self>) + Send + 'static);
+    /// Has any core [run](MoveStep::run) a step of a move, behind the calls that are in its mailbox.
+    async fn send_step(&self, to: ShardId, step: MoveStep, done: flume::Sender<ShardId>);
+    /// Resolves when no batch for the partition waits for its transaction coordinator.
+    async fn verifications_ended(&self, key: PartitionKey);
+    /// Resolves when no batch for the partition waits for a worker thread.
+    async fn validations_ended(&self, key: PartitionKey);
+    /// Sends a departing partition's share-partitions ahead of it.
+    async fn pass_on_shares(&self, key: PartitionKey, to: ShardId);
+
+    /// `None` if that core is stopping.
+    async fn call<T: Send + 'static>(
+        &self,
+        to: ShardId,
+        call: impl FnOnce(&ReplicaManager<Self::Runtime>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, reply) = flume::bounded(1);
+        self.send_job(to, move |core| drop(sender.try_send(call(core.replicas()))));
+        across_threads(reply.recv_async()).await.ok()
+    }
+
+    /// Drops `opened` when this core has its replicas. `others` ends when all cores have theirs.
+    async fn follow_image(
+        &self,
+        image: Arc<MetadataImage>,
+        opened: flume::Sender<()>,
+        others: flume::Receiver<()>,
+    ) {
+        let _lock = self.replicas().image_lock().acquire(1).await;
+        self.open_partitions(&image).await;
+        drop(opened);
+        let _ = Self::Runtime::timeout(OTHERS_TIMEOUT, across_threads(others.recv_async())).await;
+        self.show_image(&image);
+    }
+}

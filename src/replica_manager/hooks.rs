@@ -1,0 +1,64 @@
+//! What the cluster simulation shrinks and watches in a manager. The broker takes the defaults.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::base::limits::{COMMIT_WAIT_MAX, OFFSETS_LOG_BYTES_MIN};
+use crate::base::{Offset, PartitionKey};
+use crate::cluster::TopicImage;
+use crate::config::tier::TierConfig;
+use crate::config::{BrokerConfig, TopicConfig};
+use crate::protocol::marker::EndMarker;
+
+pub(crate) trait Hooks {
+    fn topic_config(&self, broker: &BrokerConfig, topic: &TopicImage) -> TopicConfig {
+        TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides)
+    }
+
+    fn tier_config(&self, broker: &BrokerConfig, topic: &TopicImage) -> Option<TierConfig> {
+        broker.tier_config(&topic.overrides)
+    }
+
+    /// For a coordinator's records.
+    fn commit_timeout(&self) -> Duration {
+        COMMIT_WAIT_MAX
+    }
+
+    /// A coordinator does not rewrite a shorter log.
+    fn rewrite_bytes_min(&self) -> u64 {
+        OFFSETS_LOG_BYTES_MIN
+    }
+
+    fn observe(&self, _: PartitionKey, _: ReplicaEvent<'_>) {}
+}
+
+pub(crate) struct DefaultHooks;
+
+impl Hooks for DefaultHooks {}
+
+#[cfg_attr(
+    not(test),
+    expect(dead_code, reason = "only the simulation reads the fields")
+)]
+pub(crate) enum ReplicaEvent<'a> {
+    /// Its role or its offsets may change before the task waits again.
+    Changing,
+    /// Why it could not be opened.
+    Offline(&'a str),
+    Unassigned,
+    Rebuilding,
+    SetAside,
+    /// By retention.
+    Expired {
+        below: Offset,
+        is_leader: bool,
+    },
+    Compacted,
+    MovedToDisk,
+    HandoverFailed,
+    /// By its coordinator, as are the next two.
+    Appended(Offset, &'a Bytes),
+    MarkerAppended(&'a EndMarker),
+    Rewritten,
+}

@@ -1,0 +1,152 @@
+//! The background tasks of a core's replicas, and their shutdown.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_lite::future::{or, zip};
+use tracing::info;
+
+use super::catching_up::run_catch_up;
+use super::compaction::{DiskShare, keep_compact};
+use super::core::Core;
+use super::dir_moves::keep_moving;
+use super::removal::keep_short;
+use super::{LOGGER, ReplicaManager, store};
+use crate::base::TimestampMs;
+use crate::config::BrokerConfig;
+use crate::io::local::Permit;
+use crate::io::runtime::Runtime;
+use crate::observability::CommitLogUsage;
+
+/// While a stop waits for a change of the image, what keeps that from going on is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// Due when the commit logs have started. `config` is that of the startup.
+    pub fn start_maintenance(
+        &self,
+        core: &Rc<impl Core<Runtime = R>>,
+        config: &Arc<BrokerConfig>,
+        compaction: Arc<DiskShare>,
+    ) -> Vec<R::Task<()>> {
+        let this = self.clone();
+        let mut tasks = vec![
+            R::spawn(self.clone().keep_up(Arc::clone(config))),
+            R::spawn(run_catch_up(Rc::clone(core))),
+            R::spawn(async move { this.keep_each_store(Self::keep_measuring_space).await }),
+            R::spawn(keep_short(self.clone())),
+        ];
+        if self.0.dirs.has_map() {
+            tasks.push(R::spawn(keep_moving(Rc::clone(core))));
+        }
+        if config.cleaner_enable {
+            let shard_count = self.0.dirs.shard_count().into();
+            tasks.push(R::spawn(keep_compact(
+                self.clone(),
+                shard_count,
+                compaction,
+            )));
+        }
+        tasks
+    }
+
+    /// Keeps the background work going until the task is dropped.
+    pub async fn keep_up(self, config: Arc<BrokerConfig>) {
+        /// The default of Kafka's internal `producer.id.expiration.check.interval.ms`.
+        const PRODUCER_EXPIRY_CHECK_MS: u64 = 600_000;
+        let interval_ms = config.checkpoint_interval_ms;
+        let stores = self.keep_each_store(|this, store| this.keep_store_up(store, interval_ms));
+        let shared = async {
+            let mut since_expiry_ms = 0;
+            loop {
+                R::sleep(Duration::from_millis(store::TICK_MS)).await;
+                since_expiry_ms += store::TICK_MS;
+                self.tick_shared(R::timestamp());
+                if since_expiry_ms >= PRODUCER_EXPIRY_CHECK_MS {
+                    since_expiry_ms = 0;
+                    self.expire_producers(R::timestamp());
+                }
+            }
+        };
+        zip(stores, shared).await;
+    }
+
+    /// The periodic work that belongs to no log store.
+    pub fn tick_shared(&self, now: TimestampMs) {
+        let metrics = &self.0.metrics;
+        crate::io::blocks::trim_read_pool();
+        self.check_producer_budget(now);
+        let mut usage = CommitLogUsage::default();
+        for commit_log in self
+            .stores()
+            .iter()
+            .filter_map(|it| it.storage.commit_log())
+        {
+            let counters = commit_log.counters();
+            usage.groups += counters.groups.get();
+            usage.entries += counters.entries.get();
+            usage.bytes += counters.bytes.get();
+            usage.write_time += counters.write_time.get();
+            usage.used_bytes += commit_log.used_bytes();
+        }
+        metrics.set_commit_log(usage);
+    }
+
+    pub fn expire_producers(&self, now: TimestampMs) {
+        let expiration_ms = self.config().producer_id_expiration_ms;
+        let expired: usize = self
+            .online()
+            .iter()
+            .map(|(_, partition)| partition.expire_producers(now, expiration_ms))
+            .sum();
+        if expired > 0 {
+            info!(target: LOGGER, expired, "forgot silent producers");
+        }
+    }
+
+    /// Has the commit log try again what a full device kept it from; so does the upkeep each second.
+    pub fn retry_commit_log(&self) {
+        for commit_log in self
+            .stores()
+            .iter()
+            .filter_map(|it| it.storage.commit_log())
+        {
+            commit_log.retry();
+        }
+    }
+
+    /// Waits for the changes of replicas that are in progress. No other begins while the result is held.
+    pub async fn settle(&self) -> Permit {
+        // A deletion may wait for the commit log, and that for space.
+        let retries = async {
+            loop {
+                self.retry_commit_log();
+                R::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let settled = async {
+            let lock = self.0.image_lock.acquire(1).await;
+            self.finish_late_changes().await;
+            lock
+        };
+        or(settled, retries).await
+    }
+
+    /// Closes all partitions and writes the last checkpoint. True if every log was flushed and closed.
+    pub(crate) async fn close_all(&self) -> io::Result<bool> {
+        let closed = self.for_each_store(|this, store, _| async move {
+            // After a failed startup, the core's folder and its partitions may be missing.
+            if store.storage.commit_log().is_some() {
+                this.save_high_watermarks(&store).await;
+                this.save_producer_expiry(&store).await;
+            }
+            store.logs.close().await
+        });
+        let mut closed = closed.await.into_iter();
+        closed.try_fold(true, |is_clean, unclosed| {
+            Ok(unclosed?.is_empty() && is_clean)
+        })
+    }
+}

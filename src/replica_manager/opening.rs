@@ -1,0 +1,217 @@
+//! Applies a metadata image, and opens the replicas that it adds.
+
+use std::collections::HashSet;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::hooks::ReplicaEvent;
+use super::{ReplicaManager, Store, tiered};
+use crate::base::{LeaderEpoch, PartitionKey};
+use crate::cluster::{MetadataImage, TopicImage};
+use crate::config::TopicConfig;
+use crate::io::disk::{Disk, local_task};
+use crate::io::runtime::Runtime;
+use crate::partition::PartitionSetup;
+use crate::storage::log_manager::{Found, Slot};
+
+/// A replica that is to be opened.
+type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// Opens what the image adds here, drops what it lacks, and passes settings on. `found` is what a startup found for
+    /// each log store; the replicas that are opened here are taken out of it. Files of dropped replicas are removed in the
+    /// background.
+    ///
+    /// Only topics that changed are looked at: with thousands of them, each new one would hold up the core's clients.
+    pub(crate) async fn apply(&self, image: &MetadataImage, found: &mut [Found]) {
+        let rebuild_count = self.0.dirs.rebuild_count();
+        let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
+        self.0.routes.follow_dirs(&self.0.dirs);
+        // A replica of a forgotten directory is opened anew only once its old slot is gone.
+        self.give_up_failed_stores();
+        let former_id = self.own_id();
+        let mut former = self.0.image.replace(image.clone());
+        self.drop_deleted(&former, image).await;
+        let unassigned = self.unassigned_since(&former, image);
+        let has_new_settings = self.follow_settings(image);
+        let is_catching_up = self.0.is_catching_up.take();
+        if has_new_settings || has_rebuilds || is_catching_up || self.own_id() != former_id {
+            // The defaults or the roles of all topics may have changed.
+            former = MetadataImage::empty("");
+        }
+        let broker = self.config();
+        let mut missing = Vec::new();
+        let mut changed = image.tier_commits_since(&former);
+        changed.retain(|key| self.slot(*key).is_some());
+        for topic in image.topics_changed_since(&former) {
+            tiered::log_missing_store(&broker, topic);
+            let config = self.topic_config(topic);
+            for (partition, assigned) in (0..).zip(&topic.partitions) {
+                let key = PartitionKey {
+                    topic_id: topic.id,
+                    partition,
+                };
+                if self.0.routes.owner_of(key) != self.0.shard
+                    || !assigned.replicas.contains(&broker.node_id)
+                {
+                    continue;
+                }
+                changed.push(key);
+                match self.slot(key) {
+                    Some(Slot::Online(partition)) => partition.set_config(config.clone()),
+                    Some(Slot::Offline(_)) => {}
+                    // It is on its way from another disk.
+                    None if self.is_moving(key) => {}
+                    None => missing.push((key, Arc::clone(topic), config.clone())),
+                }
+            }
+        }
+        // Elections do not wait for folders.
+        self.assign_roles(changed).await;
+        if has_new_settings {
+            self.follow_core_config().await;
+        }
+        self.drop_all(unassigned).await;
+        let new: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
+        // Before any is opened, which may fail and be listed under the same name.
+        self.find_failed_replicas();
+        self.open_all(missing, found).await;
+        self.assign_roles(new).await;
+    }
+
+    /// Opens each in the store of its directory. One whose directory has failed stays closed.
+    pub(crate) async fn open_all(&self, mut missing: Vec<Missing>, found: &mut [Found]) {
+        if missing.is_empty() {
+            return;
+        }
+        let routes = &self.0.routes;
+        let rests = self.for_each_store(|this, store, index| {
+            let own = missing.extract_if(.., |(key, ..)| routes.dir_of(*key) == Some(store.dir));
+            let own: Vec<_> = own.collect();
+            let mut found = found.get_mut(index).map(std::mem::take).unwrap_or_default();
+            async move {
+                if own.is_empty() || store.has_failed() {
+                    return found;
+                }
+                match store.has_started() && this.0.dirs.has_map() {
+                    true => this.open_unless_stalled(&store, own).await,
+                    false => this.open_in(&store, own, &mut found).await,
+                }
+                found
+            }
+        });
+        let rests = rests.await;
+        found
+            .iter_mut()
+            .zip(rests)
+            .for_each(|(it, rest)| *it = rest);
+    }
+
+    async fn open_unless_stalled(&self, store: &Rc<Store<R>>, missing: Vec<Missing>) {
+        let wanted: Vec<PartitionKey> = missing.iter().map(|(key, ..)| *key).collect();
+        let mut keys = wanted.clone();
+        let (this, own) = (self.clone(), Rc::clone(store));
+        let opening = local_task(async move {
+            this.open_in(&own, missing, &mut Found::default()).await;
+            // During a stall, later images may have taken some away.
+            keys.retain(|key| !this.exists(*key) || this.is_assigned_elsewhere(*key));
+            if let Some(dropping) = this.drop_from(&own, &keys) {
+                dropping.await;
+            }
+        });
+        match store.is_ready() {
+            true => store.change_folders(opening).await,
+            false => store.postponed.is_behind.set(true),
+        }
+        if store.postponed.is_behind.get() {
+            store.postponed.unopened.borrow_mut().extend(wanted);
+        }
+    }
+
+    async fn open_in(&self, store: &Rc<Store<R>>, missing: Vec<Missing>, found: &mut Found) {
+        let is_unknown = |key: &PartitionKey| {
+            let id = (key.topic_id, key.partition);
+            !found.checkpoints.partitions.contains_key(&id)
+                && !found.logged.partitions.contains_key(&id)
+        };
+        let keys = missing.iter().map(|(key, ..)| *key);
+        let unknown: HashSet<_> = keys.filter(is_unknown).collect();
+        let cores = self.0.dirs.get(store.dir).shard_count();
+        let has_room = store.has_room_for_replicas(unknown.len(), cores).await;
+        let logs = missing.into_iter().map(|(key, topic, config)| {
+            let (this, store) = (self.clone(), Rc::clone(store));
+            let folder = format!("{}-{}", topic.name, key.partition);
+            let name = folder.clone();
+            let lacks_room = !has_room && unknown.contains(&key);
+            let open = async move |checkpoint, logged| {
+                let mut setup = PartitionSetup {
+                    checkpoint,
+                    logged,
+                    ..this.setup(&store, key, &topic, config, 0)
+                };
+                let opened = async {
+                    let is_absent = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+                    if lacks_room
+                        && store
+                            .disk()
+                            .list_dir(&setup.dir)
+                            .await
+                            .is_err_and(is_absent)
+                    {
+                        store.postponed.uncreated.borrow_mut().insert(key);
+                        return Err(
+                            "its disk is full; it is created when there is space".to_owned()
+                        );
+                    }
+                    setup.identity = store.logs.prepare_assigned(key, &setup.dir).await?;
+                    this.open(&store, key, setup).await
+                };
+                let opened = opened.await;
+                // The space may have gone since the check.
+                if opened.is_err()
+                    && store.has_started()
+                    && store.storage.check_space(&store.path, 0).await
+                {
+                    store.postponed.uncreated.borrow_mut().insert(key);
+                }
+                opened
+                    .inspect(|partition| this.producers_recovered(&store, partition))
+                    .map(Rc::new)
+                    .inspect_err(|reason| {
+                        this.0.metrics.partition_offline(&name, reason);
+                        this.0.hooks.observe(key, ReplicaEvent::Offline(reason));
+                    })
+            };
+            (key, folder, open)
+        });
+        store.logs.open_all(logs, found).await;
+        self.recheck_failure(store);
+    }
+
+    /// What a partition is opened with that has moved so often in this run.
+    pub(crate) fn setup(
+        &self,
+        store: &Store<R>,
+        key: PartitionKey,
+        topic: &TopicImage,
+        config: TopicConfig,
+        moves: u16,
+    ) -> PartitionSetup {
+        let broker = self.config();
+        let metrics = Arc::clone(&self.0.metrics);
+        let image = topic.partition(key.partition);
+        PartitionSetup {
+            dir: store.path.join(format!("{}-{}", topic.name, key.partition)),
+            identity: store.logs.identity(key, moves),
+            node: broker.node_id,
+            leader_epoch: image.map_or(LeaderEpoch::UNKNOWN, |image| image.leader_epoch),
+            config,
+            checkpoint: None,
+            logged: Vec::new(),
+            on_commit: Box::new(move || metrics.count_commit()),
+            on_failed: store.on_failed(),
+            now: R::timestamp(),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The shard as the core that runs a replica manager.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::core::Shard;
+use super::messages::Request;
+use super::partitions::Replicas;
+use crate::base::{PartitionKey, ShardId};
+use crate::cluster::MetadataImage;
+use crate::io::runtime::RealRuntime;
+use crate::replica_manager::core::Core;
+use crate::replica_manager::core_moves::{MoveStep, move_to_core};
+
+impl Shard {
+    /// Moves a partition of this shard to another one. Returns for how long its clients waited at most; when
+    /// it resolves, all shards know the owner.
+    ///
+    /// # Errors
+    /// One line that says why the partition stays.
+    pub async fn move_partition(
+        self: Rc<Self>,
+        key: PartitionKey,
+        to: ShardId,
+    ) -> Result<Duration, String> {
+        (move_to_core(&*self, key, to).await).map_err(|it| it.to_string())
+    }
+}
+
+impl Core for Shard {
+    type Runtime = RealRuntime;
+
+    fn replicas(&self) -> &Replicas {
+        self.replicas()
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        self.image()
+    }
+
+    async fn open_partitions(&self, image: &Arc<MetadataImage>) {
+        self.open_partitions(image).await;
+    }
+
+    fn show_image(&self, image: &Arc<MetadataImage>) {
+        self.show_image(image);
+    }
+
+    fn host_coordinators(&self) {
+        self.host_coordinators(&self.image());
+    }
+
+    fn send_job(&self, to: ShardId, job: impl FnOnce(&Rc<Self>) + Send + 'static) {
+        let _ = self.run_on(to, job);
+    }
+
+    async fn send_step(&self, to: ShardId, step: MoveStep, done: flume::Sender<ShardId>) {
+        let request = match step {
+            MoveStep::Expect(from) => Request::Expect { from, done },
+            MoveStep::Hold(key) => Request::Hold { key, done },
+            MoveStep::Adopt(departed) => Request::Adopt { departed, done },
+            MoveStep::Release(key, owner) => Request::Release { key, owner, done },
+        };
+        // One that is gone does not reply.
+        let _ = self.router().address(to).send_control(request).await;
+    }
+
+    async fn verifications_ended(&self, key: PartitionKey) {
+        while self.openings().is_expected(key) {
+            self.openings().settled.notified().await;
+        }
+    }
+
+    async fn validations_ended(&self, key: PartitionKey) {
+        while self.append_queues().is_busy(key) {
+            self.append_queues().drained.notified().await;
+        }
+    }
+
+    async fn pass_on_shares(&self, key: PartitionKey, to: ShardId) {
+        self.pass_on_shares(key, to).await;
+    }
+}

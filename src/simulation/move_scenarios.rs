@@ -1,0 +1,111 @@
+//! Moves between cores and disks, of replicas that have no other copy.
+
+use std::rc::Rc;
+
+use super::clients::Load;
+use super::plan::{Cleanup, Plan};
+use super::script::{Script, assert_caught, plan};
+use super::seeds::{outcome_of, run_seeds};
+use super::world::Cluster;
+use crate::base::{NodeId, ShardId};
+use crate::partition::flaws::Flaw;
+
+const SEEDS: u64 = 30;
+
+/// One node has all partitions, moves them all the time, and crashes.
+fn run(seed: u64) -> Cluster {
+    let node = NodeId(1);
+    let mut plan = Plan {
+        node_count: 3,
+        disk_count: 1 + (seed % 2) as u16,
+        min_in_sync: 1,
+        allows_unclean_election: false,
+        ..Plan::random(seed)
+    };
+    plan.topics
+        .iter_mut()
+        .for_each(|it| it.replicas = vec![node]);
+    let cluster = Cluster::start(plan);
+    let load = Load::start(&cluster);
+    for _ in 0..50 {
+        let key = cluster.pick(&cluster.keys());
+        match cluster.below(20) {
+            0 => cluster.recreate_topic(NodeId(2)),
+            1 => cluster.add_partition(NodeId(2)),
+            2 => {
+                cluster.stop_node(node, cluster.any_stop());
+                cluster.heal();
+            }
+            3..10 if cluster.plan.disk_count > 1 => {
+                cluster.on_broker(node, 0, move |it| it.request_disk_move(key))
+            }
+            _ => cluster.on_broker(node, 0, move |it| {
+                it.spawn(async move |it| it.move_replica(key).await.unwrap_or_default())
+            }),
+        }
+        cluster.run_for(cluster.below(300));
+        let mut failures = cluster.broker(node).unwrap().dirs().moves.failures();
+        failures.retain(|key, _| cluster.exists(*key));
+        assert!(failures.is_empty(), "{failures:?}");
+    }
+    load.finish();
+    cluster.run_for(1_000);
+    cluster.check_convergence();
+    cluster
+}
+
+#[test]
+fn move_seeds_keep_the_invariants() {
+    let expected = [
+        "core move",
+        "core move of a coordinator",
+        "disk move",
+        "interrupted disk move",
+        "topic created again",
+    ];
+    run_seeds("move_seeds", SEEDS, &expected, run);
+}
+
+#[test]
+fn a_flaw_in_a_handover_fails_a_seed() {
+    for flaw in [Flaw::MoveWithoutCheckpoint, Flaw::HandoverWithoutInstall] {
+        let fails = |seed| flaw.during(|| outcome_of(|| drop(run(seed)))).is_err();
+        let seed = (0..SEEDS).find(|seed| fails(*seed));
+        // Without the flaw, that seed passes.
+        run(seed.unwrap_or_else(|| panic!("no seed catches {flaw:?}")));
+    }
+}
+
+fn move_a_new_replica_to_a_core_that_is_behind() {
+    let node = NodeId(2);
+    let mut scripts = (1..).map(|seed| {
+        Script::start(Plan {
+            seed,
+            ..plan(1, 1, Cleanup::Never)
+        })
+    });
+    let script = scripts
+        .find(|it| it.broker(node).unwrap().shards().len() == 2)
+        .unwrap();
+    let (broker, key) = (script.broker(node).unwrap(), script.key);
+    let other = broker.shard(ShardId(1 - broker.owner(key).replicas.shard().0));
+    let busy = other.replicas.image_lock().try_acquire(1).unwrap();
+    script.reassign(node, key, Some(vec![node]));
+    script.run_until("the replica is open", || broker.replica(key).is_some());
+    let moves = || {
+        let broker = Rc::clone(&broker);
+        script.block_on(node, async move { broker.move_replica(key).await })
+    };
+    moves();
+    assert!(broker.replica(key).is_some(), "the move has deleted it");
+    drop(busy);
+    script.finish();
+    assert_eq!(moves(), Some(()));
+}
+
+#[test]
+fn a_move_waits_until_its_target_knows_the_replica() {
+    let scenario = move_a_new_replica_to_a_core_that_is_behind;
+    scenario();
+    assert_caught(Flaw::MoveAheadOfImage, "the move has deleted it", scenario);
+}

@@ -1,0 +1,196 @@
+//! One core of a broker: a replica manager, its coordinators, and a mailbox that takes time.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::broker::Broker;
+use super::coordinators::Coordinators;
+use super::network::Message;
+use super::runtime::{SimRuntime, SimTask, running_broker};
+use super::tiering::SimHost;
+use crate::base::{PartitionKey, ShardId};
+use crate::cluster::MetadataImage;
+use crate::io::runtime::Runtime;
+use crate::observability::ShardMetrics;
+use crate::partition::tiering::Tiering;
+use crate::replica_manager::ReplicaManager;
+use crate::replica_manager::compaction::DiskShare;
+use crate::replica_manager::coordinators::markers::send_markers;
+use crate::replica_manager::core::Core;
+use crate::replica_manager::core_moves::MoveStep;
+
+const TICK_MS: u64 = 200;
+
+pub type Replicas = ReplicaManager<SimRuntime>;
+type Job = Box<dyn FnOnce(&Rc<Shard>)>;
+
+pub struct Shard {
+    pub replicas: Replicas,
+    pub coordinators: Coordinators,
+    pub tiering: Option<Rc<Tiering<SimHost>>>,
+    pub metrics: Arc<ShardMetrics>,
+    /// The most that a message waits.
+    pub delay_ms_max: Cell<u64>,
+    pub background: RefCell<Vec<SimTask<()>>>,
+    image: RefCell<Arc<MetadataImage>>,
+    mailbox: flume::Sender<Job>,
+}
+
+impl Shard {
+    pub fn new(broker: &Rc<Broker>, replicas: Replicas, metrics: Arc<ShardMetrics>) -> Rc<Self> {
+        let (mailbox, jobs) = flume::unbounded::<Job>();
+        let shard = Rc::new(Self {
+            coordinators: Coordinators::new(&replicas, &metrics),
+            tiering: (broker.world.plan.is_tiered).then(|| SimHost::tiering(broker, &replicas)),
+            metrics,
+            delay_ms_max: Cell::new(1),
+            background: RefCell::default(),
+            image: RefCell::new(Arc::new(replicas.image())),
+            mailbox,
+            replicas,
+        });
+        let this = Rc::clone(&shard);
+        broker.process.spawn(async move {
+            while let Ok(first) = jobs.recv_async().await {
+                this.delay().await;
+                [first]
+                    .into_iter()
+                    .chain(jobs.drain())
+                    .for_each(|job| job(&this));
+            }
+        });
+        let this = Rc::clone(&shard);
+        broker.process.spawn(async move {
+            this.replicas.watch_disks(|| this.host_coordinators()).await;
+        });
+        shard
+    }
+
+    pub async fn delay(&self) {
+        let broker = running_broker();
+        let delay_ms = broker.world.below(self.delay_ms_max.get() + 1);
+        broker.process.sleep(delay_ms).await;
+    }
+
+    pub fn start(self: &Rc<Self>, broker: &Broker, compaction: Arc<DiskShare>) {
+        let tasks = (self.replicas).start_maintenance(self, &broker.config, compaction);
+        self.background.replace(tasks);
+        if broker.world.plan.has_coordinators() {
+            self.coordinators.groups.start(self.image());
+            self.coordinators.transactions.start(self.image());
+            self.spawn(send_markers);
+        }
+        self.spawn(Self::tick_replicas);
+        self.spawn(async |this| this.replicas.keep_saving_high_watermarks().await);
+        self.spawn(async |this| {
+            while this.replicas.own_id().is_none() {
+                running_broker().image_changed.notified().await;
+            }
+            this.replicas.keep_repairing().await;
+        });
+        if let Some(tiering) = self.tiering.clone() {
+            self.spawn(async move |this| this.replicas.run_tiering(&tiering).await);
+        }
+    }
+
+    fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
+        let this = Rc::clone(self);
+        let task = SimRuntime::spawn(async move { task(this).await });
+        self.background.borrow_mut().push(task);
+    }
+
+    async fn tick_replicas(self: Rc<Self>) {
+        let broker = running_broker();
+        let (world, node, config) = (&broker.world, broker.node, broker.config.cluster());
+        loop {
+            let (image_changed, image) = (broker.image_changed.notified(), self.image());
+            self.tick_storage(&broker).await;
+            let changes = self
+                .replicas
+                .tick_replication(&image, &config, |replica, leader| {
+                    broker.update_cut_off(replica);
+                    leader.inspect(|leader| world.ping(node, *leader));
+                    broker.wake_fetcher(replica.key());
+                });
+            let changes = changes.await;
+            if self.coordinators.has_cut_off_changed.take() {
+                self.host_coordinators();
+            }
+            if !changes.is_empty() {
+                world.send(node, node, Message::IsrChanges(changes));
+            }
+            broker.process.timeout(TICK_MS, image_changed).await;
+        }
+    }
+
+    /// Makes up an overloaded disk and a full producer budget. Ticks come more often than in a broker, since runs are short.
+    async fn tick_storage(&self, broker: &Broker) {
+        let world = &broker.world;
+        for store in self.replicas.stores() {
+            if let Some(commit_log) = store.storage.commit_log() {
+                // Two of three seconds, at another time on each node.
+                let second = world.clock.now_ms() / 1_000 + broker.node.0 as u64;
+                commit_log.force_overload(!second.is_multiple_of(3));
+            }
+            let backlog = &store.storage.backlog;
+            for (count, event) in [
+                (backlog.fetched_bytes.get(), "read from the backlog"),
+                (backlog.written_back_bytes.get(), "write-back"),
+                (self.metrics.repair_count(), "damaged copy deleted"),
+            ] {
+                if count > 0 {
+                    world.trace.count(broker.node, event);
+                }
+            }
+            store.storage.check_space(&store.path, 0).await;
+            store.logs.tick(world.clock.timestamp());
+        }
+        broker.update_admission(&self.replicas);
+    }
+}
+
+impl Core for Shard {
+    type Runtime = SimRuntime;
+
+    fn replicas(&self) -> &Replicas {
+        &self.replicas
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.image.borrow())
+    }
+
+    async fn open_partitions(&self, image: &Arc<MetadataImage>) {
+        self.replicas.apply(image, &mut []).await;
+    }
+
+    fn show_image(&self, image: &Arc<MetadataImage>) {
+        let former = self.image.replace(Arc::clone(image));
+        self.replicas.routes().forget_deleted(&former, image);
+        self.host_coordinators();
+        running_broker().image_changed.notify_all();
+    }
+
+    fn host_coordinators(&self) {
+        self.coordinators.groups.follow(&self.image());
+        self.coordinators.transactions.follow(&self.image());
+    }
+
+    fn send_job(&self, to: ShardId, job: impl FnOnce(&Rc<Self>) + Send + 'static) {
+        let _ = running_broker().shard(to).mailbox.send(Box::new(job));
+    }
+
+    async fn send_step(&self, to: ShardId, step: MoveStep, done: flume::Sender<ShardId>) {
+        self.send_job(to, |shard| step.run(shard, done));
+    }
+
+    /// A simulated request looks for the owner again after its verification.
+    async fn verifications_ended(&self, _: PartitionKey) {}
+
+    /// There are no worker threads.
+    async fn validations_ended(&self, _: PartitionKey) {}
+
+    /// Share-partitions belong to the simulated node, not to a core.
+    async fn pass_on_shares(&self, _: PartitionKey, _: ShardId) {}
+}

@@ -1,0 +1,112 @@
+//! Topics that are created, grown, deleted and created again.
+
+use std::rc::Rc;
+
+use super::broker::Broker;
+use super::plan::{Cleanup, Topic};
+use super::world::World;
+use crate::base::{NodeId, PartitionKey, TopicId};
+use crate::cluster::control::Request;
+use crate::cluster::controller::{NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector};
+use crate::cluster::plane::Event;
+use crate::cluster::{Command, MetadataImage};
+use crate::config::tier::ENABLE;
+
+/// The others stay as they are, so that clients always have one.
+const CHANGING: &str = "t2";
+
+impl World {
+    pub fn topic_name(&self, key: PartitionKey) -> String {
+        self.last_image_with(key)
+            .partition(key)
+            .unwrap()
+            .0
+            .name
+            .to_string()
+    }
+
+    pub fn folder(&self, key: PartitionKey) -> String {
+        format!("{}-{}", self.topic_name(key), key.partition)
+    }
+
+    /// The newest, unless the partition is deleted.
+    pub fn last_image_with(&self, key: PartitionKey) -> MetadataImage {
+        let images = self.images.borrow();
+        let found = images.values().rfind(|it| it.partition(key).is_some());
+        found.expect("a known partition").clone()
+    }
+
+    pub fn exists(&self, key: PartitionKey) -> bool {
+        (self.images.borrow().values().next_back()).is_some_and(|it| it.partition(key).is_some())
+    }
+
+    /// Nodes may skip the image between the two steps.
+    pub fn recreate_topic(&self, asked: NodeId) {
+        let Some(topic) = self.plan.topics.iter().find(|it| it.name == CHANGING) else {
+            return;
+        };
+        let topics = vec![TopicSelector {
+            name: Some(CHANGING.to_owned()),
+            id: TopicId::ZERO,
+        }];
+        self.on_broker(asked, 0, |it| it.submit(Command::DeleteTopics { topics }));
+        let topics = [topic.clone()];
+        self.on_broker(asked, self.pick(&[0, 30, 1_000]), move |it| {
+            it.create(&topics)
+        });
+    }
+
+    pub fn add_partition(&self, asked: NodeId) {
+        let image = self.image();
+        let Some(topic) = image.topic(CHANGING).filter(|it| it.partitions.len() < 3) else {
+            return;
+        };
+        let growth = PartitionGrowth {
+            name: CHANGING.to_owned(),
+            count: topic.partitions.len() as i32 + 1,
+            assignments: None,
+        };
+        let command = Command::CreatePartitions {
+            topics: vec![growth],
+            validate_only: false,
+        };
+        self.on_broker(asked, 0, |it| it.submit(command));
+    }
+}
+
+impl Broker {
+    pub fn create_topics(self: &Rc<Self>) {
+        if let [topic] = &self.world.plan.topics[..]
+            && topic.name == super::mirroring::MIRROR
+        {
+            return self.create_mirror(topic.replicas.len());
+        }
+        self.create(&self.world.plan.topics);
+    }
+
+    fn create(self: &Rc<Self>, topics: &[Topic]) {
+        let topics = topics.iter().map(|topic| NewTopic {
+            assignments: vec![ReplicaAssignment {
+                partition: 0,
+                replicas: topic.replicas.clone(),
+            }],
+            configs: Vec::from_iter(
+                (self.world.plan.is_tiered && topic.cleanup != Cleanup::Internal)
+                    .then(|| (ENABLE.to_owned(), Some("true".to_owned()))),
+            ),
+            ..NewTopic::with_defaults(&topic.name)
+        });
+        let command = Command::CreateTopics {
+            topics: topics.collect(),
+            validate_only: false,
+        };
+        self.submit(command);
+    }
+
+    fn submit(self: &Rc<Self>, command: Command) {
+        self.handle(Event::Request(Request::Command(
+            command,
+            flume::bounded(1).0,
+        )));
+    }
+}
