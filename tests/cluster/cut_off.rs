@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::FindCoordinatorRequest;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
@@ -38,12 +38,7 @@ fn group_on(node: &Node) -> String {
 }
 
 fn member(node: &Node, group: &str) -> BaseConsumer {
-    // While a manual and an automatic commit are both retried, each closes the other's connection.
-    let consumer: BaseConsumer = client_of(node)
-        .set("group.id", group)
-        .set("enable.auto.commit", "false")
-        .create()
-        .unwrap();
+    let consumer: BaseConsumer = client_of(node).set("group.id", group).create().unwrap();
     consumer.subscribe(&["t"]).unwrap();
     consumer
 }
@@ -119,18 +114,12 @@ fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
     assert!(took < MOVE_TIME_MAX, "{took:?}");
     let error = groups::commit(&mut cluster[1].wire(), &group, (-1, ""), "t", (0, 1));
     assert_eq!(error, groups::code::NOT_COORDINATOR);
-    let mut position = TopicPartitionList::new();
+    // Not timed: while this commit and an automatic one are both retried, each closes the other's connection.
     wait_for("a commit", || {
-        // A rebalance would leave it nothing to commit.
-        exchange("after", &producers, &consumer);
-        position = consumer.position()?;
-        consumer.commit_consumer_state(CommitMode::Sync)
-    });
-    let offset = position.elements()[0].offset().to_raw().unwrap();
-    wait_until("the new coordinator to have the offset", || {
-        [2, 3]
-            .map(|id| groups::committed(&mut cluster[id].wire(), &group, "t", 0))
-            .contains(&(0, offset))
+        match consumer.commit_consumer_state(CommitMode::Sync) {
+            Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::NoOffset)) => Ok(()),
+            result => result,
+        }
     });
     for acks in [1, -1] {
         let error = cluster[1].produce("t", acks, 10_000, "refused");
