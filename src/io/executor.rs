@@ -425,7 +425,7 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
 
 async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
     if is_glommio() {
-        return by_runtime(glommio::executor().spawn_blocking(work)).await;
+        return by_runtime(poll_when_woken(glommio::executor().spawn_blocking(work))).await;
     }
     let (sender, output) = flume::bounded(1);
     epoll::run_blocking(Box::new(move || drop(sender.send(work()))));
@@ -472,6 +472,12 @@ pub(super) async fn by_runtime<F: Future>(operation: F) -> F::Output {
 /// Whether a task waits for one [`by_runtime`].
 pub(super) fn uses_runtime() -> bool {
     RUNTIME_OPERATIONS.get() > 0
+}
+
+/// Gives a file operation or blocking call of glommio its own task, which nothing else wakes. Such an operation
+/// keeps a waker from every poll until it ends, and glommio panics at 32,767 wakers of one task.
+pub(super) fn poll_when_woken<T: 'static>(operation: impl Future<Output = T> + 'static) -> Task<T> {
+    spawn_local(operation)
 }
 
 /// Lets others run if this task has had its share of time. Long loops call it once an extent or

@@ -410,3 +410,36 @@ fn a_mailbox_between_cores_survives_contention() {
         thread.join().expect("busy threads end");
     }
 }
+
+/// More than glommio's count of a task's wakers can hold.
+const MANY_POLLS: usize = 40_000;
+
+#[test]
+fn a_blocking_call_can_be_polled_any_number_of_times() {
+    let received = run(|| async {
+        let (sender, receiver) = mpsc::channel();
+        let mut call = Box::pin(run_blocking(move || receiver.recv()));
+        for _ in 0..MANY_POLLS {
+            assert_eq!(futures_lite::future::poll_once(&mut call).await, None);
+        }
+        sender.send(7).unwrap();
+        call.await
+    });
+    assert_eq!(received, Ok(7));
+}
+
+#[test]
+fn an_executor_without_io_can_sleep_any_number_of_times() {
+    let received = run(|| async {
+        let _ring = crate::io::ring::current().unwrap();
+        // While this call is pending, the ring's driver sleeps in glommio at once, as it does when idle for long.
+        let (sender, receiver) = mpsc::channel();
+        let call = spawn_local(run_blocking(move || receiver.recv()));
+        for _ in 0..MANY_POLLS {
+            sleep(Duration::from_micros(200)).await;
+        }
+        sender.send(7).unwrap();
+        call.await
+    });
+    assert_eq!(received, Ok(7));
+}

@@ -91,7 +91,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
     // SAFETY: the descriptor is owned and given up here.
     let file = Rc::new(unsafe { BufferedFile::from_raw_fd(reader.into_raw_fd()) });
     let bell = Watch::new(Rc::clone(ring), Rc::new(bell));
-    let mut signal = Box::pin(read_signal(Rc::clone(&file)));
+    let mut signal = executor::poll_when_woken(read_signal(Rc::clone(&file)));
     let mut looked_at = Instant::now();
     let mut is_idle = false;
     let timers = Timers::take_over();
@@ -121,7 +121,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
             None
         });
         match woken.await {
-            Some(Ok(())) => signal = Box::pin(read_signal(Rc::clone(&file))),
+            Some(Ok(())) => signal = executor::poll_when_woken(read_signal(Rc::clone(&file))),
             Some(Err(error)) => {
                 tracing::error!(%error, "the eventfd of an executor's ring cannot be read");
                 return;
