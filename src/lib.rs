@@ -39,6 +39,8 @@ mod console;
 
 mod node;
 
+mod command;
+
 pub mod cli;
 
 #[cfg(fuzzing)]

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, lowest first. Each may import those before it, but for the rows below.
-const LAYERS: [&str; 22] = [
+const LAYERS: [&str; 23] = [
     "base",
     "config",
     "observability",
@@ -27,6 +27,7 @@ const LAYERS: [&str; 22] = [
     "mirror",
     "console",
     "node",
+    "command",
     "cli",
 ];
 

@@ -51,6 +51,27 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "give a duration such as 500ms, 30s, 5m, 12h or 7d".to_owned())
 }
 
+/// Reads a number of seconds, or a duration with a unit such as `500ms` or `2m`. For clap.
+pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
+    let number = text.strip_suffix('s').unwrap_or(text).parse();
+    number
+        .or_else(|_| parse_duration(text).map(|it| it.as_secs_f64()))
+        .map_err(|_| "give a number of seconds, or a duration such as 500ms or 2m".to_owned())
+}
+
+/// Bytes in the unit of the same size or just below, for a table.
+pub(crate) fn show_bytes(bytes: u64) -> String {
+    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let mut size = bytes as f64;
+    let mut unit = 0;
+    while size >= 1024.0 && unit + 1 < units.len() {
+        size /= 1024.0;
+        unit += 1;
+    }
+    let decimals = usize::from(unit > 0 && size.fract() > 0.05);
+    format!("{size:.decimals$} {}", units[unit])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

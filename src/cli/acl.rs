@@ -3,10 +3,12 @@
 use clap::{Args, Subcommand};
 
 use super::Failure;
-use super::options::ConnectArgs;
-use super::output::{Column, Listing, confirm, counted, print_json, print_lines};
+use super::output::{confirm, print_json, print_lines};
 use crate::base::compact::SortCompact;
+use crate::base::text::counted;
 use crate::client::{Client, ClientError, Cluster};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
 use crate::security::acl::Acl;
 use crate::security::acl::validation::parse_principal;
 use selection::Selection;

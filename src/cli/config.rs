@@ -11,13 +11,14 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Failure;
-use super::options::{ConnectArgs, distinct, parse_broker_setting};
-use super::output::{print_json, print_line, tell};
+use super::output::{print_json, print_line};
 use super::topic::joined;
 use crate::base::compact::CollectCompact;
 use crate::client::broker_configs::Scope;
 use crate::client::configs::{ConfigChange, ConfigSource};
 use crate::client::{BrokerInfo, Cluster};
+use crate::command::options::{ConnectArgs, distinct, parse_broker_setting};
+use crate::command::progress::tell;
 use crate::config::families::identity;
 use crate::config::per_core::node_wide_key;
 

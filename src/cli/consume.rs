@@ -11,13 +11,13 @@ use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
 use self::printing::Printing;
 use super::Failure;
-use super::options::{
-    ConnectArgs, PartitionList, distinct, parse_partitions, parse_separator, select_partitions,
-};
 use super::when::{When, offsets_at, parse_when, ranges};
 use crate::client::consumer::{Consumer, ConsumerOptions, Stretch};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, TopicInfo};
+use crate::command::options::{
+    ConnectArgs, PartitionList, distinct, parse_partitions, parse_separator, select_partitions,
+};
 
 /// Print the records of topics.
 #[derive(Debug, Args)]

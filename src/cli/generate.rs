@@ -8,7 +8,8 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use super::Failure;
-use super::output::{Output, counted, print_line};
+use super::output::{Output, print_line};
+use crate::base::text::counted;
 
 /// Print a shell completion script.
 #[derive(Debug, Args)]

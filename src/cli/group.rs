@@ -8,13 +8,17 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Failure;
-use super::options::{ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions};
-use super::output::{Column, Listing, confirm, counted, print_json, print_line, print_lines};
+use super::output::{confirm, print_json, print_line, print_lines};
 use super::when::{When, parse_when};
+use crate::base::text::counted;
 use crate::client::Cluster;
 use crate::client::groups::description::DescribedGroup;
 use crate::client::groups::share::Positions;
 use crate::client::offset_reset::{self, PlanError, Reset, Target};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::{
+    ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions,
+};
 
 /// List, describe, reset and delete consumer groups and share groups.
 #[derive(Debug, Args)]

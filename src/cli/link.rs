@@ -11,12 +11,13 @@ use clap::{Args, Subcommand, ValueHint};
 use serde_json::json;
 
 use super::Failure;
-use super::options::{ConnectArgs, parse_address};
-use super::output::{Consent, confirm, counted, print_json, print_line};
+use super::output::{Consent, confirm, print_json, print_line};
+use crate::base::text::counted;
 use crate::base::units::parse_bytes;
 use crate::client::Cluster;
 use crate::client::connector::Connector;
 use crate::cluster::links::{LinkSpec, NameFilter};
+use crate::command::options::{ConnectArgs, parse_address};
 use crate::config::client::{ClientProperties, SentProperties};
 use crate::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
 

@@ -2,12 +2,10 @@
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
 //! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
-//! then what they share: [`options`], [`command_config`] (TLS and SASL), [`output`] (tables, JSON,
-//! closed pipes), [`interrupt`] (Ctrl-C), [`when`] (offsets and times), [`record_json`] (records as
-//! JSON lines), [`units`], [`reassign`] (moving replicas), [`scratch`] (brokers as child processes).
+//! then what they share: [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times), [`record_json`]
+//! (records as JSON lines), [`reassign`] (moving replicas), and [`crate::command`].
 
 pub mod bench;
-mod broker_settings;
 pub mod cluster;
 pub mod consume;
 pub mod group;
@@ -19,13 +17,10 @@ pub mod tune;
 pub mod txn;
 
 mod acl;
-mod command_config;
 mod config;
 mod disk;
 mod generate;
-mod interrupt;
 mod link;
-mod options;
 mod output;
 mod quota;
 mod reassign;
@@ -33,16 +28,16 @@ mod record_json;
 mod scratch;
 mod sizing;
 mod tier;
-mod units;
 mod user;
 mod when;
 
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::ClientError;
+pub use crate::command::Failure;
+use crate::command::progress::tell;
+use crate::command::{bad_command_line, interrupt};
 
 /// A Kafka-compatible, thread-per-core broker for Linux.
 #[derive(Debug, Parser)]
@@ -89,45 +84,6 @@ enum Command {
     Man(generate::ManArgs),
 }
 
-/// Why a command ends otherwise than well.
-#[derive(Debug)]
-pub enum Failure {
-    /// One line for the person, and the exit code.
-    Told { message: String, code: u8 },
-    /// Nobody reads what we print any more (`| head`): the end, and no failure. A command that does more than
-    /// print finishes that first.
-    NoReader,
-    /// Ctrl-C, or another signal, after what had to be finished.
-    Signal(i32),
-}
-
-impl Failure {
-    /// Something went wrong while running.
-    pub fn run(message: impl ToString) -> Self {
-        Self::Told {
-            message: message.to_string(),
-            code: 1,
-        }
-    }
-
-    /// The command line or the configuration is wrong.
-    pub fn usage(message: impl ToString) -> Self {
-        Self::Told {
-            message: message.to_string(),
-            code: 2,
-        }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        match error {
-            ClientError::Address(_) => Self::usage(error),
-            _ => Self::run(error),
-        }
-    }
-}
-
 /// Runs the command that the process was called with.
 pub fn main() -> ExitCode {
     run(Cli::command())
@@ -169,35 +125,44 @@ fn run(definition: clap::Command) -> ExitCode {
     match result {
         Ok(()) | Err(Failure::NoReader) => ExitCode::SUCCESS,
         Err(Failure::Told { message, code }) => {
-            output::tell(&message);
+            tell(&message);
             ExitCode::from(code)
         }
         Err(Failure::Signal(signal)) => interrupt::die_of(signal),
     }
 }
 
-/// One line of what clap says in several; help and version are printed as they are.
-fn bad_command_line(error: clap::Error) -> Failure {
-    let asks_for_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    if !error.use_stderr() || asks_for_help {
-        error.exit();
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Command, CommandFactory};
+
+    use super::Cli;
+    use crate::base::units::parse_seconds;
+
+    /// Returns how many options it has checked.
+    fn check_options(command: &Command) -> usize {
+        let is_in_seconds = |arg: &&Arg| arg.get_value_names().is_some_and(|it| it[0] == "SECONDS");
+        let options: Vec<&Arg> = command.get_arguments().filter(is_in_seconds).collect();
+        for option in &options {
+            let alone = Arg::new("value").value_parser(option.get_value_parser().clone());
+            let parsed = Command::new("x")
+                .arg(alone)
+                .try_get_matches_from(["x", "2m"]);
+            let (command, option) = (command.get_name(), option.get_id());
+            assert!(
+                parsed.is_ok(),
+                "`{option}` of `{command}` lacks `parse_seconds`"
+            );
+        }
+        options.len() + command.get_subcommands().map(check_options).sum::<usize>()
     }
-    let rendered = error.to_string();
-    // The reason may go on in lines of its own: what is missing, or which values there are.
-    let reason: Vec<&str> = rendered
-        .lines()
-        .take_while(|line| !line.trim().is_empty())
-        .map(str::trim)
-        .collect();
-    let reason = reason.join(" ");
-    let tips: Vec<&str> = rendered
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("tip: "))
-        .collect();
-    let tip = if tips.is_empty() {
-        "`--help` behind the command shows how it is used".to_owned()
-    } else {
-        tips.join("; ")
-    };
-    Failure::usage(format!("{}; {tip}", reason.trim_start_matches("error: ")))
+
+    #[test]
+    fn every_option_in_seconds_takes_a_unit() {
+        assert!(check_options(&Cli::command()) > 0);
+        for (text, seconds) in [("1.5", 1.5), ("30s", 30.0), ("500ms", 0.5), ("2m", 120.0)] {
+            assert_eq!(parse_seconds(text), Ok(seconds), "{text}");
+        }
+        assert!(parse_seconds("4GiB").is_err());
+    }
 }

@@ -1,17 +1,16 @@
-//! What commands print: tables for people, JSON for programs, and what happens when nobody reads.
+//! What commands print: lines for people, JSON for programs, and what happens when nobody reads.
 //!
 //! Ids, names and messages come from other clients and from brokers, so every function here that takes
 //! text escapes its control characters. Only [`Output`], which carries record data, does not.
 
 use std::io::{self, IsTerminal, Stdout, Write};
 
-use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
 use super::Failure;
-use crate::base::text::needs_escape;
-pub(super) use crate::base::text::printable;
+use crate::base::text::{needs_escape, printable};
+use crate::command::progress::is_watched;
 
 /// Prints one line. Control characters in it are escaped, line breaks too.
 pub fn print_line(text: &str) -> Result<(), Failure> {
@@ -19,7 +18,7 @@ pub fn print_line(text: &str) -> Result<(), Failure> {
 }
 
 /// Prints several lines. Only their line breaks are not escaped, so a value that could contain one
-/// must come from a [`Listing`] or pass through [`printable`].
+/// must come from a `Listing` or pass through [`printable`].
 pub fn print_lines(text: &str) -> Result<(), Failure> {
     let lines: Vec<String> = text.split('\n').map(printable).collect();
     write_line(&lines.join("\n"))
@@ -112,16 +111,6 @@ impl Output {
     }
 }
 
-/// Whether a person is looking at standard error: only then progress and hints are shown.
-pub fn is_watched() -> bool {
-    io::stderr().is_terminal()
-}
-
-/// A word to the person that is neither a result nor a failure.
-pub fn tell(text: &str) {
-    let _ = writeln!(io::stderr(), "ringmain: {}", printable(text));
-}
-
 /// Whether [`confirm`] asks, and what it does without a terminal.
 #[derive(Debug, Clone, Copy)]
 pub enum Consent {
@@ -173,87 +162,5 @@ pub fn confirm(
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::run(declined)),
-    }
-}
-
-/// An aligned table without lines: easy to read, and to cut with awk.
-#[derive(Debug)]
-pub struct Listing(Table);
-
-/// How a column stands under its title.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Column {
-    Text(&'static str),
-    Number(&'static str),
-}
-
-impl Listing {
-    pub fn new(columns: &[Column]) -> Self {
-        let mut table = Table::new();
-        table
-            .load_style(presets::NOTHING)
-            .set_content_arrangement(ContentArrangement::Disabled)
-            .set_header(columns.iter().map(|column| match column {
-                Column::Text(title) | Column::Number(title) => *title,
-            }));
-        for (column, kind) in table.column_iter_mut().zip(columns) {
-            column.set_padding((0, 2));
-            if matches!(kind, Column::Number(_)) {
-                column.set_cell_alignment(CellAlignment::Right);
-            }
-        }
-        Self(table)
-    }
-
-    /// Adds a row. Characters that could move the cursor are shown as escapes.
-    pub fn row<T: AsRef<str>>(&mut self, cells: impl IntoIterator<Item = T>) {
-        let cells = cells.into_iter().map(|cell| printable(cell.as_ref()));
-        self.0.add_row(cells);
-    }
-
-    pub fn text(&self) -> String {
-        self.0.trim_fmt()
-    }
-}
-
-/// A number with its thousands apart, `12,345`.
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut shown = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            shown.push(',');
-        }
-        shown.push(digit);
-    }
-    shown
-}
-
-/// `1 record`, `2 records`.
-pub fn counted(number: u64, what: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{} {what}{plural}", grouped(number))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_table_is_aligned_and_has_no_blanks_at_the_end() {
-        let mut listing = Listing::new(&[Column::Text("TOPIC"), Column::Number("SIZE")]);
-        listing.row(["orders", "7"]);
-        listing.row(["a\u{1b}b", "1200"]);
-        let wanted = "TOPIC     SIZE\norders       7\na\\u{1b}b  1200";
-        assert_eq!(listing.text(), wanted);
-    }
-
-    #[test]
-    fn numbers_are_written_for_people() {
-        assert_eq!(grouped(0), "0");
-        assert_eq!(grouped(999), "999");
-        assert_eq!(grouped(1_234_567), "1,234,567");
-        assert_eq!(counted(1, "record"), "1 record");
-        assert_eq!(counted(2_000, "record"), "2,000 records");
     }
 }

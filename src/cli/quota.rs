@@ -7,12 +7,14 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::options::ConnectArgs;
-use super::output::{Column, Listing, confirm, counted, print_json, print_lines};
-use super::units::{parse_bytes, show_bytes};
+use super::output::{confirm, print_json, print_lines};
 use crate::base::compact::CollectCompact;
+use crate::base::text::counted;
+use crate::base::units::{parse_bytes, show_bytes};
 use crate::client::Cluster;
 use crate::client::quotas::{Entity, Limits};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
 use crate::security::quota::{QuotaEntity, QuotaKey};
 
 /// List, set and delete quotas of users, client ids and IP addresses.

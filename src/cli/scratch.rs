@@ -21,8 +21,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::Failure;
-use super::interrupt::die_of;
 use crate::client::error::io_reason;
+use crate::command::interrupt::die_of;
 use crate::config::format_cores;
 use crate::io::features;
 

@@ -10,9 +10,11 @@ use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use tracing::{info, warn};
 
 use super::Failure;
-use super::output::{print_line, tell};
+use super::output::print_line;
 use super::sizing::{Fitted, Host};
 use crate::cluster::quorum::is_single_node;
+use crate::command::one_line;
+use crate::command::progress::tell;
 use crate::config::io::{IO_BACKEND, IoBackend};
 use crate::config::load::ExtraSources;
 use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
@@ -282,10 +284,4 @@ fn end_with_first_panic() {
 pub(super) fn cores_of(config: &BrokerConfig) -> Result<Vec<usize>, Failure> {
     let cores = config.cores.resolve(&features::allowed_cores());
     cores.map_err(|error| Failure::usage(format!("`ringmain.cores`: {error}")))
-}
-
-/// All that is wrong with the configuration.
-pub(super) fn one_line(error: ConfigError) -> Failure {
-    let problems: Vec<String> = error.problems.iter().map(ToString::to_string).collect();
-    Failure::usage(problems.join("; "))
 }

@@ -8,8 +8,8 @@ use procfs_core::{FromRead, Meminfo};
 
 use super::Failure;
 use super::serve::cores_of;
-use super::units::show_bytes;
 use crate::base::ShardId;
+use crate::base::units::show_bytes;
 use crate::cluster::pools::CoreLayout;
 use crate::config::memory::{self, COMMIT_LOG, MEMORY};
 use crate::config::{BrokerConfig, Entries};

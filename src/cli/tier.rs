@@ -8,18 +8,19 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::cluster::admin_client::{AdminClient, locate};
+use super::cluster::admin::locate;
 use super::cluster::find_admin;
-use super::options::ConnectArgs;
-use super::output::{
-    Column, Consent, Listing, confirm, counted, print_json, print_lines, printable,
-};
-use super::units::show_bytes;
+use super::output::{Consent, confirm, print_json, print_lines};
 use crate::admin::tier::{
     AdoptRequest, ClaimRequest, Claimed, PartitionStatus, TierStatus, Verified, VerifyRequest,
 };
+use crate::base::text::{counted, printable};
+use crate::base::units::show_bytes;
 use crate::client::Cluster;
 use crate::cluster::controller::validate_topic_name;
+use crate::command::admin_client::AdminClient;
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
 
 /// The node first waits for its store.
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);

@@ -10,19 +10,19 @@ use super::Failure;
 use super::cluster::TopicCores;
 use super::config::placement::warn_of_topic;
 use super::config::surprises::warn_of_topic_settings;
-use super::options::{ConnectArgs, distinct, parse_topic_setting};
-use super::output::{
-    Column, Listing, confirm, counted, print_json, print_line, print_lines, printable,
-};
+use super::output::{confirm, print_json, print_line, print_lines};
 use super::reassign::MoveArgs;
-use super::units::show_bytes;
 use super::when::ranges;
 use crate::base::TopicId;
 use crate::base::compact::CollectCompact;
+use crate::base::text::{counted, printable};
+use crate::base::units::show_bytes;
 use crate::client::configs::{ConfigChange, ConfigEntry};
 use crate::client::topic_description::{self, DescribedPartition, describe_partitions};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::{ConnectArgs, distinct, parse_topic_setting};
 use crate::config::pools::TOPIC_POOL;
 use crate::config::tier::ENABLE;
 

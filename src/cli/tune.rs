@@ -28,11 +28,13 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{counted, print_json, print_line, print_lines, printable, tell};
-use super::serve::one_line;
+use super::output::{print_json, print_line, print_lines};
 use super::sizing::Host;
 use crate::base::compact::SortCompact;
+use crate::base::text::{counted, printable};
 use crate::cluster::quorum::is_single_node;
+use crate::command::one_line;
+use crate::command::progress::tell;
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::backend;
 use crate::node::check_apart;

@@ -5,14 +5,15 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::Failure;
-use super::options::ConnectArgs;
-use super::output::{
-    Column, Listing, confirm, print_json, print_line, print_lines, printable, tell,
-};
+use super::output::{confirm, print_json, print_line, print_lines};
 use super::when::{parse_time, show_time};
 use crate::base::TimestampMs;
+use crate::base::text::printable;
 use crate::client::transactions::TransactionInfo;
 use crate::client::{Cluster, hanging};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
+use crate::command::progress::tell;
 
 /// List, describe and abort transactions.
 #[derive(Debug, Args)]

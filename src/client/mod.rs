@@ -18,6 +18,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod broker_configs;
+pub(crate) mod broker_settings;
 mod brokers;
 pub mod cluster;
 mod compat;

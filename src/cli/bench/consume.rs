@@ -16,8 +16,8 @@ use super::receiver::Receiver;
 use super::report::Report;
 use super::target::Target;
 use crate::base::time::nanoseconds;
+use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::cli::Failure;
-use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::topics::{EARLIEST, LATEST};
 use crate::io::bench_disk::new_histogram;
 

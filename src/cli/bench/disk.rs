@@ -14,13 +14,13 @@ use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, disk_report, save};
 use crate::base::limits::DISK_BLOCK_BYTES;
+use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::cli::Failure;
-use crate::cli::output::{is_watched, tell};
-use crate::cli::serve::one_line;
-use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::error::io_reason;
 use crate::cluster::directory_check::check_directory;
 use crate::cluster::quorum::is_single_node;
+use crate::command::one_line;
+use crate::command::progress::{is_watched, tell};
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
 use crate::io::bench_disk::{

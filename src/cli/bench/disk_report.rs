@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::limit::DiskLimit;
 use super::report::Report;
-use crate::cli::units::show_bytes;
+use crate::base::units::show_bytes;
 use crate::io::bench_disk::sweep::{Sweep, Trial};
 use crate::io::bench_disk::{Access, DiskFigures, Pieces, Transfer, WHOLE_FILE};
 

@@ -51,10 +51,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::command_config::CommandConfigArgs;
-use super::{Failure, broker_settings};
-use crate::cli::units::parse_seconds;
-use crate::client::{ClientError, Cluster};
+use super::Failure;
+use crate::base::units::parse_seconds;
+use crate::client::{ClientError, Cluster, broker_settings};
+use crate::command::client_config::CommandConfigArgs;
 use crate::config::io::IO_BACKEND;
 use crate::io::backend;
 pub use all::AllArgs;

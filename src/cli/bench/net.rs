@@ -15,10 +15,10 @@ use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, save};
 use crate::base::compact::SortCompact;
+use crate::base::units::{parse_bytes, parse_seconds};
 use crate::cli::Failure;
-use crate::cli::options::parse_address;
-use crate::cli::output::tell;
-use crate::cli::units::{parse_bytes, parse_seconds};
+use crate::command::options::parse_address;
+use crate::command::progress::tell;
 use crate::io::link::{self, Link};
 
 /// One connection rarely fills a fast link, and clouds cap each.

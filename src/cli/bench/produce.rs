@@ -16,11 +16,11 @@ use super::skew::Turns;
 use super::target::Target;
 use super::workload::{Records, Request, Workload};
 use crate::base::compact::CollectCompact;
+use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::cli::Failure;
-use crate::cli::options::{CompressionArg, parse_acks};
-use crate::cli::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::topics::LATEST;
 use crate::client::{Cluster, TopicInfo};
+use crate::command::options::{CompressionArg, parse_acks};
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\

@@ -11,8 +11,8 @@ use super::OutputArgs;
 use super::histogram::{QUANTILES, percentile_text};
 use super::meter::Usage;
 use super::resources::Bottleneck;
-use crate::cli::output::printable;
-use crate::cli::units::show_bytes;
+use crate::base::text::printable;
+use crate::base::units::show_bytes;
 use crate::client::error::io_reason;
 
 /// A table's rows and a JSON object with the same figures.

@@ -6,8 +6,8 @@ use super::limit::{DiskLimit, NetworkLimit, NetworkSource};
 use crate::admin::stats::limits::{Limit, Resource, Source};
 use crate::base::TimestampMs;
 use crate::cli::Failure;
-use crate::cli::output::tell;
 use crate::cluster::identity::read_identity;
+use crate::command::progress::tell;
 
 /// Call it before measuring, so that a wrong directory fails at once.
 pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {

@@ -12,12 +12,12 @@ use kafka_protocol::messages::ApiKey;
 use super::TargetArgs;
 use super::produce::seconds;
 use crate::cli::Failure;
-use crate::cli::output::{is_watched, tell};
 use crate::client::cluster::by_leader;
 use crate::client::connector::Connector;
 use crate::client::retry::Retry;
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
+use crate::command::progress::{is_watched, tell};
 
 /// Shared by all workers of a run.
 #[derive(Debug)]

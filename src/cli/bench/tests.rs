@@ -13,7 +13,7 @@ use super::meter::{listening_inodes, parse_stat};
 use super::request::{ProduceRequest, ProduceShape, read_produce_response};
 use super::workload::Records;
 use crate::base::TimestampMs;
-use crate::cli::units::{parse_bytes, show_bytes};
+use crate::base::units::{parse_bytes, show_bytes};
 use crate::client::{PartitionInfo, TopicInfo};
 use crate::protocol::batch::Compression;
 use crate::protocol::builder::BatchBuilder;

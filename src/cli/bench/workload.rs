@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 
 use super::skew::Turns;
 use crate::base::TimestampMs;
-use crate::cli::units::show_bytes;
+use crate::base::units::show_bytes;
 use crate::client::TopicInfo;
 use crate::client::partitioner::partition_of_key;
 use crate::protocol::batch::Compression;

@@ -1,10 +1,12 @@
 //! The part of `ringmain cluster status` that says which nodes can be stopped safely.
 
 use super::StatusArgs;
-use super::admin_client::{AdminClient, locate};
+use super::admin::locate;
 use crate::admin::can_stop::StopCheck;
+use crate::base::text::printable;
 use crate::cli::Failure;
-use crate::cli::output::{print_json, print_line, printable};
+use crate::cli::output::{print_json, print_line};
+use crate::command::admin_client::AdminClient;
 
 /// `--can-stop NODE`. It succeeds only on a yes, also when nobody reads the output.
 pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {

@@ -12,9 +12,10 @@ use crate::admin::placement::{PoolStatus, TopicOnCore, pool_of};
 use crate::admin::remote_problems::RemoteProblem;
 use crate::admin::stats::query::CoreStats;
 use crate::base::TimestampMs;
-use crate::cli::output::{Column, Listing, grouped, printable};
-use crate::cli::units::show_bytes;
+use crate::base::text::{grouped, printable};
+use crate::base::units::show_bytes;
 use crate::cli::when::show_time;
+use crate::command::listing::{Column, Listing};
 use crate::config::format_cores;
 use crate::config::per_core::EffectiveSetting;
 

@@ -1,9 +1,9 @@
 //! `ringmain cluster status` from the admin HTTP server of a dedicated controller. It needs no broker.
 
-use super::admin_client::AdminClient;
 use super::replication::Replication;
 use super::{Report, StatusArgs, Trouble};
 use crate::cli::Failure;
+use crate::command::admin_client::AdminClient;
 
 /// `None` unless `--admin` names a dedicated controller.
 pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {

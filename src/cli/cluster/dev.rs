@@ -11,10 +11,11 @@ use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::Failure;
-use crate::cli::interrupt::on_signal;
-use crate::cli::options::parse_pair;
-use crate::cli::output::{print_line, tell};
+use crate::cli::output::print_line;
 use crate::cli::scratch::serve_command;
+use crate::command::interrupt::on_signal;
+use crate::command::options::parse_pair;
+use crate::command::progress::tell;
 use files::NodeFile;
 
 /// Run a cluster on this machine, for development and tests.

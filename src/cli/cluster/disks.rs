@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::admin::disk_problems::{DiskProblem, DiskState};
-use crate::cli::output::printable;
+use crate::base::text::printable;
 use crate::client::{BrokerInfo, Cluster};
 
 /// A broker that is slow to respond is skipped.

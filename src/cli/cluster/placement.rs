@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::admin_client::locate;
+use super::admin::locate;
 use crate::admin::MovedPartition;
 use crate::admin::placement::{PoolStatus, TopicOnCore};
 use crate::admin::stats::query::CoreStats;
+use crate::base::text::printable;
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::options::ConnectArgs;
-use crate::cli::output::{Column, Listing, printable};
 use crate::cli::topic::joined;
-use crate::cli::units::show_bytes;
 use crate::client::Cluster;
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
 use crate::config::format_cores;
 use crate::config::per_core::EffectiveSetting;
 

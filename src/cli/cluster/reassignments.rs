@@ -3,14 +3,15 @@
 use clap::Args;
 use serde_json::json;
 
+use crate::base::text::counted;
 use crate::cli::Failure;
-use crate::cli::options::ConnectArgs;
-use crate::cli::output::{counted, print_json, print_lines};
+use crate::cli::output::{print_json, print_lines};
 use crate::cli::reassign::report::running_text;
 use crate::cli::reassign::throttle::{self, Rate};
 use crate::cli::reassign::{elect, submit, watch};
 use crate::client::Cluster;
 use crate::client::reassignment_progress::progress;
+use crate::command::options::ConnectArgs;
 
 /// List, watch, throttle or cancel running replica moves.
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! The part of `ringmain cluster status` about brokers and topics that acknowledge before fsync.
 
 use crate::base::compact::SortCompact;
-use crate::cli::broker_settings::BrokerSetting;
+use crate::client::broker_settings::BrokerSetting;
 use crate::client::{Cluster, ClusterInfo};
 use crate::config::flush::{self, RelaxedFlush};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::admin_client::AdminClient;
 use crate::admin::remote_problems::RemoteProblem;
-use crate::cli::output::printable;
+use crate::base::text::printable;
+use crate::command::admin_client::AdminClient;
 
 /// `None` if the caller may not see the console's overview, or it does not come in time.
 pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Vec<RemoteProblem>> {

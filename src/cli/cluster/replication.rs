@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::can_stop;
 use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary};
-use crate::cli::output::{counted, printable};
+use crate::base::text::{counted, printable};
 
 /// Per list in the text; JSON has all.
 const LINES_MAX: usize = 20;

@@ -2,11 +2,12 @@
 
 use clap::Args;
 
+use crate::base::text::counted;
 use crate::cli::Failure;
-use crate::cli::options::ConnectArgs;
-use crate::cli::output::{counted, print_line};
+use crate::cli::output::print_line;
 use crate::cli::reassign::snapshot::Snapshot;
 use crate::cli::reassign::{MoveArgs, execute, planner};
+use crate::command::options::ConnectArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -3,10 +3,11 @@
 use clap::Args;
 use kafka_protocol::ResponseError;
 
+use crate::base::text::counted;
 use crate::cli::Failure;
-use crate::cli::options::ConnectArgs;
-use crate::cli::output::{counted, print_json, print_line};
+use crate::cli::output::{print_json, print_line};
 use crate::client::ClientError;
+use crate::command::options::ConnectArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -1,8 +1,8 @@
 //! Says where a setting does less than it seems to. The Kafka protocol cannot carry a broker's warnings, so the command
 //! takes them from its own settings table.
 
-use crate::cli::output::tell;
 use crate::client::Cluster;
+use crate::command::progress::tell;
 use crate::config::table::{Setting, topic_setting};
 use crate::config::{families, flush};
 

@@ -6,11 +6,13 @@ use clap::Args;
 use serde::Serialize;
 
 use super::find;
+use crate::base::text::{counted, printable};
 use crate::cli::Failure;
-use crate::cli::options::ConnectArgs;
-use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
+use crate::cli::output::{print_json, print_lines};
 use crate::client::groups::MemberInfo;
 use crate::client::lag::{self, LagReader};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
 
 /// Show a group's members, committed offsets and lag.
 #[derive(Debug, Args)]

@@ -8,12 +8,13 @@ use clap::Args;
 use super::report::print_notes;
 use super::status::{ago, causes, causes_in, time_left};
 use super::{Selection, listed};
+use crate::base::text::counted;
 use crate::cli::Failure;
-use crate::cli::options::parse_timeout;
-use crate::cli::output::{
-    Column, Consent, Listing, confirm, counted, print_json, print_line, print_lines, tell,
-};
+use crate::cli::output::{Consent, confirm, print_json, print_line, print_lines};
 use crate::client::Cluster;
+use crate::command::listing::{Column, Listing};
+use crate::command::options::parse_timeout;
+use crate::command::progress::tell;
 use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,9 +1,11 @@
 //! Prints what a new link copies, and what it does not.
 
 use super::{CreateArgs, listed};
+use crate::base::text::{counted, grouped};
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, grouped, print_line, print_lines};
-use crate::cli::units::show_bytes;
+use crate::cli::output::{print_line, print_lines};
+use crate::command::listing::{Column, Listing};
 use crate::mirror::api::{Note, Report, ReportedTopic};
 
 pub(super) fn print(report: &Report, args: &CreateArgs) -> Result<(), Failure> {

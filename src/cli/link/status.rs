@@ -8,10 +8,12 @@ use serde_json::json;
 use super::listed;
 use super::report::print_notes;
 use crate::base::TimestampMs;
+use crate::base::text::{counted, grouped};
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::options::ConnectArgs;
-use crate::cli::output::{Column, Listing, counted, grouped, print_json, print_line, print_lines};
-use crate::cli::units::show_bytes;
+use crate::cli::output::{print_json, print_line, print_lines};
+use crate::command::listing::{Column, Listing};
+use crate::command::options::ConnectArgs;
 use crate::mirror::api::{self, LinkStatus, PartitionState, Stage};
 
 /// Show the lag, rate and time left of links, and each stopped partition with its cause

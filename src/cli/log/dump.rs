@@ -10,13 +10,14 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::backlog::{BacklogView, SegmentView, markers};
+use crate::base::text::{counted, grouped};
 use crate::base::{Offset, ShardId, TimestampMs};
 use crate::cli::Failure;
-use crate::cli::output::{
-    Column, Listing, Output, append_json, grouped, print_json, print_line, print_lines, tell,
-};
+use crate::cli::output::{Output, append_json, print_json, print_line, print_lines};
 use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
+use crate::command::listing::{Column, Listing};
+use crate::command::progress::tell;
 use crate::partition::producers::read_snapshot;
 use crate::protocol::batch::{BatchHeader, Compression};
 use crate::protocol::contents::{BatchContents, RecordContents};
@@ -330,7 +331,7 @@ fn batch_line(
         " at byte {position}: {}, {} bytes, {}",
         match marker {
             Some(marker) => format!("{marker} marker"),
-            None => crate::cli::output::counted(header.record_count.max(0) as u64, "record"),
+            None => counted(header.record_count.max(0) as u64, "record"),
         },
         header.total_bytes,
         show_time(header.max_timestamp, zone),

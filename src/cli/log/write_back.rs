@@ -20,9 +20,10 @@ use super::backlog::markers;
 use super::holder::holder;
 use super::verify;
 use crate::base::ShardId;
+use crate::base::text::counted;
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::output::{counted, print_json, print_line};
-use crate::cli::units::show_bytes;
+use crate::cli::output::{print_json, print_line};
 use crate::cluster::identity::{
     is_one_of_several, lock_checked, lock_for_node, lower_format_without_backlog, read_identity,
 };

@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::cli::output::counted;
+use crate::base::text::counted;
 use crate::cli::topic::joined;
 use crate::client::reassignments::{Reassignments, TopicPartition};
 use placement::{Measure, Placement, Role};

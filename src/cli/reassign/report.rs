@@ -7,11 +7,13 @@ use serde::Serialize;
 use super::planner::Plan;
 use super::snapshot::Snapshot;
 use crate::base::compact::SortCompact;
+use crate::base::text::counted;
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, print_json, print_lines};
+use crate::cli::output::{print_json, print_lines};
 use crate::cli::topic::joined;
-use crate::cli::units::show_bytes;
 use crate::client::reassignment_progress::Move;
+use crate::command::listing::{Column, Listing};
 
 /// Moves in the text; JSON has all.
 const ROWS_MAX: usize = 40;

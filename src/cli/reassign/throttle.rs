@@ -4,11 +4,11 @@ use std::fmt;
 
 use serde::Serialize;
 
+use crate::base::units::{parse_bytes, show_bytes};
 use crate::cli::Failure;
-use crate::cli::output::tell;
-use crate::cli::units::{parse_bytes, show_bytes};
 use crate::client::Cluster;
 use crate::client::configs::Resource;
+use crate::command::progress::tell;
 
 const SETTING: &str = "ringmain.reassignment.throttled.rate";
 

@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::base::compact::CollectCompact;
-use crate::cli::output::{counted, is_watched, tell};
-use crate::cli::{Failure, interrupt};
+use crate::base::text::counted;
+use crate::cli::Failure;
 use crate::client::reassignment_progress::progress;
 use crate::client::reassignments::{Reassignments, TopicPartition};
 use crate::client::{Client, ClientError, Cluster};
+use crate::command::interrupt;
+use crate::command::progress::{is_watched, tell};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 

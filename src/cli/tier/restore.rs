@@ -6,11 +6,13 @@ use clap::Args;
 
 use super::NodeArgs;
 use crate::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
+use crate::base::text::{counted, printable};
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
-use crate::cli::units::show_bytes;
+use crate::cli::output::{print_json, print_lines};
 use crate::client::Cluster;
 use crate::client::groups::GroupOffsets;
+use crate::command::listing::{Column, Listing};
 
 /// Bring back a topic, or all of a cluster, from the object store alone.
 ///

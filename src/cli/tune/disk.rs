@@ -6,7 +6,7 @@ use super::finding::{Level, Setting, Unseen, Verdict};
 use super::machine::DataDir;
 use super::system::chosen;
 use super::topology::{Device, Placement, among, named};
-use crate::cli::units::show_bytes;
+use crate::base::units::show_bytes;
 use crate::io::mounts;
 
 /// What the kernel says of a disk.

@@ -3,7 +3,7 @@
 use super::finding::{Level, Setting, Unseen, Verdict};
 use super::topology::{Device, Placement, named, without};
 use crate::base::limits::{DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_PROCESS_MAX};
-use crate::cli::output::counted;
+use crate::base::text::counted;
 use crate::io::socket::LISTEN_BACKLOG;
 
 /// An interface with a device, not one that the kernel imitates.

@@ -2,7 +2,7 @@
 
 use super::finding::{Level, Setting, Verdict};
 use crate::base::compact::SortCompact;
-use crate::cli::units::show_bytes;
+use crate::base::units::show_bytes;
 use crate::io::probe::parse_release;
 
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::finding::{Level, Unseen, Verdict};
 use super::machine::Machine;
 use crate::base::compact::{CollectCompact, SortCompact};
-use crate::cli::output::counted;
+use crate::base::text::counted;
 use crate::config::{CoreSelection, format_cores};
 
 /// The online cores, by their numbers. A core is what Linux calls a CPU: one hardware thread.

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use clap::Args;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::cli::{Failure, interrupt};
+use crate::cli::Failure;
+use crate::command::interrupt;
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 

@@ -15,6 +15,7 @@ use super::step::{self, Measured, Plan, Worker};
 use super::verdict::{Case, judge};
 use super::words::{figure, offered};
 use super::{search, typed};
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
 use crate::cli::bench::TargetArgs;
 use crate::cli::bench::fetcher::FetchShape;
@@ -24,7 +25,6 @@ use crate::cli::bench::receiver::Receiver;
 use crate::cli::bench::report::Report;
 use crate::cli::bench::results::{LoadResult, Offered, Step};
 use crate::cli::bench::target::Target;
-use crate::cli::units::show_bytes;
 use crate::client::topics::LATEST;
 
 const SAMPLES: usize = 3;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use crate::cli::output::{is_watched, tell};
+use crate::command::progress::{is_watched, tell};
 
 pub(super) struct Progress {
     begun: usize,

@@ -13,10 +13,10 @@ use super::evidence::Setup;
 use crate::cli::Failure;
 use crate::cli::bench::TargetArgs;
 use crate::cli::bench::target::Target;
-use crate::cli::interrupt::{die_of, on_signal};
-use crate::cli::output::tell;
 use crate::client::topics::LATEST;
 use crate::client::{ClientError, NewTopic, TopicInfo};
+use crate::command::interrupt::{die_of, on_signal};
+use crate::command::progress::tell;
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
 

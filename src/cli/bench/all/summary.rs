@@ -1,8 +1,9 @@
 //! A run as text for people. Pure.
 
 use super::words::{cores, figure, nodes, offered, percent};
+use crate::base::text::{counted, grouped};
 use crate::cli::bench::results::{Bound, Disk, LoadResult, Run};
-use crate::cli::output::{Column, Listing, counted, grouped};
+use crate::command::listing::{Column, Listing};
 
 const WIDTH: usize = 100;
 

@@ -17,12 +17,12 @@ use super::words::nodes;
 use crate::cli::Failure;
 use crate::cli::bench::meter::find_listener;
 use crate::cli::bench::resources::read_threads;
-use crate::cli::cluster::admin_client::AdminClient;
-use crate::cli::options::ConnectArgs;
 use crate::client::configs::Resource;
 use crate::client::connection::host_of;
 use crate::client::metadata::BrokerInfo;
 use crate::client::{Cluster, TopicInfo};
+use crate::command::admin_client::AdminClient;
+use crate::command::options::ConnectArgs;
 use crate::io::cgroup::CpuQuota;
 use crate::io::link;
 

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::units::show_bytes;
 use crate::config::encoding::decode;
 
 const FILE_BYTES_MAX: u64 = 32 << 20;

@@ -15,8 +15,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::page::{PageArgs, number};
+use crate::base::text::{counted, printable};
 use crate::cli::Failure;
-use crate::cli::output::{Column, Listing, counted, print_json, print_lines, printable};
+use crate::cli::output::{print_json, print_lines};
+use crate::command::listing::{Column, Listing};
 use comparison::Comparison;
 use side::Side;
 

@@ -4,11 +4,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::input::kind;
+use crate::base::text::counted;
+use crate::base::units::show_bytes;
 use crate::cli::bench::page::{doubts, number, percentage, time};
 use crate::cli::bench::results::{Host, LoadResult, Offered, RUN_KEY, Run};
 use crate::cli::bench::scale::results::Scaling;
-use crate::cli::output::counted;
-use crate::cli::units::show_bytes;
 
 #[derive(Debug, Default)]
 pub struct Side {

@@ -9,10 +9,10 @@ use super::{
     Page, bound_tone, card, facts, host_facts, number, panels, percentage, stat, stats, table,
     time, verdict_badge, warnings,
 };
+use crate::base::text::counted;
+use crate::base::units::show_bytes;
 use crate::cli::bench::report::Report;
 use crate::cli::bench::results::{Disk, Latency, Link, LoadResult, Run, Step};
-use crate::cli::output::counted;
-use crate::cli::units::show_bytes;
 use crate::config::format_cores;
 
 pub fn page(run: &Run, report: &Report) -> Page {

@@ -19,9 +19,10 @@ use clap::Args;
 
 use super::report::Report;
 use super::results::{Bound, Host, RUN_KEY, Run, Verdict};
+use crate::base::text::grouped;
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::output::{grouped, is_watched, tell};
-use crate::cli::units::show_bytes;
+use crate::command::progress::{is_watched, tell};
 pub use all::{capitalized, core_list};
 use html::{Html, html, prose};
 pub use single::{doubts, load_by_core};

@@ -9,9 +9,9 @@ use super::{
 };
 use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
+use crate::base::units::show_bytes;
 use crate::cli::bench::host::this_host;
 use crate::cli::bench::report::Report;
-use crate::cli::units::show_bytes;
 
 /// JSON pointer, label and unit.
 const HEADLINES: [(&str, &str, &str); 11] = [

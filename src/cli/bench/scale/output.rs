@@ -1,6 +1,7 @@
 //! The results of `bench scale` for people: in a terminal, and as a page.
 
 use super::results::{Sample, Scaling, Step};
+use crate::base::text::{counted, printable};
 use crate::cli::bench::page::chart::{self, Column as ChartColumn};
 use crate::cli::bench::page::html::{Html, html, prose};
 use crate::cli::bench::page::{
@@ -8,7 +9,7 @@ use crate::cli::bench::page::{
     percentage, stat, stats, table, time, verdict_badge, warnings,
 };
 use crate::cli::bench::results::Bound;
-use crate::cli::output::{Column, Listing, counted, printable};
+use crate::command::listing::{Column, Listing};
 
 const CHART_WIDTH: f64 = 48.0;
 

@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::plan::Placement;
 use super::verdict::verdict;
 use crate::base::compact::SortCompact;
+use crate::base::units::{parse_bytes, show_bytes};
 use crate::cli::bench::results::{Host, Verdict};
-use crate::cli::options::parse_pair;
-use crate::cli::units::{parse_bytes, show_bytes};
+use crate::command::options::parse_pair;
 
 /// The most that `bench produce` takes.
 const CONNECTIONS_MAX: usize = 1024;

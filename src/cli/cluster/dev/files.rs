@@ -6,9 +6,10 @@ use std::{fs, io};
 
 use super::DevArgs;
 use crate::cli::Failure;
-use crate::cli::serve::{cores_of, one_line};
+use crate::cli::serve::cores_of;
 use crate::cluster::directory_check::check_directory;
 use crate::cluster::store::files::{RealFiles, publish_file};
+use crate::command::one_line;
 use crate::config::{BrokerConfig, Overrides};
 
 const NODES_DEFAULT: u16 = 3;

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use super::Verification;
+use crate::base::text::{counted, grouped};
+use crate::base::units::show_bytes;
 use crate::cli::Failure;
-use crate::cli::output::{counted, grouped, print_json, print_line};
-use crate::cli::units::show_bytes;
+use crate::cli::output::{print_json, print_line};
 
 /// All that was found.
 #[derive(Debug, Default, Serialize)]

@@ -5,8 +5,9 @@ use serde::Serialize;
 use super::choice::{Difference, Effect};
 use super::goal::Goal;
 use super::trials::{Outcome, ROUNDS, Trial};
-use crate::cli::output::{Column, Listing, printable};
+use crate::base::text::printable;
 use crate::cli::tune::topology::named;
+use crate::command::listing::{Column, Listing};
 
 #[derive(Debug, Serialize)]
 pub struct Profile {

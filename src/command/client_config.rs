@@ -12,7 +12,7 @@ use crate::config::client::ClientProperties;
 const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
-pub(super) struct CommandConfigArgs {
+pub(crate) struct CommandConfigArgs {
     /// Client properties for TLS and SASL, by the names of Kafka or librdkafka: security.protocol, ssl.*,
     /// sasl.*, and also client.id and bootstrap.servers
     #[arg(

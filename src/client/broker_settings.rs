@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use crate::client::Cluster;
-use crate::client::configs::Resource;
-use crate::client::metadata::BrokerInfo;
+use super::Cluster;
+use super::configs::Resource;
+use super::metadata::BrokerInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct BrokerSetting {
+pub(crate) struct BrokerSetting {
     pub broker: i32,
     pub key: String,
     pub value: String,
 }
 
 /// Leaves out a broker that is slow to respond, and what it does not have or the user may not describe.
-pub(super) fn find(cluster: &Cluster, brokers: &[BrokerInfo], keys: &[&str]) -> Vec<BrokerSetting> {
+pub(crate) fn find(cluster: &Cluster, brokers: &[BrokerInfo], keys: &[&str]) -> Vec<BrokerSetting> {
     let connector = cluster.connector().with_timeout(TIMEOUT);
     let mut found = Vec::new();
     for BrokerInfo { id, address, .. } in brokers {

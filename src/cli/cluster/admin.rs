@@ -1,0 +1,97 @@
+//! Finds a broker's admin HTTP server, and reads its status.
+
+use std::time::Duration;
+
+use super::cores::AdminStatus;
+use super::placement::CoresPage;
+use crate::cli::Failure;
+use crate::client::Cluster;
+use crate::client::configs::Resource;
+use crate::command::admin_client::AdminClient;
+use crate::command::options::ConnectArgs;
+use crate::config::broker::ADMIN_LISTENER;
+
+/// Where a broker of ours has its admin HTTP unless told otherwise.
+const ADMIN_PORT: u16 = 9644;
+/// How long a guessed admin address may take to answer.
+const GUESS_PATIENCE: Duration = Duration::from_millis(500);
+/// The same with a TLS handshake and a log-in.
+const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The admin address that was given, or one that answers for this very cluster: at the port that the broker is
+/// configured with, or else at the default one.
+pub(in crate::cli) fn locate(
+    given: Option<&str>,
+    connect: &ConnectArgs,
+    cluster: &mut Cluster,
+) -> Result<Option<(AdminClient, AdminStatus)>, Failure> {
+    if let Some(admin) = given {
+        let admin = AdminClient::new(admin, connect)?;
+        let status = admin.status(connect.timeout)?;
+        return Ok(Some((admin, status)));
+    }
+    let info = cluster.metadata(Some(&[]))?;
+    let home = cluster.home().address().to_owned();
+    let Some((host, _)) = home.rsplit_once(':') else {
+        return Ok(None);
+    };
+    // Metadata may name the connected broker by another address. A broker describes only itself.
+    let at_home = info.brokers.iter().filter(|it| it.address == home);
+    let port_of = |address: &str| address.rsplit_once(':')?.1.parse::<u16>().ok();
+    let alike = (info.brokers.iter()).filter(|it| port_of(&it.address) == port_of(&home));
+    let configured = at_home.chain(alike).next().and_then(|broker| {
+        let resource = Resource::Broker(broker.id);
+        let configs = cluster
+            .home()
+            .describe_configs(resource, Some(&[ADMIN_LISTENER]));
+        port_of(configs.ok()?.first()?.value.as_deref()?)
+    });
+    let configured = configured.filter(|port| ![0, ADMIN_PORT].contains(port));
+    for port in configured.into_iter().chain([ADMIN_PORT]) {
+        let guess = AdminClient::guessed(&format!("{host}:{port}"), connect)?;
+        let patience = match guess.has_tls() {
+            true => SECURED_GUESS_PATIENCE,
+            false => GUESS_PATIENCE,
+        };
+        if let Ok(status) = guess.status(patience)
+            && Some(&status.cluster_id) == info.cluster_id.as_ref()
+        {
+            return Ok(Some((guess, status)));
+        }
+    }
+    Ok(None)
+}
+
+impl AdminClient {
+    pub fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+        self.get_status("", timeout).map_err(Failure::run)
+    }
+
+    pub fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+        self.get_status("?stop_checks", timeout)
+            .map_err(Failure::run)
+    }
+
+    fn get_status(&self, query: &str, timeout: Duration) -> Result<AdminStatus, String> {
+        let body = self.get(&format!("/v1/status{query}"), timeout)?;
+        serde_json::from_slice(&body).map_err(|error| {
+            format!(
+                "{} is not the admin address of a Ringmain broker of this version: {error}",
+                self.address
+            )
+        })
+    }
+
+    /// Of all nodes, with the partitions of all topics or of one.
+    pub(super) fn cores(
+        &self,
+        topic: Option<&str>,
+        timeout: Duration,
+    ) -> Result<CoresPage, String> {
+        // A topic's name needs no escaping.
+        let query = topic.map_or_else(String::new, |it| format!("?topic={it}"));
+        let body = self.get(&format!("/v1/cores{query}"), timeout)?;
+        serde_json::from_slice(&body)
+            .map_err(|error| format!("the response of {} is unreadable: {error}", self.address))
+    }
+}

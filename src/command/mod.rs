@@ -1,0 +1,87 @@
+//! What `cli` shares with the engines below it. Standard output is not here: only `cli` prints results.
+//!
+//! Reading order: this file (how a command fails), [`options`] with [`client_config`] (TLS and SASL),
+//! [`admin_client`] (admin HTTP), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
+
+pub(crate) mod admin_client;
+pub(crate) mod client_config;
+pub(crate) mod interrupt;
+pub(crate) mod listing;
+pub(crate) mod options;
+pub(crate) mod progress;
+
+use clap::error::ErrorKind;
+
+use crate::client::ClientError;
+use crate::config::ConfigError;
+
+/// Why a command ends otherwise than well.
+#[derive(Debug)]
+pub enum Failure {
+    /// One line for the person, and the exit code.
+    Told { message: String, code: u8 },
+    /// Nobody reads what we print any more (`| head`): the end, and no failure. A command that does more than
+    /// print finishes that first.
+    NoReader,
+    /// Ctrl-C, or another signal, after what had to be finished.
+    Signal(i32),
+}
+
+impl Failure {
+    /// Something went wrong while running.
+    pub fn run(message: impl ToString) -> Self {
+        Self::Told {
+            message: message.to_string(),
+            code: 1,
+        }
+    }
+
+    /// The command line or the configuration is wrong.
+    pub fn usage(message: impl ToString) -> Self {
+        Self::Told {
+            message: message.to_string(),
+            code: 2,
+        }
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Address(_) => Self::usage(error),
+            _ => Self::run(error),
+        }
+    }
+}
+
+/// One line of what clap says in several; help and version are printed as they are.
+pub(crate) fn bad_command_line(error: clap::Error) -> Failure {
+    let asks_for_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+    if !error.use_stderr() || asks_for_help {
+        error.exit();
+    }
+    let rendered = error.to_string();
+    // The reason may go on in lines of its own: what is missing, or which values there are.
+    let reason: Vec<&str> = rendered
+        .lines()
+        .take_while(|line| !line.trim().is_empty())
+        .map(str::trim)
+        .collect();
+    let reason = reason.join(" ");
+    let tips: Vec<&str> = rendered
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("tip: "))
+        .collect();
+    let tip = if tips.is_empty() {
+        "`--help` behind the command shows how it is used".to_owned()
+    } else {
+        tips.join("; ")
+    };
+    Failure::usage(format!("{}; {tip}", reason.trim_start_matches("error: ")))
+}
+
+/// All that is wrong with the configuration.
+pub(crate) fn one_line(error: ConfigError) -> Failure {
+    let problems: Vec<String> = error.problems.iter().map(ToString::to_string).collect();
+    Failure::usage(problems.join("; "))
+}
