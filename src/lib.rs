@@ -41,6 +41,10 @@ mod node;
 
 mod command;
 
+mod bench;
+mod inspect;
+mod tune;
+
 pub mod cli;
 
 #[cfg(fuzzing)]

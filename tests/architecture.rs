@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of `src`, lowest first. Each may import those before it, but for the rows below.
-const LAYERS: [&str; 23] = [
+const LAYERS: [&str; 26] = [
     "base",
     "config",
     "observability",
@@ -28,6 +28,9 @@ const LAYERS: [&str; 23] = [
     "console",
     "node",
     "command",
+    "bench",
+    "inspect",
+    "tune",
     "cli",
 ];
 

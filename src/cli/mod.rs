@@ -25,8 +25,6 @@ mod output;
 mod quota;
 mod reassign;
 mod record_json;
-mod scratch;
-mod sizing;
 mod tier;
 mod user;
 mod when;

@@ -11,7 +11,6 @@ use tracing::{info, warn};
 
 use super::Failure;
 use super::output::print_line;
-use super::sizing::{Fitted, Host};
 use crate::cluster::quorum::is_single_node;
 use crate::command::one_line;
 use crate::command::progress::tell;
@@ -22,6 +21,7 @@ use crate::io::open_files::OpenFiles;
 use crate::io::{backend, blocks, features, probe};
 use crate::node::{Node, NodeError};
 use crate::observability::logging;
+use crate::tune::sizing::{Fitted, Host};
 
 /// Enough to flush the log and to resolve a backtrace.
 const PANIC_REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -278,10 +278,4 @@ fn end_with_first_panic() {
         );
         std::process::abort();
     }));
-}
-
-/// The cores that a broker with this configuration runs on, ascending.
-pub(super) fn cores_of(config: &BrokerConfig) -> Result<Vec<usize>, Failure> {
-    let cores = config.cores.resolve(&features::allowed_cores());
-    cores.map_err(|error| Failure::usage(format!("`ringmain.cores`: {error}")))
 }

@@ -1,46 +1,19 @@
-//! `ringmain tune`: whether this machine lets a broker run as well as it can.
-//!
-//! Reading order: [`check`] (reads the machine for each of the [`points`]), what judges
-//! the texts ([`process`], [`system`], [`topology`], [`disk`], [`network`]) as a [`finding`], [`apply`] (makes the
-//! changes), and [`machine`], which reads and writes the files. [`profile`] measures which settings of the
-//! broker suit the machine.
-//!
-//! Deliberately absent: points of which nobody can say what they do for this broker.
-
-mod apply;
-mod check;
-mod disk;
-mod finding;
-mod machine;
-mod network;
-mod points;
-mod process;
-mod profile;
-mod system;
-mod topology;
-
-#[cfg(test)]
-mod tests;
+//! `ringmain tune`: the options and the output of [`crate::tune`].
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use serde::Serialize;
+use indicatif::{ProgressBar, ProgressStyle};
 
 use super::Failure;
 use super::output::{print_json, print_line, print_lines};
-use super::sizing::Host;
-use crate::base::compact::SortCompact;
-use crate::base::text::{counted, printable};
-use crate::cluster::quorum::is_single_node;
-use crate::command::one_line;
-use crate::command::progress::tell;
-use crate::config::{BrokerConfig, Overrides};
-use crate::io::backend;
-use crate::node::check_apart;
-use check::{Directory, Plan};
-use finding::{Finding, Level};
-use machine::{DataDir, Machine};
+use crate::base::text::counted;
+use crate::base::units::parse_seconds;
+use crate::command::progress::{is_watched, tell};
+use crate::tune::check::{self, Plan};
+use crate::tune::machine::Machine;
+use crate::tune::profile::{self, Goal};
+use crate::tune::{self, Report, apply};
 
 /// Check and tune this machine for running a broker.
 #[derive(Debug, Args)]
@@ -58,7 +31,7 @@ pub struct TuneArgs {
 enum TuneCommand {
     Check(CheckArgs),
     Apply(ApplyArgs),
-    Profile(profile::ProfileArgs),
+    Profile(ProfileArgs),
 }
 
 /// Check the kernel, resource limits, cores, disks and network, and print a fix for each problem.
@@ -103,6 +76,38 @@ struct ApplyArgs {
     undo: bool,
 }
 
+/// Try settings on this machine, and write those that help to a profile.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Takes about two minutes and needs an idle machine. Runs scratch brokers in a temporary directory
+on the data directory's disk. The load generator runs on the cores that --cores leaves free.
+
+Each value of ringmain.poll.us and ringmain.direct.bytes runs five times, in turn with the current
+settings. It wins if it is better in every round, by more than the spread (the interquartile range)
+and by at least 3%, and makes no other figure worse. The winners are recommended only if a
+confirming run repeats their gains. The profile includes all measurements.
+
+Examples:
+  ringmain tune profile --data-dir /var/lib/ringmain --output profile.toml
+  ringmain tune profile --cores 2-7 --goal latency --output profile.toml
+  ringmain serve --data-dir /var/lib/ringmain --profile profile.toml")]
+struct ProfileArgs {
+    #[command(flatten)]
+    broker: BrokerArgs,
+    /// What to optimize
+    #[arg(long, value_enum, default_value_t = Goal::Throughput)]
+    goal: Goal,
+    /// Output file
+    #[arg(long, value_name = "FILE", default_value = "ringmain-profile.toml")]
+    output: PathBuf,
+    /// Duration of each load in each run, after a warm-up of the same length
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.5, value_parser = parse_seconds)]
+    seconds: f64,
+    /// Print one JSON object instead of the tables
+    #[arg(long)]
+    json: bool,
+}
+
 #[derive(Debug, Args)]
 struct BrokerArgs {
     /// Broker configuration file, for its cores, data directories, ports and memory limits
@@ -129,7 +134,7 @@ pub fn run(args: TuneArgs) -> Result<(), Failure> {
             report.result().and(printed)
         }
         TuneCommand::Apply(args) => apply(&machine, args),
-        TuneCommand::Profile(args) => profile::run(args),
+        TuneCommand::Profile(args) => profile(args),
     }
 }
 
@@ -165,157 +170,40 @@ fn apply(machine: &Machine, args: ApplyArgs) -> Result<(), Failure> {
     })
 }
 
+fn profile(args: ProfileArgs) -> Result<(), Failure> {
+    if !(0.01..=5.0).contains(&args.seconds) {
+        return Err(Failure::usage("--seconds: give a number from 0.01 to 5"));
+    }
+    let plan = args.broker.plan()?;
+    let profile = profile::run(&plan, args.goal, args.seconds, &args.output, warn, progress)?;
+    if args.json {
+        return print_json(&profile);
+    }
+    print_lines(profile.summary().trim_end())?;
+    let path = args.output.display();
+    print_line(&match profile.outcome.recommended.is_empty() {
+        true => format!("Wrote the measurements to {path}."),
+        false => format!("Wrote {path}. Use it with `ringmain serve --profile {path}`."),
+    })
+}
+
+fn warn(warning: &str) {
+    tell(&format!("warning: {warning}"));
+}
+
+fn progress(runs: usize) -> ProgressBar {
+    if !is_watched() {
+        return ProgressBar::hidden();
+    }
+    let bar = ProgressBar::new(runs as u64);
+    match ProgressStyle::with_template("{bar:30} run {pos} of up to {len}, {eta} left") {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
 impl BrokerArgs {
     fn plan(self) -> Result<Plan, Failure> {
-        let overrides = Overrides {
-            config: self.config,
-            data_dir: self.data_dir.first().cloned(),
-            cores: self.cores,
-            ..Overrides::default()
-        };
-        let (mut config, _) =
-            BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
-                .map_err(one_line)?;
-        if self.data_dir.len() > 1 {
-            // The broker sizes its commit logs by all of them.
-            let texts: Vec<_> = self
-                .data_dir
-                .iter()
-                .map(|it| it.to_string_lossy())
-                .collect();
-            config
-                .settings
-                .static_entries
-                .insert("log.dirs".to_owned(), texts.join(","));
-        }
-        let paths = match self.data_dir.is_empty() {
-            true => config.log_dirs(),
-            false => self.data_dir,
-        };
-        let directories = directories(paths)?;
-        let host = Host::look(&config)?;
-        let fitted = host.fit(&config)?;
-        Ok(Plan {
-            host,
-            directories,
-            io_uring: backend::probe_for(fitted.shards.len()),
-            shards: fitted.shards,
-            config: fitted.config,
-            configured: config.settings.static_entries,
-        })
-    }
-}
-
-fn directories(paths: Vec<PathBuf>) -> Result<Vec<Directory>, Failure> {
-    check_apart(&paths).map_err(Failure::usage)?;
-    for path in &paths {
-        let shown = path.display();
-        if path.exists() && !path.is_dir() {
-            return Err(Failure::usage(format!(
-                "{shown} is not a directory; give the broker's data directory"
-            )));
-        }
-        if !path.exists() && path.to_string_lossy().contains(',') {
-            tell(&format!(
-                "warning: {shown} is taken as one directory; for several, repeat --data-dir"
-            ));
-        }
-    }
-    let look = |path: PathBuf| Directory {
-        seen: DataDir::look(&path),
-        path,
-    };
-    Ok(paths.into_iter().map(look).collect())
-}
-
-#[derive(Debug, Serialize)]
-struct Report {
-    /// The broker starts here and loses nothing that it acknowledged.
-    is_fit: bool,
-    points: Vec<Finding>,
-}
-
-impl Report {
-    fn new(points: Vec<Finding>) -> Self {
-        Self {
-            is_fit: points.iter().all(|it| it.level < Level::Problem),
-            points,
-        }
-    }
-
-    fn count(&self, level: Level) -> u64 {
-        self.points.iter().filter(|it| it.level == level).count() as u64
-    }
-
-    fn has_several_directories(&self) -> bool {
-        self.points
-            .iter()
-            .any(|it| it.point == points::SEPARATE_DISKS)
-    }
-
-    /// What matters most stands last, where a terminal shows it.
-    fn text(&self) -> String {
-        let mut points: Vec<&Finding> = self.points.iter().collect();
-        points.sort_compact_by_key(|point| point.level);
-        let mut text = String::new();
-        for point in points {
-            text.push_str(&point.text(self.has_several_directories()));
-        }
-        text.push_str(&format!(
-            "\n{}: {} ok, {} unknown, {} with advice, {}",
-            counted(self.points.len() as u64, "check"),
-            self.count(Level::Ok),
-            self.count(Level::Unseen),
-            self.count(Level::Advice),
-            counted(self.count(Level::Problem), "problem"),
-        ));
-        text
-    }
-
-    fn result(&self) -> Result<(), Failure> {
-        if self.is_fit {
-            return Ok(());
-        }
-        let problems = self.points.iter().filter(|it| it.level == Level::Problem);
-        let problems: Vec<String> = problems
-            .map(|it| it.title(self.has_several_directories()))
-            .collect();
-        Err(Failure::run(format!(
-            "fix these problems before you start a broker here: {}",
-            problems.join(", ")
-        )))
-    }
-}
-
-impl Finding {
-    fn title(&self, names_directory: bool) -> String {
-        match self.directory.as_ref().filter(|_| names_directory) {
-            Some(directory) => format!("{} ({})", self.point.title, printable(directory)),
-            None => self.point.title.to_owned(),
-        }
-    }
-
-    /// One line, and more where something is to be done.
-    fn text(&self, names_directory: bool) -> String {
-        let level = match self.level {
-            Level::Ok => "ok",
-            Level::Unseen => "unknown",
-            Level::Advice => "advice",
-            Level::Problem => "problem",
-        };
-        let title = self.title(names_directory);
-        let mut text = format!("{level:<8} {title}: {}\n", printable(&self.found));
-        if let Some(wanted) = self
-            .should_be
-            .as_ref()
-            .filter(|_| self.level >= Level::Advice)
-        {
-            text.push_str(&format!("{:9}Recommended: {}.\n", "", printable(wanted)));
-            text.push_str(&format!("{:9}{}\n", "", self.point.why));
-        }
-        for command in &self.commands {
-            text.push_str(&format!("{:9}$ {}\n", "", printable(command)));
-        }
-        text
+        tune::plan(self.config, self.data_dir, self.cores, warn)
     }
 }

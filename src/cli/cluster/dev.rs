@@ -10,9 +10,9 @@ use std::thread;
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::bench::scratch::serve_command;
 use crate::cli::Failure;
 use crate::cli::output::print_line;
-use crate::cli::scratch::serve_command;
 use crate::command::interrupt::on_signal;
 use crate::command::options::parse_pair;
 use crate::command::progress::tell;

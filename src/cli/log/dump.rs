@@ -9,7 +9,6 @@ use futures_lite::future::block_on;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::backlog::{BacklogView, SegmentView, markers};
 use crate::base::text::{counted, grouped};
 use crate::base::{Offset, ShardId, TimestampMs};
 use crate::cli::Failure;
@@ -18,6 +17,7 @@ use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
 use crate::command::listing::{Column, Listing};
 use crate::command::progress::tell;
+use crate::inspect::backlog::{BacklogView, SegmentView, markers};
 use crate::partition::producers::read_snapshot;
 use crate::protocol::batch::{BatchHeader, Compression};
 use crate::protocol::contents::{BatchContents, RecordContents};

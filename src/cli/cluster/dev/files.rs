@@ -6,11 +6,11 @@ use std::{fs, io};
 
 use super::DevArgs;
 use crate::cli::Failure;
-use crate::cli::serve::cores_of;
 use crate::cluster::directory_check::check_directory;
 use crate::cluster::store::files::{RealFiles, publish_file};
 use crate::command::one_line;
 use crate::config::{BrokerConfig, Overrides};
+use crate::tune::sizing::cores_of;
 
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 19092;

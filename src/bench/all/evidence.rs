@@ -1,0 +1,211 @@
+//! What a verdict is made from: the set-up, and what one step used of it. Rates are per second.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+
+use crate::bench::results::{CoreLoad, Disk, Link};
+use crate::io::cgroup::CpuQuota;
+
+/// The kinds of load, in the order in which they run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Kind {
+    /// Produce batches of one 1 KiB record
+    Small,
+    /// Produce batches of 16 KiB, the default of Kafka's producer
+    Default,
+    /// Produce batches of 1 MiB
+    Large,
+    /// Read the newest records, from the broker's memory
+    Tail,
+    /// Read old records, from the disk
+    CatchUp,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Small => "produce_small",
+            Self::Default => "produce_default",
+            Self::Large => "produce_large",
+            Self::Tail => "tail_read",
+            Self::CatchUp => "catch_up_read",
+        }
+    }
+
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Small => "produce, 1 KiB batches",
+            Self::Default => "produce, 16 KiB batches",
+            Self::Large => "produce, 1 MiB batches",
+            Self::Tail => "tail reads",
+            Self::CatchUp => "catch-up reads",
+        }
+    }
+
+    pub fn batch_bytes(self) -> u64 {
+        match self {
+            Self::Small => 1 << 10,
+            Self::Default => 16 << 10,
+            Self::Large | Self::Tail | Self::CatchUp => 1 << 20,
+        }
+    }
+
+    pub fn is_produce(self) -> bool {
+        matches!(self, Self::Small | Self::Default | Self::Large)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Setup {
+    pub generator: Cpus,
+    pub nodes: Vec<NodeSetup>,
+    pub disks: Vec<Disk>,
+    pub link: Option<Link>,
+    /// The link's MB/s from the brokers.
+    pub link_receive_megabytes: Option<f64>,
+    /// The link's rate was measured against a broker's host, and is not just this host's link speed.
+    pub is_link_measured: bool,
+}
+
+/// What a process may run on.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Cpus {
+    pub cores: Vec<usize>,
+    pub quota: Option<CpuQuota>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct NodeSetup {
+    pub id: i32,
+    pub address: String,
+    /// Its host, unless it is reached over loopback.
+    pub remote_host: Option<String>,
+    /// Its process, if that can be seen from here.
+    pub pid: Option<u32>,
+    /// False also if it does not let us read its settings.
+    pub is_ringmain: bool,
+    /// Empty unless it is known to run on this host.
+    pub cpus: Cpus,
+    /// The core of each shard; empty if they are unknown.
+    pub shard_cores: Vec<usize>,
+    pub is_pinned: bool,
+    pub data_dirs: Vec<String>,
+    /// Of all its cores together.
+    pub tail_cache_bytes: u64,
+    /// The shares of the topic's partitions that it leads, and that it has a replica of.
+    pub leader_share: f64,
+    pub replica_share: f64,
+}
+
+impl NodeSetup {
+    /// Its shards' cores, or else those that it may run on.
+    pub fn cores(&self) -> &[usize] {
+        match self.shard_cores.is_empty() {
+            true => &self.cpus.cores,
+            false => &self.shard_cores,
+        }
+    }
+}
+
+impl Setup {
+    pub fn is_all_loopback(&self) -> bool {
+        self.nodes.iter().all(|node| node.remote_host.is_none())
+    }
+
+    /// A node whose cores are unknown counts as one.
+    pub fn broker_cores(&self) -> usize {
+        self.nodes.iter().map(|it| it.cores().len().max(1)).sum()
+    }
+
+    /// The generator's cores that a broker may run on too.
+    pub fn shared_cores(&self) -> Vec<usize> {
+        let is_shared = |core: &usize| self.nodes.iter().any(|it| it.cpus.cores.contains(core));
+        let cores = self.generator.cores.iter().copied();
+        cores.filter(is_shared).collect()
+    }
+
+    /// How many of the measured disks are the node's.
+    pub fn disk_count(&self, node: &NodeSetup) -> usize {
+        self.disks
+            .iter()
+            .filter(|it| it.nodes.contains(&node.id))
+            .count()
+    }
+
+    /// The bytes that a disk stores for each byte that is produced.
+    pub fn copies_on(&self, disk: &Disk) -> f64 {
+        let nodes = self.nodes.iter().filter(|it| disk.nodes.contains(&it.id));
+        nodes
+            .map(|node| node.replica_share / self.disk_count(node) as f64)
+            .sum()
+    }
+}
+
+/// Of one step. `nodes` and `disks` are in the order of the [`Setup`].
+#[derive(Debug, Clone, Default)]
+pub(super) struct Usage {
+    /// Of the generator's batches.
+    pub megabytes: f64,
+    pub mean_latency_ms: f64,
+    /// A response had a throttle time.
+    pub is_throttled: bool,
+    /// The share of the time in which each core of this host was not idle.
+    pub host_cores: BTreeMap<usize, f64>,
+    pub generator: ProcessUse,
+    pub nodes: Vec<NodeUse>,
+    pub disks: Vec<DiskUse>,
+}
+
+/// In cores, summed over the threads.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ProcessUse {
+    pub cpu: f64,
+    /// Ready to run, but without a core.
+    pub delayed: f64,
+    /// The name and CPU use of its busiest thread.
+    pub busiest_thread: Option<(String, f64)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct NodeUse {
+    pub process: Option<ProcessUse>,
+    /// By shard.
+    pub shards: Vec<CoreLoad>,
+    pub reported: Option<Reported>,
+}
+
+impl NodeUse {
+    /// In cores.
+    pub fn cpu(&self) -> Option<f64> {
+        let seen = self.process.as_ref().map(|it| it.cpu);
+        seen.or(self.reported.as_ref().map(|it| it.cpu))
+    }
+}
+
+/// From a Ringmain node's metrics.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Reported {
+    pub cpu: f64,
+    pub fsyncs: f64,
+    pub fetched_memory_megabytes: f64,
+    pub fetched_file_megabytes: f64,
+    /// The mean time of a produce request in the broker, and two of its stages.
+    pub produce_ms: f64,
+    pub flush_ms: f64,
+    pub replication_ms: f64,
+}
+
+/// Counted by the device, or without one by the brokers' processes. It includes replication and all
+/// that is written twice.
+#[derive(Debug, Clone, Default)]
+pub(super) struct DiskUse {
+    pub write_megabytes: Option<f64>,
+    pub read_megabytes: Option<f64>,
+    pub write_operations: Option<f64>,
+    pub fsyncs: Option<f64>,
+    /// The share of the time with at least one operation under way.
+    pub busy: Option<f64>,
+    /// What the brokers' processes wrote, where the device counts other programs too.
+    pub broker_write_megabytes: Option<f64>,
+}

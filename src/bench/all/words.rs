@@ -1,0 +1,41 @@
+//! Figures and lists in the sentences of `bench all`.
+
+use crate::base::text::{counted, grouped};
+use crate::bench::results::Offered;
+
+/// About three digits: `0.52`, `12.4`, `1,204`.
+pub(super) fn figure(value: f64) -> String {
+    match value {
+        ..10.0 => format!("{value:.2}"),
+        10.0..100.0 => format!("{value:.1}"),
+        _ => grouped(value.round() as u64),
+    }
+}
+
+pub(super) fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+/// `core 3`, or `cores 0-3,8`.
+pub(super) fn cores(cores: &[usize]) -> String {
+    let range = |run: &[usize]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run.iter().map(usize::to_string).collect(),
+    };
+    let ranges: Vec<String> = cores.chunk_by(|a, b| a + 1 == *b).map(range).collect();
+    let plural = if cores.len() == 1 { "" } else { "s" };
+    format!("core{plural} {}", ranges.join(","))
+}
+
+/// `node 1`, or `nodes 1, 2`.
+pub(super) fn nodes(ids: &[i32]) -> String {
+    let plural = if ids.len() == 1 { "" } else { "s" };
+    let ids: Vec<String> = ids.iter().map(i32::to_string).collect();
+    format!("node{plural} {}", ids.join(", "))
+}
+
+/// `4 connections x 2 in flight`.
+pub(super) fn offered(load: Offered) -> String {
+    let connections = counted(load.connections.into(), "connection");
+    format!("{connections} x {} in flight", load.in_flight)
+}

@@ -1,0 +1,32 @@
+//! `bench compare`: the saved results of two runs side by side, with their spread.
+//!
+//! Reading order: [`input`] (the files), [`side`] (their figures and conditions), [`comparison`], and [`page`].
+//!
+//! Deliberately absent: confidence intervals. A side has a handful of samples, and their range says as much.
+
+mod comparison;
+mod input;
+pub(crate) mod page;
+mod side;
+
+use std::path::Path;
+
+use crate::command::Failure;
+pub(crate) use comparison::Comparison;
+use side::Side;
+
+pub(crate) fn compare(names: [String; 2], paths: [&Path; 2]) -> Result<Comparison, Failure> {
+    let read = |path: &Path| {
+        Side::of(&input::read(path)?).map_err(|problem| input::refusal(path, &problem))
+    };
+    let (a, b) = (read(paths[0])?, read(paths[1])?);
+    Comparison::new(names, [&a, &b]).ok_or_else(|| {
+        Failure::usage(format!(
+            "{} (`bench {}`) and {} (`bench {}`) have no measurement in common; give two results of one benchmark",
+            paths[0].display(),
+            a.kind,
+            paths[1].display(),
+            b.kind
+        ))
+    })
+}

@@ -1,0 +1,210 @@
+//! `bench end-to-end`: producers at a fixed rate and consumers of the same topic, in one process.
+//!
+//! What counts is the time from the moment at which a batch was due to the moment at which its
+//! consumer has the whole response that it is in. A late producer, a full queue and a slow consumer
+//! are all in it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use super::TargetArgs;
+use super::fetcher::FetchShape;
+use super::fetching::Cursor;
+use super::flights::Flights;
+use super::load::{Load, drive};
+use super::produce::{ProduceArgs, prepare, share_disjointly};
+use super::receiver::Receiver;
+use super::report::Report;
+use super::sender::{Sender, Timing};
+use super::target::Target;
+use crate::base::time::nanoseconds;
+use crate::client::TopicInfo;
+use crate::client::topics::LATEST;
+use crate::command::Failure;
+
+/// Most bytes of a response to a consumer.
+const FETCH_BYTES: i32 = 8 << 20;
+
+/// How often a consumer that gets nothing looks whether all is over.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long what was acknowledged may be on its way to a consumer that gets nothing else.
+const DELIVERY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Args)]
+#[command(
+    mut_arg("connections", |arg| arg
+        .visible_alias("producers")
+        .help("Number of producers, each with its own connection and thread")),
+    mut_arg("batch_bytes", |arg| arg.default_value("1")),
+    mut_arg("in_flight", |arg| arg.default_value("100")),
+    mut_arg("rate", |arg| arg
+        .default_value("1000")
+        .help("Total records per second, sent on a fixed schedule without waiting for responses")),
+    mut_arg("seconds", |arg| arg.help("Stop after this many seconds [default: 10, unless --bytes or --records is set]")),
+    mut_arg("bytes", |arg| arg.help("Stop after this many bytes of record batches")),
+    after_help = "\
+Latency is measured from each batch's scheduled send time, even if it was sent late: \"end to end\"
+until a consumer receives it, \"acknowledged\" until the producer receives the response. No other
+client may write to the topic during the test. Works with any Kafka-compatible broker.
+
+With --json: end_to_end_ms, latency_ms (acknowledged) and send_lateness_ms, each with p50, p90, p99,
+p99_9, p99_99, max, mean and count (of batches), in milliseconds; records_per_second,
+megabytes_per_second and broker_cpu_seconds_per_million_records.
+
+Examples:
+  ringmain bench end-to-end                                       # 1,000 records a second for 10 s
+  ringmain bench end-to-end --rate 20000 --partitions 100 --producers 4 --consumers 4
+  ringmain bench end-to-end --rate 50000 --batch-bytes 16KiB --seconds 60 --warm-up-seconds 5
+  ringmain bench end-to-end --bootstrap kafka:9092 --json --histogram kafka.hgrm"
+)]
+pub struct EndToEndArgs {
+    #[command(flatten)]
+    pub(super) produce: ProduceArgs,
+    /// Number of consumers, each with its own connection, thread and share of the partitions.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    consumers: u16,
+}
+
+impl EndToEndArgs {
+    pub(crate) fn target(&self) -> &TargetArgs {
+        &self.produce.target
+    }
+}
+
+/// `network_limit` is what the network can do, in MB/s, if that was measured.
+pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Failure> {
+    let mut produce = args.produce.clone();
+    if produce.acks == 0 {
+        return Err(Failure::usage(
+            "--acks 0 has no answers, by which batches are known again; use 1 or all",
+        ));
+    }
+    if produce.bytes.is_none() && produce.records.is_none() {
+        produce.seconds.get_or_insert(10.0);
+    }
+    let mut prepared = prepare(&produce)?;
+    let consumers = connect_consumers(&prepared.target, &prepared.topic, args.consumers.into())
+        .map_err(Failure::run)?;
+    let consumer_count = consumers.len();
+    let flights = Arc::new(Flights::new(
+        prepared.topic.partitions.len(),
+        prepared.senders.len(),
+    ));
+    for sender in &mut prepared.senders {
+        sender.flights = Some(flights.clone());
+    }
+    let expected = prepared.bytes_expected();
+    let consumers = consumers.into_iter().map(Worker::Consumer);
+    let producers = prepared.senders.into_iter().map(Worker::Producer);
+    let workers = consumers.chain(producers).collect();
+    let broker = produce.target.find_broker();
+    let outcome = drive(workers, &prepared.goal, broker, expected, |worker, load| {
+        worker.run(load, &flights)
+    })
+    .map_err(Failure::run)?;
+
+    let title = format!(
+        "end-to-end: {} {}, {} partitions, {consumer_count} consumers",
+        outcome.records,
+        produce.circumstances(&prepared.shape),
+        prepared.topic.partitions.len(),
+    );
+    let mut report = Report::new("end-to-end", title);
+    let timing = Timing::sum(&outcome.results);
+    report.add_latency("end to end", "end_to_end_ms", &timing.delivery);
+    report.add_latency("acknowledged", "latency_ms", &timing.latency);
+    report.add_latency("sent late by", "send_lateness_ms", &timing.lateness);
+    report.add_throughput(outcome.records, outcome.bytes, &outcome.usage);
+    report.add_retries(outcome.retries, outcome.lost_connections);
+    report.add_bottleneck(&outcome.bottleneck(produce.rate, network_limit));
+    produce.describe(&prepared.shape, &mut report);
+    report.set("partitions", prepared.topic.partitions.len());
+    report.set("consumers", consumer_count);
+    Ok(report)
+}
+
+/// A connection for each consumer, which begins behind what is there now.
+fn connect_consumers(
+    target: &Arc<Target>,
+    topic: &TopicInfo,
+    consumers: usize,
+) -> Result<Vec<Consumer>, String> {
+    let ends = target.offsets(LATEST)?;
+    let connect = |partitions: Vec<i32>| {
+        let cursor = |partition| Some(Cursor::behind(partition, *ends.get(&partition)?));
+        let cursors = partitions.into_iter().filter_map(cursor).collect();
+        let shape = FetchShape {
+            topic: topic.name.clone(),
+            fetch_bytes: FETCH_BYTES,
+            lanes_max: 1,
+        };
+        Ok(Consumer {
+            receiver: Receiver::connect(target, topic, cursors, shape)?,
+            // The missing batches may belong to another consumer that is still retrying.
+            delivery_wait_max: DELIVERY_WAIT_MAX.saturating_add(target.retry_time),
+        })
+    };
+    share_disjointly(topic, consumers)
+        .into_iter()
+        .map(connect)
+        .collect()
+}
+
+enum Worker {
+    Producer(Sender),
+    Consumer(Consumer),
+}
+
+impl Worker {
+    fn run(self, load: &Load, flights: &Flights) -> Result<Timing, String> {
+        let result = match self {
+            Self::Producer(sender) => {
+                let result = sender.send_until_over(load);
+                flights.producer_ended();
+                result
+            }
+            Self::Consumer(consumer) => consumer.receive_until_over(load, flights),
+        };
+        if result.is_err() {
+            flights.abandon();
+        }
+        result
+    }
+}
+
+/// One fetch at a time per leader, for all of its partitions: as clients do it.
+struct Consumer {
+    receiver: Receiver,
+    delivery_wait_max: Duration,
+}
+
+impl Consumer {
+    /// Receives until all that the producers had acknowledged is there.
+    fn receive_until_over(mut self, load: &Load, flights: &Flights) -> Result<Timing, String> {
+        let mut timing = Timing::new();
+        let mut idle_since = None;
+        while !flights.are_over() {
+            self.receiver.send(load, Some(true))?;
+            let on_batch = |partition, offset, at| {
+                idle_since = None;
+                if let Some(took) = flights.received(partition, offset, at) {
+                    timing.delivery.saturating_record(nanoseconds(took));
+                }
+            };
+            self.receiver.receive(load, Some(LOOK_INTERVAL), on_batch)?;
+            if flights.producers_ended()
+                && idle_since.get_or_insert_with(Instant::now).elapsed() > self.delivery_wait_max
+            {
+                return Err(format!(
+                    "{} batches were acknowledged but did not arrive within {} s; did the topic change during the run, or a leader fail with --acks 1?",
+                    flights.unreceived(),
+                    self.delivery_wait_max.as_secs()
+                ));
+            }
+        }
+        Ok(timing)
+    }
+}

@@ -1,0 +1,135 @@
+//! `ringmain bench`: what this machine's disk and network can do, and what a broker makes of it.
+//!
+//! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
+//! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
+//! and [`net`] (each measures a [`limit`], which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
+//! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
+//! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
+//! [`target`] topic through a [`router`]. [`scale`] runs `produce` against [`scratch`] brokers, [`compare`] reads
+//! saved results, and [`page`] writes `--report`.
+//!
+//! Deliberately absent: the ordinary client's batching. The generator sends the same bytes again
+//! and again, so that a broker is measured and not the client.
+
+pub(crate) mod all;
+pub(crate) mod compare;
+pub(crate) mod consume;
+pub(crate) mod disk;
+mod disk_report;
+pub(crate) mod end_to_end;
+mod fetcher;
+mod fetching;
+mod flights;
+mod histogram;
+pub(crate) mod host;
+mod limit;
+mod load;
+mod meter;
+pub(crate) mod net;
+mod net_traffic;
+pub(crate) mod page;
+mod pipeline;
+pub(crate) mod produce;
+mod receiver;
+pub(crate) mod report;
+mod request;
+mod resources;
+mod results;
+mod router;
+mod save;
+pub(crate) mod scale;
+pub(crate) mod scratch;
+mod sender;
+mod skew;
+mod target;
+mod workload;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::base::units::parse_seconds;
+use crate::client::{ClientError, Cluster, broker_settings};
+use crate::command::client_config::CommandConfigArgs;
+use crate::config::io::IO_BACKEND;
+use page::PageArgs;
+
+/// Options of both halves of the load generator.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TargetArgs {
+    /// Broker address [default: 127.0.0.1:9092].
+    #[arg(
+        long,
+        visible_alias = "bootstrap-server",
+        value_name = "HOST:PORT",
+        env = "RINGMAIN_BOOTSTRAP"
+    )]
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    config: CommandConfigArgs,
+    /// Topic to use; `produce` creates it if it is missing, with the cluster's default replication factor.
+    #[arg(long, default_value = "ringmain-bench")]
+    topic: String,
+    /// Number of connections, each on its own thread. A thread whose partitions have several
+    /// leaders connects to each of them.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    connections: u16,
+    /// How long to retry a request after a retriable error or a lost connection; 0 disables retries.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60.0, value_parser = parse_seconds)]
+    retry_seconds: f64,
+    /// Broker process ID, for reporting CPU time [default: found by port for a local broker].
+    #[arg(long, value_name = "PID")]
+    broker_pid: Option<u32>,
+    #[command(flatten)]
+    pub output: OutputArgs,
+}
+
+impl TargetArgs {
+    fn bootstrap(&self) -> &str {
+        self.config.bootstrap(self.bootstrap.as_deref())
+    }
+
+    fn connect(&self) -> Result<Cluster, ClientError> {
+        let connector = self.config.connector(request::connect_options());
+        Cluster::connect_with(self.bootstrap(), &connector)
+    }
+
+    /// Of the brokers that tell; both names if they differ.
+    pub fn io_backend(&self) -> Option<String> {
+        let mut cluster = self.connect().ok()?;
+        let info = cluster.metadata(Some(&[])).ok()?;
+        let mut names = BTreeSet::new();
+        names.extend(
+            broker_settings::find(&cluster, &info.brokers, &[IO_BACKEND])
+                .into_iter()
+                .map(|it| it.value),
+        );
+        names
+            .into_iter()
+            .reduce(|all, name| format!("{all}, {name}"))
+    }
+
+    /// The broker's process, if it runs here.
+    fn find_broker(&self) -> Option<u32> {
+        self.broker_pid
+            .or_else(|| meter::find_listener(self.bootstrap()))
+    }
+}
+
+/// Where the figures go.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct OutputArgs {
+    /// Print one JSON object instead of a table.
+    #[arg(long)]
+    pub json: bool,
+    /// Write latencies in HdrHistogram's .hgrm format, in milliseconds. Additional histograms are
+    /// written to NAME.KIND.hgrm.
+    #[arg(long, value_name = "FILE")]
+    pub histogram: Option<PathBuf>,
+    #[command(flatten)]
+    pub page: PageArgs,
+}

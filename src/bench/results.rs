@@ -1,0 +1,223 @@
+//! The results of one `bench all`, which its JSON form has under `run`.
+//!
+//! Rates are per second, MB are 10^6 bytes, and a share of 1 is 100 %. `None` and an empty list
+//! mean unknown, never zero. Files of other versions are read too, so every field has a default.
+
+use serde::{Deserialize, Serialize};
+
+/// The key of a [`Run`] in the JSON form of `bench all`.
+pub(super) const RUN_KEY: &str = "run";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Run {
+    /// Of the `ringmain` that generated the load.
+    pub version: String,
+    pub started_at_ms: i64,
+    pub seconds: f64,
+    pub bootstrap: String,
+    /// `Ringmain 0.1.0`; none for a broker that does not say what it is.
+    pub broker: Option<String>,
+    pub partitions: usize,
+    pub replication_factor: usize,
+    pub generator: Generator,
+    pub nodes: Vec<Node>,
+    /// Each disk once, even if several nodes or data directories share it.
+    pub disks: Vec<Disk>,
+    /// Between the generator and the brokers.
+    pub link: Option<Link>,
+    pub loads: Vec<LoadResult>,
+    /// Whole sentences: what is unknown or unsure in the whole run, and how to find it out.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Host {
+    pub name: String,
+    pub cpu_model: String,
+    pub cores: usize,
+    pub memory_bytes: u64,
+    pub kernel: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Generator {
+    pub host: Host,
+    /// The cores that it may run on.
+    pub cores: Vec<usize>,
+    /// Those of them that a broker runs on too.
+    pub shared_cores: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Node {
+    pub id: i32,
+    pub address: String,
+    /// Whether it runs on the generator's host. The hardware of other hosts is unknown.
+    pub is_local: bool,
+    pub cores: Vec<usize>,
+    pub data_dirs: Vec<String>,
+}
+
+/// A disk's limits. They are the best of a sweep over size, depth and writers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Disk {
+    /// A directory on it.
+    pub path: String,
+    /// The kernel's name, such as `nvme0n1`.
+    pub device: Option<String>,
+    /// The nodes that store data on it.
+    pub nodes: Vec<i32>,
+    pub write_megabytes_per_second: Option<f64>,
+    /// Only of a disk whose write rate fell after a burst.
+    pub sustained_write_megabytes_per_second: Option<f64>,
+    pub durable_write_megabytes_per_second: Option<f64>,
+    pub read_megabytes_per_second: Option<f64>,
+    /// Into huge pages, as Ringmain reads large batches.
+    pub huge_page_read_megabytes_per_second: Option<f64>,
+    pub fsyncs_per_second: Option<f64>,
+    /// Of small writes.
+    pub write_iops: Option<f64>,
+    /// The median of a 4 KiB write and its fsync.
+    pub fsync_ms: Option<f64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Link {
+    /// Loopback is no network: its rate is what this host's CPUs can copy, and is never a limit.
+    pub is_loopback: bool,
+    pub interface: Option<String>,
+    /// Towards the brokers.
+    pub megabytes_per_second: Option<f64>,
+    /// Where that figure is from, such as `link speed of eth0`.
+    pub source: String,
+}
+
+/// One kind of load, raised until throughput stopped rising.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct LoadResult {
+    /// `produce_small`, `produce_default`, `produce_large`, `tail_read` or `catch_up_read`.
+    pub name: String,
+    /// The same for people: `produce, 16 KiB batches`.
+    pub title: String,
+    pub record_bytes: u64,
+    pub batch_bytes: u64,
+    /// In rising order of the offered load. Empty if the load could not be run; `warnings` says why.
+    pub steps: Vec<Step>,
+    /// Repeated measurements at the best step.
+    pub samples: Vec<Step>,
+    /// The sample with the median throughput, which `shares` and `verdict` are about.
+    pub best: Option<Step>,
+    pub shares: Vec<Share>,
+    pub verdict: Verdict,
+    pub warnings: Vec<String>,
+}
+
+/// The offered load. Each connection keeps `in_flight` requests unanswered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Offered {
+    pub connections: u16,
+    pub in_flight: u16,
+}
+
+/// One measurement.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Step {
+    pub offered: Offered,
+    pub seconds: f64,
+    /// Of record batches, as clients send or receive them: without replication.
+    pub megabytes_per_second: f64,
+    pub records_per_second: f64,
+    /// Of a produce or fetch request.
+    pub latency_ms: Latency,
+    /// CPU seconds a second, of all nodes together.
+    pub broker_cpu_cores: Option<f64>,
+    /// CPU seconds a second.
+    pub generator_cpu_cores: f64,
+    pub nodes: Vec<NodeLoad>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Latency {
+    pub p50: f64,
+    pub p90: f64,
+    pub p99: f64,
+    pub p99_9: f64,
+    pub max: f64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeLoad {
+    pub id: i32,
+    pub cores: Vec<CoreLoad>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct CoreLoad {
+    pub core: usize,
+    /// The share of the time in which the broker worked on it, without polling.
+    pub busy: f64,
+    /// The share in which the broker had work and something else had the core.
+    pub delayed: f64,
+}
+
+/// How much of one limit a load used.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Share {
+    pub resource: Bound,
+    /// `disk writes (/data)`, `core 3 of node 1`.
+    pub label: String,
+    /// Replication included.
+    pub used: f64,
+    pub limit: f64,
+    /// Of both: `MB/s`, `fsyncs/s`, `IOPS` or `cores`.
+    pub unit: String,
+    /// Above 1.05 only with a warning of the load that the limit is unsure.
+    pub share: f64,
+}
+
+/// What a load is bound by.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Bound {
+    Disk,
+    /// Never loopback.
+    Link,
+    /// A core of a broker, or its CPU quota.
+    Core,
+    Generator,
+    /// Cores that the generator and a broker fill together.
+    SharedCores,
+    /// Other programs on the same cores.
+    OtherPrograms,
+    /// A client quota of the broker.
+    Quota,
+    /// Something that cannot be seen from the generator's host.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Verdict {
+    pub bound: Bound,
+    /// A few words for a table: `disk`, `core 3 of node 1`.
+    pub label: String,
+    /// The evidence, in whole sentences.
+    pub text: String,
+    /// What to do to get more, in whole sentences.
+    pub next_step: String,
+}

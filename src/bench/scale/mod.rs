@@ -1,0 +1,221 @@
+//! `bench scale`: a scratch broker on 1, 2, 4 ... cores, under a load in proportion.
+//!
+//! Reading order: [`plan`] (who gets which cores), [`results`], [`verdict`] (what limited a step), [`output`].
+
+pub(crate) mod output;
+mod plan;
+pub mod results;
+mod verdict;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::host::this_host;
+use super::page::PageArgs;
+use super::results::Bound;
+use super::scratch::ScratchBroker;
+use crate::base::TimestampMs;
+use crate::base::text::counted;
+use crate::base::units::parse_seconds;
+use crate::command::Failure;
+use crate::config::CoreSelection;
+use crate::io::cgroup::CgroupLimits;
+use crate::io::disk::Space;
+use crate::io::mounts;
+use crate::io::{backend, features};
+use plan::{Placement, Topology};
+use results::{Load, Sample, Scaling, Step};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Starts its own brokers on loopback, and removes them and their data afterwards, also on Ctrl-C.
+The load generator runs on the cores that the broker does not use at a step. If there are none it
+shares the broker's, and the result says so: leave it about a quarter of the host. A step takes
+about 15 seconds.
+
+Examples:
+  ringmain bench scale
+  ringmain bench scale --cores 0-47 --data-dir /var/lib/ringmain --report scale.html
+  ringmain bench scale --record-size 1KiB --batch-bytes 16KiB --json")]
+pub struct ScaleArgs {
+    /// Cores for the broker, which runs on 1, 2, 4 ... and then all of them: `all`, or a list such
+    /// as 0,2-7.
+    #[arg(long, value_name = "LIST", default_value = "all")]
+    cores: String,
+    /// Cores for the load generator [default: those that the broker does not use].
+    #[arg(long, value_name = "LIST")]
+    generator_cores: Option<String>,
+    /// Directory on the disk to use. The brokers write in a temporary directory inside it.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    data_dir: PathBuf,
+    /// Duration of each sample, after a warm-up of a third of it.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3.0, value_parser = parse_sample_seconds)]
+    seconds: f64,
+    /// Samples for each number of cores.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    rounds: u16,
+    #[command(flatten)]
+    load: Load,
+    /// Print one JSON object instead of a table.
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub page: PageArgs,
+}
+
+fn parse_sample_seconds(text: &str) -> Result<f64, String> {
+    let seconds = Some(parse_seconds(text)?).filter(|it| (0.1..=3600.0).contains(it));
+    seconds.ok_or_else(|| "give 0.1 to 3600 seconds".to_owned())
+}
+
+pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
+    let available = features::allowed_cores();
+    let resolve = |option: &str, list: &str| {
+        let cores = CoreSelection::parse(list).and_then(|it| it.resolve(&available));
+        cores.map_err(|error| Failure::usage(format!("{option}: {error}")))
+    };
+    let generator = args
+        .generator_cores
+        .as_ref()
+        .map(|it| resolve("--generator-cores", it))
+        .transpose()?;
+    let topology = Topology::read(&available);
+    let placements = topology.steps(&resolve("--cores", &args.cores)?, generator.as_deref());
+    let mut warnings = placement_warnings(&topology, &placements);
+    let dir = existing_dir(&args.data_dir, &mut warnings)?;
+    let mut load = args.load.clone();
+    load.batches_per_request = load.batches_per_request.min(load.partitions_per_core);
+    let started_at_ms = TimestampMs::now().0;
+
+    let progress = progress(placements.len() * usize::from(args.rounds));
+    let mut samples = vec![Vec::new(); placements.len()];
+    // Round by round, so that a host that slows down does so for all steps.
+    for round in 1..=args.rounds {
+        for (placement, samples) in placements.iter().zip(&mut samples) {
+            let cores = counted(placement.broker.len() as u64, "core");
+            progress.set_message(format!("{cores}, round {round} of {}", args.rounds));
+            samples.push(sample(&dir, placement, &load, args.seconds)?);
+            progress.inc(1);
+        }
+    }
+    if samples
+        .iter()
+        .flatten()
+        .any(|it| it.seconds < 0.9 * args.seconds)
+    {
+        warnings
+            .push("Some samples ended early, at a quarter of the disk's free space.".to_owned());
+    }
+    let cpu_quota = CgroupLimits::read(Path::new("/")).cpus;
+    let mut steps: Vec<Step> = Vec::new();
+    for (placement, samples) in placements.iter().zip(samples) {
+        let step = Step::new(placement, &load, samples, steps.first(), cpu_quota);
+        steps.push(step);
+    }
+    if let [first, _, ..] = &steps[..]
+        && first.verdict.bound != Bound::Core
+    {
+        warnings.push("On 1 core the bottleneck was not that core, so the speedups do not show how the broker scales.".to_owned());
+    }
+    Ok(Scaling {
+        kind: "scale".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        started_at_ms,
+        host: this_host(),
+        io_backend: backend::current().to_string(),
+        data_dir: dir.display().to_string(),
+        load,
+        steps,
+        warnings,
+    })
+}
+
+fn sample(dir: &Path, placement: &Placement, load: &Load, seconds: f64) -> Result<Sample, Failure> {
+    let broker = ScratchBroker::start(dir, &placement.broker, &load.settings)?;
+    let space = Space::of(dir).map_err(Failure::run)?;
+    let cores = placement.broker.len();
+    let words = [
+        "produce".to_owned(),
+        format!("--seconds={seconds}"),
+        format!("--warm-up-seconds={}", seconds / 3.0),
+        format!("--bytes={}", space.free_bytes / 4),
+        format!("--record-size={}", load.record_size_bytes),
+        format!("--batch-bytes={}", load.batch_bytes),
+        format!("--batches-per-request={}", load.batches_per_request),
+        format!("--partitions={}", load.partitions(cores)),
+        format!("--connections={}", load.connections(cores)),
+        format!("--in-flight={}", load.in_flight),
+    ];
+    Sample::of(&broker.bench(&placement.generator, &words)?, placement).ok_or_else(|| {
+        Failure::run(format!("no record was sent and acknowledged in {seconds} s; give more --seconds or fewer --in-flight"))
+    })
+}
+
+/// The directory, or the one that it would be made in.
+fn existing_dir(given: &Path, warnings: &mut Vec<String>) -> Result<PathBuf, Failure> {
+    let path = std::path::absolute(given).map_err(Failure::usage)?;
+    let dir = path.ancestors().find(|it| it.exists()).unwrap_or(&path);
+    if !dir.is_dir() {
+        return Err(Failure::usage(format!(
+            "{} is not a directory; give another --data-dir",
+            dir.display()
+        )));
+    }
+    if dir != path {
+        warnings.push(format!(
+            "{} does not exist, so the disk of {} was used.",
+            path.display(),
+            dir.display()
+        ));
+    }
+    if let Some(reason) = mounts::mount_id(dir).ok().and_then(mounts::why_not_durable) {
+        warnings.push(format!(
+            "The file system of {} is {reason}, so these are not the figures of durable writes.",
+            dir.display()
+        ));
+    }
+    Ok(dir.to_owned())
+}
+
+fn placement_warnings(topology: &Topology, placements: &[Placement]) -> Vec<String> {
+    let warning = |text: &str, applies: &dyn Fn(&Placement) -> bool| {
+        let first = placements.iter().find(|it| applies(it))?;
+        let more = if Some(first) == placements.last() {
+            ""
+        } else {
+            " or more"
+        };
+        Some(format!(
+            "At {}{more}, {text}",
+            counted(first.broker.len() as u64, "core")
+        ))
+    };
+    let warnings = [
+        warning(
+            "the load generator shares the broker's cores, which lowers throughput. CPU per record is the better guide there.",
+            &Placement::is_shared,
+        ),
+        warning(
+            "the load generator runs on sibling threads of the broker's cores, which slows them.",
+            &|it| !it.is_shared() && topology.any_sibling(&it.generator, &it.broker),
+        ),
+        warning(
+            "the broker uses sibling threads of one physical core. They add less than a core each, and raise CPU per record.",
+            &|it| topology.any_sibling(&it.broker, &it.broker),
+        ),
+        (placements.len() == 1)
+            .then(|| "One core was given, so there is nothing to compare it with.".to_owned()),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+/// Hidden unless stderr is a terminal, and cleared when dropped.
+fn progress(samples: usize) -> ProgressBar {
+    let bar = ProgressBar::new(samples as u64).with_finish(ProgressFinish::AndClear);
+    match ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}") {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}

@@ -1,0 +1,126 @@
+//! `ringmain bench`: runs a benchmark of [`crate::bench`], and prints its results.
+
+mod compare;
+
+use std::io::{self, Write};
+
+use clap::{Args, Subcommand};
+
+use super::Failure;
+use super::output::{print_json, print_lines};
+use crate::bench::page::Page;
+use crate::bench::report::Report;
+use crate::bench::{
+    OutputArgs, TargetArgs, all, consume, disk, end_to_end, host, net, produce, scale,
+};
+use crate::io::backend;
+pub use all::AllArgs;
+pub use consume::ConsumeArgs;
+pub use disk::DiskArgs;
+pub use end_to_end::EndToEndArgs;
+pub use net::NetArgs;
+pub use produce::ProduceArgs;
+
+/// Benchmark a broker, or this machine's disk and network.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ringmain bench produce --bytes 10GiB               # throughput, with fsync before acknowledgement
+  ringmain bench produce --rate 5000 --seconds 60    # latency at a fixed rate
+  ringmain bench consume --loops 3 --json
+  ringmain bench end-to-end --rate 20000 --partitions 100 --histogram out.hgrm
+  ringmain bench disk --data-dir /var/lib/ringmain   # disk throughput and fsync latency
+  ringmain bench net                                 # loopback throughput and latency
+  ringmain bench all                                 # compare the broker with the hardware limits
+  ringmain bench all --report run.html               # the same, and a page with charts
+  ringmain bench scale --cores 0-15                  # throughput on 1, 2, 4, 8 and 16 cores
+  ringmain bench compare kafka.json ringmain.json    # two results of --json")]
+pub struct BenchArgs {
+    #[command(subcommand)]
+    command: BenchCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BenchCommand {
+    /// Measure produce throughput and latency.
+    Produce(ProduceArgs),
+    /// Measure fetch throughput and latency.
+    Consume(ConsumeArgs),
+    /// Measure producer-to-consumer latency at a fixed rate.
+    EndToEnd(EndToEndArgs),
+    /// Measure direct I/O throughput and fsync latency.
+    Disk(DiskArgs),
+    /// Measure TCP throughput and round-trip time, over loopback or to another host.
+    Net(NetArgs),
+    /// Run all benchmarks, compare them with the hardware limits and report the bottleneck.
+    All(AllArgs),
+    /// Measure how throughput and CPU per record scale with the number of cores.
+    Scale(scale::ScaleArgs),
+    /// Compare two saved results, with their spread.
+    Compare(compare::CompareArgs),
+}
+
+/// Runs a benchmark and prints its report.
+pub fn run(args: BenchArgs) -> Result<(), Failure> {
+    match &args.command {
+        BenchCommand::Produce(args) => measure_broker(&args.target, &|| produce::run(args, None)),
+        BenchCommand::Consume(args) => measure_broker(&args.target, &|| consume::run(args, None)),
+        BenchCommand::EndToEnd(args) => {
+            measure_broker(args.target(), &|| end_to_end::run(args, None))
+        }
+        BenchCommand::Disk(args) => measure(&args.output, &|| {
+            Ok(disk::run(args)?.with_io_backend(Some(backend::current().to_string())))
+        }),
+        BenchCommand::Net(args) => measure(&args.output, &|| {
+            Ok(net::run(args)?.with_io_backend(Some("blocking sockets".to_owned())))
+        }),
+        BenchCommand::All(args) => measure_broker(&args.target, &|| all::run(args)),
+        BenchCommand::Scale(args) => measure_scaling(args),
+        BenchCommand::Compare(args) => compare::run(args),
+    }
+}
+
+fn measure_broker(
+    target: &TargetArgs,
+    run: &dyn Fn() -> Result<Report, Failure>,
+) -> Result<(), Failure> {
+    measure(&target.output, &|| {
+        Ok(run()?.with_io_backend(target.io_backend()))
+    })
+}
+
+fn measure(output: &OutputArgs, run: &dyn Fn() -> Result<Report, Failure>) -> Result<(), Failure> {
+    output.page.check()?;
+    let mut report = run()?;
+    report.set("host", serde_json::json!(host::this_host()));
+    let printed = print(&report, output).map_err(Failure::run);
+    output.page.write(|| Page::of(&report))?;
+    printed
+}
+
+fn print(report: &Report, output: &OutputArgs) -> Result<(), String> {
+    let text = match output.json {
+        true => serde_json::to_string(report.json()).map_err(|error| error.to_string())?,
+        false => report.table(),
+    };
+    // A reader such as `head` may be gone: that is not our failure.
+    match writeln!(io::stdout(), "{text}") {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            return Err(format!("cannot write the report: {error}"));
+        }
+        _ => {}
+    }
+    let histogram = output.histogram.as_ref();
+    histogram.map_or(Ok(()), |path| report.write_histograms(path))
+}
+
+fn measure_scaling(args: &scale::ScaleArgs) -> Result<(), Failure> {
+    args.page.check()?;
+    let scaling = scale::measure(args)?;
+    let printed = match args.json {
+        true => print_json(&scaling),
+        false => print_lines(&scale::output::text(&scaling)),
+    };
+    args.page.write(|| scale::output::page(&scaling))?;
+    printed
+}

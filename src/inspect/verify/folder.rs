@@ -1,0 +1,376 @@
+//! One partition's folder: its segments one after the other, and the small files beside them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use futures_lite::future::block_on;
+
+use super::Verification;
+use super::promise::Promise;
+use crate::base::Offset;
+use crate::base::text::{counted, printable};
+use crate::inspect::backlog::SegmentView;
+use crate::inspect::segment::{Expected, Gap, Tail, Walked, walk_segment};
+use crate::partition::producers::read_snapshot;
+use crate::storage::aborted::decode_aborted;
+use crate::storage::dropped::{DROPPED_BELOW, decode_dropped_below};
+use crate::storage::log_manager::salvage;
+use crate::storage::names::{FileKind, parse_file_name};
+use crate::storage::partition_files::{
+    COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, decode_compaction_mark, decode_leader_epochs,
+};
+use crate::storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
+use crate::storage::{KEPT_ENTRIES, Replacement, read_kept};
+
+impl Verification {
+    /// `promise` is none where nobody tells what was acknowledged.
+    pub(super) fn partition(
+        &mut self,
+        folder: &Path,
+        mut promise: Option<Promise>,
+    ) -> io::Result<()> {
+        self.found.partitions += 1;
+        let name = folder.file_name().unwrap_or_default();
+        self.bar.set_message(printable(&name.to_string_lossy()));
+        let pending = folder.join(PENDING_TRUNCATION);
+        if pending.exists() {
+            if self.truncation(&pending)?.is_some() {
+                let what = "a truncation that was interrupted; the next start finishes it, and only then can this partition be verified";
+                self.add(&pending, None, what, false);
+            }
+            return Ok(());
+        }
+        let mut truncation = None;
+        let mut segments: BTreeMap<Offset, PathBuf> = BTreeMap::new();
+        let mut replacements = Vec::new();
+        let mut gaps_below = Offset::ZERO;
+        for entry in std::fs::read_dir(folder)? {
+            let path = entry?.path();
+            let name = path
+                .file_name()
+                .and_then(|name| name.to_str())
+                .unwrap_or_default();
+            match parse_file_name(name) {
+                Some((base, FileKind::Log)) => {
+                    segments.insert(base, path);
+                }
+                Some((_, FileKind::Snapshot)) => self.derived_file(&path, |bytes| {
+                    let read = read_snapshot(bytes);
+                    read.map(drop).map_err(|error| error.to_string())
+                })?,
+                Some((_, FileKind::TransactionIndex)) => {
+                    self.derived_file(&path, |bytes| decode_aborted(bytes).map(drop))?
+                }
+                Some(_) => {}
+                None if name == LEADER_EPOCH_CHECKPOINT => self.derived_file(&path, |bytes| {
+                    let read = decode_leader_epochs(&String::from_utf8_lossy(bytes));
+                    read.map(drop).map_err(|error| error.to_string())
+                })?,
+                None if name == COMPACTION_CHECKPOINT => {
+                    let text = std::fs::read(&path)?;
+                    match decode_compaction_mark(&String::from_utf8_lossy(&text)) {
+                        Ok(mark) => gaps_below = mark.gaps_below,
+                        Err(error) => {
+                            let what = format!(
+                                "{error}: a start after a kill may take the gaps that compaction left for damage. Write three lines into it: 0, the number in the name of the newest .log file, and 0"
+                            );
+                            self.add(&path, None, what, true);
+                        }
+                    }
+                }
+                None if name == TRUNCATION => truncation = self.truncation(&path)?,
+                None if name == salvage::INCOMPLETE => {
+                    let text = std::fs::read(&path)?;
+                    let is_back = |name: &str| {
+                        folder.join(name).is_file()
+                            || self
+                                .backlog
+                                .node()
+                                .is_some_and(|it| it.has_whole_file(name))
+                    };
+                    if text.is_empty() || !String::from_utf8_lossy(&text).lines().all(is_back) {
+                        self.add(&path, None, salvage::offline_reason(folder), true);
+                    } else if self.is_only_marked {
+                        let what =
+                            "the files that it lists are back; start and stop the broker first";
+                        self.add(&path, None, what, true);
+                    }
+                }
+                None if name == DROPPED_BELOW => {
+                    self.derived_file(&path, |bytes| decode_dropped_below(bytes).map(drop))?
+                }
+                None if name == KEPT_ENTRIES => match read_kept(std::fs::read(&path)?) {
+                    Ok(entries) => {
+                        if let Some(promise) = &mut promise {
+                            promise.log(&entries);
+                        }
+                    }
+                    Err(reason) => {
+                        let what = format!(
+                            "{reason}: it has acknowledged records of when the partition was offline, and no start opens the partition with it; restore it from a backup, or move it away to go on without them"
+                        );
+                        self.add(&path, None, what, true);
+                    }
+                },
+                None => replacements.extend(Replacement::complete(name).map(|it| (it, path))),
+            }
+        }
+        for (replacement, path) in replacements {
+            let what = "a compaction that was cut short; the next start finishes it";
+            self.add(&path, None, what, false);
+            segments.retain(|base, _| !replacement.covers(*base));
+            segments.insert(replacement.base, path);
+        }
+        if let (Some(truncation), Some(promise)) = (&truncation, &mut promise) {
+            promise.truncated(truncation, segments.keys().next().copied());
+        }
+        self.segments(folder, &segments, gaps_below, promise.as_ref())
+    }
+
+    fn truncation(&mut self, path: &Path) -> io::Result<Option<Truncation>> {
+        let decoded = Truncation::decode(&std::fs::read(path)?);
+        if let Err(reason) = &decoded {
+            let what = format!(
+                "{reason}: no start opens the partition with it; move the folder away, to copy it from another replica"
+            );
+            self.add(path, None, what, true);
+        }
+        Ok(decoded.ok())
+    }
+
+    fn segments(
+        &mut self,
+        folder: &Path,
+        segments: &BTreeMap<Offset, PathBuf>,
+        gaps_below: Offset,
+        promise: Option<&Promise>,
+    ) -> io::Result<()> {
+        let checkpoint = promise.and_then(|promise| promise.checkpoint.as_ref());
+        // Compaction may have put that segment into another one since.
+        let mark = checkpoint.filter(|mark| mark.segment_base >= gaps_below);
+        let first = segments.keys().next().copied();
+        let last = segments.keys().next_back().copied();
+        let mut end = first.unwrap_or(Offset::ZERO);
+        let (view, mut is_end_known) = (self.backlog.folder(folder)?, true);
+        for (base, path) in segments {
+            let is_last = Some(*base) == last;
+            if self.is_only_marked && !is_last && !view.has_marker(*base) {
+                is_end_known = false;
+                continue;
+            }
+            if std::mem::replace(&mut is_end_known, true) && *base != end && Some(*base) != first {
+                let what = match *base > end {
+                    true => format!(
+                        "it begins at {base}, and what is there before it ends at {end}: a file is missing or cut; restore it from a backup"
+                    ),
+                    false => format!(
+                        "it begins at {base}, and the one before it ends at {end}: one of them is another's; restore both from a backup"
+                    ),
+                };
+                self.add(path, None, what, promise.is_some() || *base < end);
+            }
+            let bar = self.bar.clone();
+            let flushed = mark.filter(|mark| mark.segment_base == *base);
+            let expected = Expected {
+                base: *base,
+                is_last,
+                flushed: flushed.map(|mark| (mark.position.0, mark.flushed_offset)),
+                covered: &|end| promise.map_or(end, |promise| promise.covered(end)),
+            };
+            let (segment, known) = (block_on(view.open(path))?, self.findings.len());
+            if let Some(what) = segment.missing_backlog() {
+                self.add(path, None, what, true);
+            }
+            let walk = walk_segment(path, &segment, expected, &mut self.findings, |bytes| {
+                bar.inc(bytes)
+            });
+            let walked = match block_on(walk) {
+                // A backlog file lacks a run that its table lists.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    let what = format!("{error}; restore it from a backup");
+                    self.add(path, None, what, true);
+                    is_end_known = false;
+                    continue;
+                }
+                walked => walked?,
+            };
+            if *base >= gaps_below {
+                self.gaps(path, &walked, promise.is_some());
+            }
+            self.found.segments += 1;
+            self.found.records += walked.records;
+            self.found.bytes += walked.bytes;
+            self.found.bytes_in_backlog += segment.bytes_in_backlog();
+            self.found.records_in_commit_logs += walked.records_in_commit_logs;
+            end = end.max(walked.end);
+            let hole = rest(walked.tail).filter(|(position, _)| segment.has_runs_from(*position));
+            if let Some((position, _)) = hole {
+                let what = format!(
+                    "no batch can be read at offset {end}, and the backlog has later ones; restore it from a backup"
+                );
+                self.add(path, Some(position), what, true);
+            } else if is_last {
+                self.end(path, walked.tail, first, end, promise);
+            } else if let Some((position, reason)) = rest(walked.tail) {
+                let what = format!(
+                    "{reason}, and more segments follow: its end is lost; restore it from a backup"
+                );
+                self.add(path, Some(position), what, true);
+            }
+            self.name_origins(path, &segment, known);
+        }
+        if segments.is_empty() {
+            self.end(folder, Tail::Clean, first, end, promise);
+        }
+        Ok(())
+    }
+
+    /// Names the backlog in a segment's damages, from finding number `from` on.
+    fn name_origins(&mut self, path: &Path, segment: &SegmentView, from: usize) {
+        let own = self.findings[from..].iter_mut();
+        for finding in own.filter(|it| it.is_damage && it.file == path) {
+            let position = finding.position.unwrap_or(segment.size_bytes);
+            finding.what.push_str(&segment.origin(position));
+        }
+    }
+
+    fn gaps(&mut self, path: &Path, walked: &Walked, is_damage: bool) {
+        let Some(Gap {
+            position,
+            from,
+            until,
+        }) = walked.first_gap
+        else {
+            return;
+        };
+        let last = until.plus(-1);
+        let what = match is_damage {
+            true => format!(
+                "the records {from} to {last} are not there, and no compaction took them; restore the file from a backup"
+            ),
+            false => format!(
+                "it has {} in its offsets, as compaction leaves them",
+                counted(walked.gaps, "gap")
+            ),
+        };
+        self.add(path, Some(position), what, is_damage);
+    }
+
+    /// Judges what follows the last sound batch by what was promised.
+    fn end(
+        &mut self,
+        file: &Path,
+        tail: Tail,
+        first: Option<Offset>,
+        end: Offset,
+        promise: Option<&Promise>,
+    ) {
+        let position = rest(tail).map(|(position, _)| position);
+        let Some(promise) = promise.filter(|promise| !promise.is_unknown()) else {
+            if let Tail::Bad { position, fault } = tail {
+                let what = format!(
+                    "no batch can be read from offset {end} on: {fault}. After a kill this may be a torn tail, which the broker's next start cuts"
+                );
+                self.add(file, Some(position), what, true);
+            }
+            return;
+        };
+        if let Some(first) = first.filter(|first| *first > promise.start()) {
+            let what = format!(
+                "records {} to {} are missing before its first segment; restore them from a backup",
+                promise.start(),
+                first.plus(-1)
+            );
+            self.add(file, None, what, true);
+        }
+        let covered = promise.covered(end);
+        let more = covered.0.saturating_sub(end.0).max(0) as u64;
+        self.found.records_in_commit_logs += more;
+        let durable = promise.durable();
+        if covered < durable {
+            let reason = rest(tail).map_or(String::new(), |(_, reason)| format!(": {reason}"));
+            let what = format!(
+                "records {covered} to {} were acknowledged and are in no file{reason}; restore it from a backup",
+                durable.plus(-1)
+            );
+            self.add(file, position, what, true);
+        } else if let (Tail::Bad { position, .. }, true) = (tail, covered == end) {
+            let what = format!(
+                "a torn tail behind offset {end}, which was never acknowledged; the next start cuts it"
+            );
+            self.add(file, Some(position), what, false);
+        }
+    }
+
+    /// A file that the next start does without.
+    fn derived_file(
+        &mut self,
+        path: &Path,
+        read: impl FnOnce(&[u8]) -> Result<(), String>,
+    ) -> io::Result<()> {
+        if let Err(reason) = read(&std::fs::read(path)?) {
+            let what = format!("{reason}; the next start takes what the records tell instead");
+            self.add(path, None, what, false);
+        }
+        Ok(())
+    }
+}
+
+/// Where the bytes behind the last sound batch begin, and what they are.
+fn rest(tail: Tail) -> Option<(u64, String)> {
+    match tail {
+        Tail::Clean => None,
+        Tail::Reserved { position } => Some((position, "only zeros follow".to_owned())),
+        Tail::Bad { position, fault } => Some((position, fault.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{FilePosition, LeaderEpoch};
+    use crate::protocol::compaction::gap_filler;
+    use crate::storage::PartitionCheckpoint;
+    use crate::storage::names::file_name;
+
+    #[test]
+    fn a_checkpoint_from_before_a_truncation_promises_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let write =
+            |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
+        let is_sound = || {
+            let mut promise = Promise::none(true);
+            promise.checkpoint = Some(PartitionCheckpoint {
+                log_start: Offset(0),
+                durable_offset: Offset(9),
+                segment_base: Offset(0),
+                position: FilePosition(900),
+                flushed_offset: Offset(9),
+                snapshot: None,
+            });
+            let mut verification = Verification::new(dir.path(), indicatif::ProgressBar::hidden());
+            verification.partition(dir.path(), Some(promise)).unwrap();
+            verification.finish().is_sound
+        };
+        write(
+            &file_name(Offset(0), FileKind::Log),
+            &gap_filler(Offset(0), 4, LeaderEpoch(0)),
+        );
+        write(&file_name(Offset(5), FileKind::Log), &[]);
+        assert!(!is_sound());
+        let truncation = Truncation {
+            count: 1,
+            log_start: Offset(0),
+            end: Offset(5),
+            kept_from: Offset(0),
+            snapshots_from: Offset(0),
+            last_base: Offset(0),
+            last_size_bytes: 61,
+        };
+        write(TRUNCATION, &truncation.encode());
+        assert!(is_sound());
+        write(TRUNCATION, b"RMTR");
+        assert!(!is_sound());
+    }
+}

@@ -1,0 +1,96 @@
+//! A node with several data directories: one has the metadata, and the map that says where each replica lies.
+
+use std::path::{Path, PathBuf};
+
+use super::Verification;
+use crate::base::{PartitionIndex, TopicId};
+use crate::cluster::MetadataImage;
+use crate::cluster::identity::{Identity, is_one_of_several, read_identity};
+use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
+use crate::cluster::store::{RealFiles, read_image};
+use crate::command::Failure;
+use crate::storage::log_manager::PartitionKey;
+
+pub(super) struct NodeDirs {
+    metadata_dir: PathBuf,
+    image: Option<MetadataImage>,
+    /// With the paths of the arguments, for those that are among them.
+    stored: StoredDirs,
+}
+
+impl Verification {
+    /// Reads the metadata and the map, if `dirs` have them.
+    pub(super) fn find_node(&mut self, dirs: &[PathBuf]) -> Result<(), Failure> {
+        let several = dirs.iter().filter(|dir| is_one_of_several(dir));
+        let identities: Vec<(&PathBuf, Identity)> = several
+            .filter_map(|dir| Some((dir, read_identity(dir).ok()??)))
+            .collect();
+        let mut with_metadata = identities
+            .iter()
+            .filter(|it| it.0.join("metadata").is_dir());
+        let Some((metadata_dir, own)) = with_metadata.next() else {
+            return Ok(());
+        };
+        let is_foreign =
+            |it: &Identity| (it.node_id, &it.cluster_id) != (own.node_id, &own.cluster_id);
+        if let Some((other, _)) = identities.iter().find(|it| is_foreign(&it.1)) {
+            return Err(Failure::usage(format!(
+                "{} and {} are of different nodes; verify one node's directories at a time",
+                metadata_dir.display(),
+                other.display()
+            )));
+        }
+        let mut stored = file::read(&RealFiles, metadata_dir).unwrap_or_else(|problem| {
+            self.add(&file::path_in(metadata_dir), None, problem, true);
+            StoredDirs::default()
+        });
+        for known in &mut stored.directories {
+            let is_it = |it: &&(&PathBuf, Identity)| match known.has_metadata {
+                true => it.0 == *metadata_dir,
+                false => it.1.directory_id == known.id,
+            };
+            match identities.iter().find(is_it) {
+                Some((dir, _)) => known.path = dir.to_string_lossy().into_owned(),
+                None => {
+                    let what =
+                        "this directory of the same node is not verified; add it to the command";
+                    self.add(Path::new(&known.path), None, what, false);
+                }
+            }
+        }
+        self.node = Some(NodeDirs {
+            metadata_dir: metadata_dir.to_path_buf(),
+            // What is wrong with it is reported with its own directory.
+            image: read_image(metadata_dir, &own.cluster_id).ok(),
+            stored,
+        });
+        Ok(())
+    }
+
+    /// For a directory without metadata of its own.
+    pub(super) fn metadata_elsewhere(&mut self, dir: &Path) -> Option<MetadataImage> {
+        if self.node.is_none() {
+            let what = "the node's metadata is in another of its directories; add that to the command, so that missing and unknown partitions are found too";
+            self.add(dir, None, what, false);
+        }
+        self.node.as_ref()?.image.clone()
+    }
+
+    /// The path of the replica's directory, unless that is `dir`.
+    pub(super) fn home_elsewhere(
+        &self,
+        dir: &Path,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) -> Option<String> {
+        let node = self.node.as_ref().filter(|_| is_one_of_several(dir))?;
+        let home = node.stored.replicas.get(PartitionKey {
+            topic_id,
+            partition,
+        })?;
+        let home: &KnownDir = node.stored.directories.get(usize::from(home.0))?;
+        let is_here =
+            Path::new(&home.path) == dir || (home.has_metadata && node.metadata_dir == dir);
+        (!is_here).then(|| home.path.clone())
+    }
+}

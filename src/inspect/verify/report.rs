@@ -1,0 +1,52 @@
+//! What was found, for people and programs.
+
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::Verification;
+
+/// All that was found.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Findings {
+    /// The first of `dirs`.
+    pub dir: PathBuf,
+    pub dirs: Vec<PathBuf>,
+    pub is_sound: bool,
+    pub partitions: u64,
+    pub segments: u64,
+    pub records: u64,
+    /// Those that only a commit log has: the next start moves them to their segments.
+    pub records_in_commit_logs: u64,
+    pub bytes: u64,
+    /// The part of `bytes` that is in the backlog, and may be missing from the segments' files.
+    pub bytes_in_backlog: u64,
+    pub damages: Vec<PrintedFinding>,
+    pub notes: Vec<PrintedFinding>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct PrintedFinding {
+    pub file: PathBuf,
+    pub position: Option<u64>,
+    pub what: String,
+}
+
+impl Verification {
+    pub(super) fn finish(mut self) -> Findings {
+        self.bar.finish_and_clear();
+        for finding in self.findings {
+            let printed = PrintedFinding {
+                file: finding.file,
+                position: finding.position,
+                what: finding.what,
+            };
+            match finding.is_damage {
+                true => self.found.damages.push(printed),
+                false => self.found.notes.push(printed),
+            }
+        }
+        self.found.is_sound = self.found.damages.is_empty();
+        self.found
+    }
+}

@@ -1,0 +1,139 @@
+//! Writes what [`check`](super::check) advises, as far as files below `/proc/sys` and `/sys` take it,
+//! and keeps what was there.
+
+use std::{fmt, io};
+
+use super::finding::{Finding, Setting};
+use super::machine::Machine;
+use super::system::chosen;
+use crate::command::Failure;
+
+/// The values from before the first change, as JSON. A reboot takes this file, as it takes the changes.
+pub const FORMER: &str = "/run/ringmain/tune-former.json";
+
+/// A value that differs from the one that is to be there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    setting: Setting,
+    former: String,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Setting { path, value } = &self.setting;
+        let name = self.setting.sysctl().unwrap_or_else(|| path.clone());
+        let shown = |value: &str| match value {
+            "" => "nothing".to_owned(),
+            _ => value.to_owned(),
+        };
+        write!(f, "{name}: {} -> {}", shown(&self.former), shown(value))
+    }
+}
+
+/// What is to be changed to follow the advice.
+pub fn advised(machine: &Machine, findings: Vec<Finding>) -> Result<Vec<Change>, Failure> {
+    changes(machine, findings.into_iter().flat_map(|it| it.settings))
+}
+
+/// What is to be changed to have the former values again, the last change first.
+pub fn former(machine: &Machine) -> Result<Vec<Change>, Failure> {
+    changes(machine, read_former(machine)?.into_iter().rev())
+}
+
+fn changes(
+    machine: &Machine,
+    settings: impl Iterator<Item = Setting>,
+) -> Result<Vec<Change>, Failure> {
+    let mut changes: Vec<Change> = Vec::new();
+    for setting in settings {
+        // Several directories may be on one disk.
+        if changes.iter().any(|it| it.setting.path == setting.path) {
+            continue;
+        }
+        let found = machine.read(&setting.path).map_err(Failure::run)?;
+        let former = chosen(&found).to_owned();
+        if former != setting.value {
+            changes.push(Change { setting, former });
+        }
+    }
+    Ok(changes)
+}
+
+/// Keeps the former values, then makes each change and has it `told`. A value that was kept before
+/// stays.
+///
+/// # Errors
+/// The first file that cannot be written; the changes before it are made.
+pub fn apply(
+    machine: &Machine,
+    changes: &[Change],
+    told: impl FnMut(&Change),
+) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let mut kept = read_former(machine)?;
+    for Change { setting, former } in changes {
+        if !kept.iter().any(|it| it.path == setting.path) {
+            kept.push(Setting {
+                path: setting.path.clone(),
+                value: former.clone(),
+            });
+        }
+    }
+    let text = serde_json::to_string(&kept).map_err(Failure::run)?;
+    let written = machine.create(FORMER, &text);
+    written.map_err(|error| refusal(FORMER, &error))?;
+    write(machine, changes, told)
+}
+
+/// Makes each change and has it `told`, then forgets the former values.
+///
+/// # Errors
+/// As [`apply`]; nothing is forgotten then.
+pub fn undo(
+    machine: &Machine,
+    changes: &[Change],
+    told: impl FnMut(&Change),
+) -> Result<(), Failure> {
+    write(machine, changes, told)?;
+    match machine.remove(FORMER) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(refusal(FORMER, &error)),
+        _ => Ok(()),
+    }
+}
+
+fn write(
+    machine: &Machine,
+    changes: &[Change],
+    mut told: impl FnMut(&Change),
+) -> Result<(), Failure> {
+    for change in changes {
+        let Setting { path, value } = &change.setting;
+        let written = machine.write(path, value);
+        written.map_err(|error| refusal(path, &error))?;
+        told(change);
+    }
+    Ok(())
+}
+
+fn read_former(machine: &Machine) -> Result<Vec<Setting>, Failure> {
+    if !machine.exists(FORMER) {
+        return Ok(Vec::new());
+    }
+    let text = machine.read(FORMER).map_err(Failure::run)?;
+    serde_json::from_str(&text).map_err(|error| {
+        Failure::run(format!(
+            "{FORMER} is damaged: {error}; remove it, and reboot to restore the previous values"
+        ))
+    })
+}
+
+pub fn refusal(path: &str, error: &io::Error) -> Failure {
+    let remedy = match error.kind() {
+        io::ErrorKind::PermissionDenied => "; run it as root: `sudo ringmain tune apply`",
+        io::ErrorKind::ReadOnlyFilesystem => "; a container cannot change it, run it on the host",
+        _ => "",
+    };
+    Failure::run(format!("cannot write {path}: {error}{remedy}"))
+}

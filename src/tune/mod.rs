@@ -1,0 +1,99 @@
+//! `ringmain tune`: whether this machine lets a broker run as well as it can.
+//!
+//! Reading order: [`check`] (reads the machine for each of the [`points`]), what judges
+//! the texts ([`process`], [`system`], [`topology`], [`disk`], [`network`]) as a [`finding`], [`apply`] (makes the
+//! changes), and [`machine`], which reads and writes the files. [`profile`] measures which settings of the
+//! broker suit the machine. [`report`] sums up the findings, and [`sizing`] fits the defaults to the host.
+//!
+//! Deliberately absent: points of which nobody can say what they do for this broker.
+
+pub(crate) mod apply;
+pub(crate) mod check;
+mod disk;
+mod finding;
+pub(crate) mod machine;
+mod network;
+mod points;
+mod process;
+pub(crate) mod profile;
+mod report;
+pub(crate) mod sizing;
+mod system;
+mod topology;
+
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use crate::cluster::quorum::is_single_node;
+use crate::command::{Failure, one_line};
+use crate::config::{BrokerConfig, Overrides};
+use crate::io::backend;
+use crate::node::check_apart;
+use check::{Directory, Plan};
+use machine::DataDir;
+pub(crate) use report::Report;
+use sizing::Host;
+
+/// How a broker would run here. `data_dirs` and `cores` override its configuration file.
+pub(crate) fn plan(
+    config: Option<PathBuf>,
+    data_dirs: Vec<PathBuf>,
+    cores: Option<String>,
+    warn: fn(&str),
+) -> Result<Plan, Failure> {
+    let overrides = Overrides {
+        config,
+        data_dir: data_dirs.first().cloned(),
+        cores,
+        ..Overrides::default()
+    };
+    let (mut config, _) = BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
+        .map_err(one_line)?;
+    if data_dirs.len() > 1 {
+        // The broker sizes its commit logs by all of them.
+        let texts: Vec<_> = data_dirs.iter().map(|it| it.to_string_lossy()).collect();
+        config
+            .settings
+            .static_entries
+            .insert("log.dirs".to_owned(), texts.join(","));
+    }
+    let paths = match data_dirs.is_empty() {
+        true => config.log_dirs(),
+        false => data_dirs,
+    };
+    let directories = directories(paths, warn)?;
+    let host = Host::look(&config)?;
+    let fitted = host.fit(&config)?;
+    Ok(Plan {
+        host,
+        directories,
+        io_uring: backend::probe_for(fitted.shards.len()),
+        shards: fitted.shards,
+        config: fitted.config,
+        configured: config.settings.static_entries,
+    })
+}
+
+fn directories(paths: Vec<PathBuf>, warn: fn(&str)) -> Result<Vec<Directory>, Failure> {
+    check_apart(&paths).map_err(Failure::usage)?;
+    for path in &paths {
+        let shown = path.display();
+        if path.exists() && !path.is_dir() {
+            return Err(Failure::usage(format!(
+                "{shown} is not a directory; give the broker's data directory"
+            )));
+        }
+        if !path.exists() && path.to_string_lossy().contains(',') {
+            warn(&format!(
+                "{shown} is taken as one directory; for several, repeat --data-dir"
+            ));
+        }
+    }
+    let look = |path: PathBuf| Directory {
+        seen: DataDir::look(&path),
+        path,
+    };
+    Ok(paths.into_iter().map(look).collect())
+}

@@ -1,0 +1,94 @@
+//! Whether other programs or the hypervisor disturb the measurements.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::choice::summary;
+use crate::tune::topology::named;
+
+const SAMPLE: Duration = Duration::from_millis(500);
+/// Of one core's time, before the first run.
+const CORE_SHARE_MAX: f64 = 0.2;
+/// Of all cores' time during the runs, which includes the kernel's threads that work for the broker.
+const FOREIGN_SHARE_MAX: f64 = 0.15;
+const STEAL_SHARE_MAX: f64 = 0.02;
+
+const ADVICE: &str = "so the results may be wrong; repeat this on an idle host";
+
+/// Watches `cores` for a moment, and returns a warning if any is in use.
+pub fn before_start(cores: &[usize]) -> Option<String> {
+    let read = || std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let before = read();
+    std::thread::sleep(SAMPLE);
+    between(&before, &read(), cores)
+}
+
+/// Takes two texts of `/proc/stat`.
+pub fn between(before: &str, after: &str, cores: &[usize]) -> Option<String> {
+    let (before, after) = (ticks(before), ticks(after));
+    let share = |core: &usize| {
+        let (before, after) = (before.get(core)?, after.get(core)?);
+        let total = after.1.checked_sub(before.1).filter(|total| *total > 0)?;
+        Some((
+            *core,
+            after.0.saturating_sub(before.0) as f64 / total as f64,
+        ))
+    };
+    let shares = cores.iter().filter_map(share);
+    let (busy, shares): (Vec<usize>, Vec<f64>) = shares.filter(|it| it.1 > CORE_SHARE_MAX).unzip();
+    (!busy.is_empty()).then(|| {
+        let percent = 100.0 * shares.iter().sum::<f64>() / shares.len() as f64;
+        let busy = named(&busy);
+        format!("the host is busy: other programs use {percent:.0} % of {busy}, {ADVICE}")
+    })
+}
+
+/// Busy and total ticks by core.
+fn ticks(stat: &str) -> BTreeMap<usize, (u64, u64)> {
+    let parse = |line: &str| {
+        let (core, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
+        // User, nice, system, idle, iowait, irq, softirq, steal.
+        let fields: Vec<u64> = fields
+            .split_whitespace()
+            .take(8)
+            .flat_map(str::parse)
+            .collect();
+        let total: u64 = fields.iter().sum();
+        Some((
+            core.parse().ok()?,
+            (total - fields.get(3)? - fields.get(4)?, total),
+        ))
+    };
+    stat.lines().filter_map(parse).collect()
+}
+
+/// What the load generator saw of the host in each run.
+#[derive(Debug, Default)]
+pub struct Disturbance {
+    foreign: Vec<f64>,
+    steal: Vec<f64>,
+}
+
+impl Disturbance {
+    pub fn add(&mut self, report: &Value) {
+        self.foreign.extend(report["foreign_cpu_share"].as_f64());
+        self.steal.extend(report["steal_share"].as_f64());
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let (foreign, steal) = (summary(&self.foreign).0, summary(&self.steal).0);
+        let (who, share) = if foreign > FOREIGN_SHARE_MAX {
+            ("other programs", foreign)
+        } else if steal > STEAL_SHARE_MAX {
+            ("other virtual machines", steal)
+        } else {
+            return None;
+        };
+        let percent = 100.0 * share;
+        Some(format!(
+            "the host was busy during the runs: {who} took {percent:.0} % of its CPU time, {ADVICE}"
+        ))
+    }
+}
