@@ -1,10 +1,13 @@
 //! Where cores and disks are attached, as sysfs tells it.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::fs::{Dev, major, minor};
+
+use crate::base::compact::{CollectCompact, SortCompact};
+use crate::config::CoreSelection;
 
 /// Stacked devices, such as LVM on RAID on partitions, are followed so deep.
 const LAYERS_MAX: usize = 8;
@@ -13,7 +16,49 @@ const LAYERS_MAX: usize = 8;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Topology<'a>(pub &'a Path);
 
+/// By their numbers. A core is what Linux calls a CPU: one hardware thread.
+#[derive(Debug, Clone)]
+pub(crate) struct Cores(pub BTreeMap<usize, Core>);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Core {
+    pub node: usize,
+    /// The lowest of the sibling threads, which stands for their physical core.
+    pub physical: usize,
+}
+
+/// A file's path below the root, and why it cannot be read.
+type Unreadable = (String, io::Error);
+
 impl Topology<'_> {
+    pub fn online_cores(self) -> Result<Cores, Unreadable> {
+        let mut node_of = BTreeMap::new();
+        // A kernel without NUMA has no such directory.
+        for node in self.list("node/online").unwrap_or_default() {
+            let cores = self.list(&format!("node/node{node}/cpulist"))?;
+            node_of.extend(cores.into_iter().map(|core| (core, node)));
+        }
+        let mut cores = BTreeMap::new();
+        for core in self.list("cpu/online")? {
+            let node = node_of.get(&core).copied().unwrap_or(0);
+            let physical = self.physical_core(core)?;
+            cores.insert(core, Core { node, physical });
+        }
+        Ok(Cores(cores))
+    }
+
+    /// The lowest of a core's sibling threads.
+    pub fn physical_core(self, core: usize) -> Result<usize, Unreadable> {
+        let siblings = self.list(&format!("cpu/cpu{core}/topology/thread_siblings_list"))?;
+        Ok(siblings.first().copied().unwrap_or(core))
+    }
+
+    fn list(self, name: &str) -> Result<Vec<usize>, Unreadable> {
+        let path = format!("devices/system/{name}");
+        let text = fs::read_to_string(self.0.join(&path)).map_err(|error| (path, error))?;
+        Ok(parse_list(text.trim()))
+    }
+
     pub fn node_of_core(self, core: usize) -> Option<u32> {
         let dir = self.0.join(format!("devices/system/cpu/cpu{core}"));
         entries(&dir).find_map(|entry| name_of(&entry).strip_prefix("node")?.parse().ok())
@@ -47,6 +92,61 @@ impl Topology<'_> {
             }
         }
         disks
+    }
+}
+
+impl Cores {
+    /// All cores for `None`.
+    pub fn cores_on(&self, node: Option<usize>) -> Vec<usize> {
+        self.cores_where(|core| node.is_none_or(|node| node == core.node))
+    }
+
+    pub fn cores_where(&self, is_wanted: impl Fn(&Core) -> bool) -> Vec<usize> {
+        let cores = self.0.iter().filter(|(_, core)| is_wanted(core));
+        cores.map(|(number, _)| *number).collect()
+    }
+
+    pub fn distinct(&self, cores: &[usize], part: fn(&Core) -> usize) -> BTreeSet<usize> {
+        let cores = cores.iter().filter_map(|core| self.0.get(core));
+        cores.map(part).collect_compact()
+    }
+
+    pub fn nodes_of(&self, cores: &[usize]) -> BTreeSet<usize> {
+        self.distinct(cores, |core| core.node)
+    }
+
+    pub fn physical_count(&self, cores: &[usize]) -> usize {
+        self.distinct(cores, |core| core.physical).len()
+    }
+
+    pub fn has_one_node(&self) -> bool {
+        self.nodes_of(&self.cores_on(None)).len() < 2
+    }
+
+    /// Up to `count` cores, spread evenly over `nodes`. Sibling threads come only after all physical cores.
+    pub fn choose(&self, count: usize, nodes: &BTreeSet<usize>) -> Vec<usize> {
+        let mut ranked = Vec::new();
+        for node in nodes {
+            for is_sibling in [false, true] {
+                let cores = self.0.iter().filter(|(number, core)| {
+                    core.node == *node && (core.physical != **number) == is_sibling
+                });
+                let cores = cores.enumerate();
+                ranked.extend(cores.map(|(rank, (number, _))| (is_sibling, rank, *number)));
+            }
+        }
+        ranked.sort_compact();
+        let mut chosen: Vec<usize> = ranked.iter().take(count).map(|it| it.2).collect();
+        chosen.sort_compact();
+        chosen
+    }
+}
+
+/// A list as the kernel writes it. That of a node without cores is empty.
+pub(crate) fn parse_list(text: &str) -> Vec<usize> {
+    match CoreSelection::parse(text) {
+        Ok(CoreSelection::List(numbers)) => numbers,
+        _ => Vec::new(),
     }
 }
 

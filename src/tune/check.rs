@@ -10,7 +10,7 @@ use super::finding::{Finding, Setting, Unseen, Verdict};
 use super::machine::{DataDir, Machine};
 use super::network::{self, Interface};
 use super::sizing::Host;
-use super::topology::{Device, Placement, Topology};
+use super::topology::{Device, Placement};
 use super::{points, process, system};
 use crate::base::compact::SortCompact;
 use crate::config::{BrokerConfig, Entries, memory};
@@ -50,7 +50,8 @@ pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
         .map(|it| &it.device)
         .collect();
     let network_devices: Vec<&Device> = interfaces.iter().flatten().map(|it| &it.device).collect();
-    let placement = Topology::read(machine)
+    let placement = machine
+        .cores()
         .map(|it| Placement::new(it, &plan.host.cores, &disk_devices, &network_devices));
     let placement = placement.as_ref().map_err(Clone::clone);
 

@@ -12,6 +12,7 @@ use super::finding::Unseen;
 use crate::base::compact::SortCompact;
 use crate::io::disk::Space;
 use crate::io::mounts;
+use crate::io::topology::{Cores, Topology};
 
 /// The files of a machine, below a root: tests lay out their own.
 #[derive(Debug, Clone)]
@@ -68,6 +69,11 @@ impl Machine {
             .ancestors()
             .filter_map(|it| it.strip_prefix(&root).ok());
         inside.map(|it| format!("/{}", it.display())).collect()
+    }
+
+    pub fn cores(&self) -> Result<Cores, Unseen> {
+        let cores = Topology(&self.place("/sys")).online_cores();
+        cores.map_err(|(path, error)| unseen(&format!("/sys/{path}"), &error))
     }
 
     pub fn exists(&self, path: &str) -> bool {

@@ -8,7 +8,7 @@ use super::check::check;
 use super::disk::{self, DiskQueue};
 use super::finding::{Finding, Level, Unseen, Verdict};
 use super::network::{self, Interface};
-use super::topology::{Device, Interrupt, Placement, Topology};
+use super::topology::{Device, Interrupt, Placement};
 use super::{Report, points, process, system};
 use crate::config::io::IoBackend;
 use crate::io::probe::ProbeError;
@@ -457,7 +457,7 @@ fn network_work_is_spread_over_the_cores() {
     let steer = "echo 00000002,00000003 > /sys/class/net/eth0/queues/rx-0/rps_cpus";
     let spread = "core 0 for all 2 receive queues / echo 1 > /proc/irq/41/smp_affinity_list";
     let steering = network::packet_steering;
-    let topology = Topology::read(&FakeMachine::server().machine()).unwrap();
+    let topology = FakeMachine::server().machine().cores().unwrap();
     let interrupts = |interfaces: &[Interface], cores: &[usize]| {
         let placement = Placement::new(topology.clone(), cores, &[], &[]);
         network::interrupts(interfaces, &placement).unwrap()

@@ -1,23 +1,13 @@
-//! Which cores share a physical core or a NUMA node, and whether the broker's cores suit its devices.
+//! Whether the broker's cores suit its devices.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::finding::{Level, Unseen, Verdict};
 use super::machine::Machine;
 use crate::base::compact::{CollectCompact, SortCompact};
 use crate::base::text::counted;
-use crate::config::{CoreSelection, format_cores};
-
-/// The online cores, by their numbers. A core is what Linux calls a CPU: one hardware thread.
-#[derive(Debug, Clone)]
-pub struct Topology(BTreeMap<usize, Core>);
-
-#[derive(Debug, Clone, Copy)]
-struct Core {
-    node: usize,
-    /// The lowest of the sibling threads, which stands for their physical core.
-    physical: usize,
-}
+use crate::config::format_cores;
+use crate::io::topology::{Cores, parse_list};
 
 /// A disk or a network interface.
 #[derive(Debug, Clone, Default)]
@@ -33,74 +23,6 @@ pub struct Interrupt {
     pub number: usize,
     /// Those that handle it.
     pub cores: Vec<usize>,
-}
-
-impl Topology {
-    pub fn read(machine: &Machine) -> Result<Self, Unseen> {
-        let list = |path: String| machine.read(&path).map(|text| parse_list(&text));
-        // A kernel without NUMA has no such directory.
-        let nodes = list("/sys/devices/system/node/online".to_owned()).unwrap_or_default();
-        let mut node_of = BTreeMap::new();
-        for node in nodes {
-            let cores = list(format!("/sys/devices/system/node/node{node}/cpulist"))?;
-            node_of.extend(cores.into_iter().map(|core| (core, node)));
-        }
-        let mut cores = BTreeMap::new();
-        for core in list("/sys/devices/system/cpu/online".to_owned())? {
-            let siblings = list(format!(
-                "/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list"
-            ))?;
-            let node = node_of.get(&core).copied().unwrap_or(0);
-            let physical = siblings.first().copied().unwrap_or(core);
-            cores.insert(core, Core { node, physical });
-        }
-        Ok(Self(cores))
-    }
-
-    /// All cores for `None`.
-    pub fn cores_on(&self, node: Option<usize>) -> Vec<usize> {
-        self.cores_where(|core| node.is_none_or(|node| node == core.node))
-    }
-
-    fn cores_where(&self, is_wanted: impl Fn(&Core) -> bool) -> Vec<usize> {
-        let cores = self.0.iter().filter(|(_, core)| is_wanted(core));
-        cores.map(|(number, _)| *number).collect()
-    }
-
-    fn distinct(&self, cores: &[usize], part: fn(&Core) -> usize) -> BTreeSet<usize> {
-        let cores = cores.iter().filter_map(|core| self.0.get(core));
-        cores.map(part).collect_compact()
-    }
-
-    fn nodes_of(&self, cores: &[usize]) -> BTreeSet<usize> {
-        self.distinct(cores, |core| core.node)
-    }
-
-    fn physical_count(&self, cores: &[usize]) -> usize {
-        self.distinct(cores, |core| core.physical).len()
-    }
-
-    fn has_one_node(&self) -> bool {
-        self.nodes_of(&self.cores_on(None)).len() < 2
-    }
-
-    /// Up to `count` cores, spread evenly over `nodes`. Sibling threads come only after all physical cores.
-    fn choose(&self, count: usize, nodes: &BTreeSet<usize>) -> Vec<usize> {
-        let mut ranked = Vec::new();
-        for node in nodes {
-            for is_sibling in [false, true] {
-                let cores = self.0.iter().filter(|(number, core)| {
-                    core.node == *node && (core.physical != **number) == is_sibling
-                });
-                let cores = cores.enumerate();
-                ranked.extend(cores.map(|(rank, (number, _))| (is_sibling, rank, *number)));
-            }
-        }
-        ranked.sort_compact();
-        let mut chosen: Vec<usize> = ranked.iter().take(count).map(|it| it.2).collect();
-        chosen.sort_compact();
-        chosen
-    }
 }
 
 impl Device {
@@ -154,14 +76,14 @@ impl Interrupt {
 /// The broker's cores, and the nodes that its devices would have them on.
 #[derive(Debug)]
 pub struct Placement<'a> {
-    pub topology: Topology,
+    pub topology: Cores,
     pub cores: &'a [usize],
     device_nodes: BTreeSet<usize>,
 }
 
 impl<'a> Placement<'a> {
     pub fn new(
-        topology: Topology,
+        topology: Cores,
         cores: &'a [usize],
         disks: &[&Device],
         interfaces: &[&Device],
@@ -311,12 +233,4 @@ pub fn among(cores: &[usize], others: &[usize]) -> Vec<usize> {
 pub fn without(cores: &[usize], others: &[usize]) -> Vec<usize> {
     let kept = cores.iter().filter(|core| !others.contains(core));
     kept.copied().collect()
-}
-
-/// A list as the kernel writes it. That of a node without cores is empty.
-fn parse_list(text: &str) -> Vec<usize> {
-    match CoreSelection::parse(text) {
-        Ok(CoreSelection::List(numbers)) => numbers,
-        _ => Vec::new(),
-    }
 }

@@ -25,7 +25,7 @@ use crate::io::cgroup::CgroupLimits;
 use crate::io::disk::Space;
 use crate::io::mounts;
 use crate::io::{backend, features};
-use plan::{Placement, Topology};
+use plan::{Placement, Planner};
 use results::{Load, Sample, Scaling, Step};
 
 #[derive(Debug, Args)]
@@ -81,9 +81,9 @@ pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
         .as_ref()
         .map(|it| resolve("--generator-cores", it))
         .transpose()?;
-    let topology = Topology::read(&available);
-    let placements = topology.steps(&resolve("--cores", &args.cores)?, generator.as_deref());
-    let mut warnings = placement_warnings(&topology, &placements);
+    let planner = Planner::read(&available);
+    let placements = planner.steps(&resolve("--cores", &args.cores)?, generator.as_deref());
+    let mut warnings = placement_warnings(&planner, &placements);
     let dir = existing_dir(&args.data_dir, &mut warnings)?;
     let mut load = args.load.clone();
     load.batches_per_request = load.batches_per_request.min(load.partitions_per_core);
@@ -179,7 +179,7 @@ fn existing_dir(given: &Path, warnings: &mut Vec<String>) -> Result<PathBuf, Fai
     Ok(dir.to_owned())
 }
 
-fn placement_warnings(topology: &Topology, placements: &[Placement]) -> Vec<String> {
+fn placement_warnings(planner: &Planner, placements: &[Placement]) -> Vec<String> {
     let warning = |text: &str, applies: &dyn Fn(&Placement) -> bool| {
         let first = placements.iter().find(|it| applies(it))?;
         let more = if Some(first) == placements.last() {
@@ -199,11 +199,11 @@ fn placement_warnings(topology: &Topology, placements: &[Placement]) -> Vec<Stri
         ),
         warning(
             "the load generator runs on sibling threads of the broker's cores, which slows them.",
-            &|it| !it.is_shared() && topology.any_sibling(&it.generator, &it.broker),
+            &|it| !it.is_shared() && planner.any_sibling(&it.generator, &it.broker),
         ),
         warning(
             "the broker uses sibling threads of one physical core. They add less than a core each, and raise CPU per record.",
-            &|it| topology.any_sibling(&it.broker, &it.broker),
+            &|it| planner.any_sibling(&it.broker, &it.broker),
         ),
         (placements.len() == 1)
             .then(|| "One core was given, so there is nothing to compare it with.".to_owned()),

@@ -1,14 +1,14 @@
 //! Which cores the broker and the load generator get at each step.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::path::Path;
 
 use crate::base::compact::{CollectCompact, SortCompact};
-use crate::config::CoreSelection;
+use crate::io::topology::Topology;
 
 /// The cores that this process may use, each with the lowest hardware thread of its physical core.
 #[derive(Debug)]
-pub struct Topology(BTreeMap<usize, usize>);
+pub struct Planner(BTreeMap<usize, usize>);
 
 /// Both lists ascend, and neither is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,21 +23,11 @@ impl Placement {
     }
 }
 
-impl Topology {
+impl Planner {
     pub fn read(available: &[usize]) -> Self {
-        let physical = |core: usize| {
-            let path = format!("/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list");
-            match CoreSelection::parse(&fs::read_to_string(path).ok()?) {
-                Ok(CoreSelection::List(siblings)) => siblings.first().copied(),
-                _ => None,
-            }
-        };
-        Self(
-            available
-                .iter()
-                .map(|core| (*core, physical(*core).unwrap_or(*core)))
-                .collect_compact(),
-        )
+        let topology = Topology(Path::new("/sys"));
+        let entry = |&core: &usize| (core, topology.physical_core(core).unwrap_or(core));
+        Self(available.iter().map(entry).collect_compact())
     }
 
     /// 1, 2, 4 ... of `given`, then all. The generator gets `generator`, or else what the broker leaves.
@@ -106,8 +96,8 @@ mod tests {
     use crate::config::format_cores;
 
     fn steps(cores: usize, physical: fn(usize) -> usize, given: std::ops::Range<usize>) -> String {
-        let topology = Topology((0..cores).map(|core| (core, physical(core))).collect());
-        let steps = topology.steps(&given.collect::<Vec<_>>(), None);
+        let planner = Planner((0..cores).map(|core| (core, physical(core))).collect());
+        let steps = planner.steps(&given.collect::<Vec<_>>(), None);
         let show = |it: &Placement| {
             format!(
                 "{}/{}",
