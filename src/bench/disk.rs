@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget};
+use indicatif::ProgressBar;
 
 use super::limit::DiskLimit;
 use super::meter::Meter;
@@ -18,7 +18,7 @@ use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::error::io_reason;
 use crate::cluster::directory_check::check_directory;
 use crate::cluster::quorum::is_single_node;
-use crate::command::progress::{is_watched, tell};
+use crate::command::progress::tell;
 use crate::command::{Failure, one_line};
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
@@ -158,11 +158,7 @@ pub fn run(args: &DiskArgs) -> Result<Report, Failure> {
     check_all(dirs, &plan, args.save)?;
     let mut reports = Vec::new();
     for dir in dirs {
-        let target = match is_watched() {
-            true => ProgressDrawTarget::stderr(),
-            false => ProgressDrawTarget::hidden(),
-        };
-        let bar = ProgressBar::with_draw_target(Some(100), target);
+        let bar = ProgressBar::new(100);
         let measured = measure(dir, &plan, &|share| {
             bar.set_position((share * 100.0) as u64)
         });

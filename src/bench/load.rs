@@ -1,14 +1,14 @@
 //! Runs workers side by side for a given amount of work, with a warm-up that does not count.
 
-use std::io::IsTerminal;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget};
 
 use super::meter::{Meter, Usage};
 use super::resources::Bottleneck;
+use crate::command::progress;
 use crate::io::executor::thread_cpu_time;
 
 /// How often the main thread looks at the clock and draws.
@@ -273,15 +273,8 @@ fn progress_bar(goal: &Goal, bytes_expected: Option<u64>) -> ProgressBar {
         (None, Some(time)) => (time.as_millis() as u64, "{wide_bar} {elapsed} {msg}"),
         (None, None) => (0, "{spinner} {elapsed} {msg}"),
     };
-    let target = if std::io::stderr().is_terminal() {
-        ProgressDrawTarget::stderr_with_hz(5)
-    } else {
-        ProgressDrawTarget::hidden()
-    };
-    let bar = ProgressBar::with_draw_target(Some(length), target);
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
+    let bar = progress::bar(length, template);
+    bar.set_draw_target(ProgressDrawTarget::stderr_with_hz(5));
     bar.set_message(if bytes_expected.is_some() {
         ""
     } else {

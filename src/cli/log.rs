@@ -5,13 +5,13 @@ mod dump;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 
 use super::Failure;
 use super::output::{print_json, print_line};
 use crate::base::text::{counted, grouped};
 use crate::base::units::show_bytes;
-use crate::command::progress::is_watched;
+use crate::command::progress;
 use crate::inspect::verify::{self, Findings};
 use crate::inspect::write_back;
 
@@ -142,14 +142,6 @@ fn write_back(args: &WriteBackArgs) -> Result<(), Failure> {
 }
 
 fn progress() -> ProgressBar {
-    let bar = if is_watched() {
-        ProgressBar::new(0)
-    } else {
-        ProgressBar::hidden()
-    };
     let template = "{bar:30} {decimal_bytes} of {decimal_total_bytes}, {decimal_bytes_per_sec}, {eta} left, {msg}";
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar
+    progress::bar(0, template)
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use serde::Serialize;
 
 use self::input::{Defaults, InputError, LineFormat, send_lines};
@@ -28,7 +28,7 @@ use crate::command::interrupt::on_signal;
 use crate::command::options::{
     CompressionArg, ConnectArgs, parse_acks, parse_pair, parse_separator,
 };
-use crate::command::progress::{is_watched, tell};
+use crate::command::progress::{is_watched, style, tell};
 
 /// Standard input is read in pieces of this size, in bytes.
 const INPUT_BUFFER_BYTES: usize = 256 << 10;
@@ -229,10 +229,7 @@ fn progress_bar() -> ProgressBar {
             "{spinner} {decimal_bytes} {decimal_bytes_per_sec} {msg}",
         ),
     };
-    if let Ok(style) = ProgressStyle::with_template(template) {
-        bar.set_style(style);
-    }
-    bar
+    bar.with_style(style(template))
 }
 
 /// All that is known when the command ends.

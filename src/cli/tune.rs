@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use indicatif::{ProgressBar, ProgressStyle};
 
 use super::Failure;
 use super::output::{print_json, print_line, print_lines};
 use crate::base::text::counted;
 use crate::base::units::parse_seconds;
-use crate::command::progress::{is_watched, tell};
+use crate::command::progress::{bar, tell};
 use crate::tune::check::{self, Plan};
 use crate::tune::machine::Machine;
 use crate::tune::profile::{self, Goal};
@@ -175,6 +174,7 @@ fn profile(args: ProfileArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--seconds: give a number from 0.01 to 5"));
     }
     let plan = args.broker.plan()?;
+    let progress = |runs| bar(runs as u64, "{bar:30} run {pos} of up to {len}, {eta} left");
     let profile = profile::run(&plan, args.goal, args.seconds, &args.output, warn, progress)?;
     if args.json {
         return print_json(&profile);
@@ -189,17 +189,6 @@ fn profile(args: ProfileArgs) -> Result<(), Failure> {
 
 fn warn(warning: &str) {
     tell(&format!("warning: {warning}"));
-}
-
-fn progress(runs: usize) -> ProgressBar {
-    if !is_watched() {
-        return ProgressBar::hidden();
-    }
-    let bar = ProgressBar::new(runs as u64);
-    match ProgressStyle::with_template("{bar:30} run {pos} of up to {len}, {eta} left") {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }
 
 impl BrokerArgs {

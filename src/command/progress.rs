@@ -1,7 +1,12 @@
 //! Progress and warnings, on standard error.
 
 use std::io::{self, IsTerminal, Write};
+use std::ops::ControlFlow;
+use std::time::Duration;
 
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::{Failure, interrupt};
 use crate::base::text::printable;
 
 /// Whether a person is looking at standard error: only then progress and hints are shown.
@@ -12,4 +17,38 @@ pub fn is_watched() -> bool {
 /// A word to the person that is neither a result nor a failure.
 pub fn tell(text: &str) {
     let _ = writeln!(io::stderr(), "ringmain: {}", printable(text));
+}
+
+/// A bar with an indicatif template. It is hidden unless standard error is a terminal.
+pub(crate) fn bar(length: u64, template: &str) -> ProgressBar {
+    ProgressBar::new(length).with_style(style(template))
+}
+
+pub(crate) fn style(template: &str) -> ProgressStyle {
+    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())
+}
+
+/// Follows a copy that goes on without the command, as `detached` says on Ctrl-C. `poll` updates the bar, and returns
+/// the result or the pause before its next call.
+pub(crate) fn watch<T>(
+    detached: &'static str,
+    mut poll: impl FnMut(&ProgressBar) -> Result<ControlFlow<T, Duration>, Failure>,
+) -> Result<T, Failure> {
+    let template = "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {msg} and {eta} left";
+    let bar = bar(0, template);
+    let interrupted = bar.clone();
+    interrupt::on_signal(move |signal| {
+        interrupted.finish_and_clear();
+        tell(detached);
+        interrupt::die_of(signal)
+    })?;
+    loop {
+        match poll(&bar)? {
+            ControlFlow::Continue(pause) => std::thread::sleep(pause),
+            ControlFlow::Break(result) => {
+                bar.finish_and_clear();
+                return Ok(result);
+            }
+        }
+    }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish};
 
-use crate::command::progress::{is_watched, tell};
+use crate::command::progress::{is_watched, style, tell};
 
 pub(super) struct Progress {
     begun: usize,
@@ -29,9 +29,7 @@ impl Progress {
             tell(&format!("[{}/{}] {part}", self.begun, self.parts));
         }
         let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-        if let Ok(style) = ProgressStyle::with_template("  {spinner} {elapsed} {wide_msg}") {
-            bar.set_style(style);
-        }
+        bar.set_style(style("  {spinner} {elapsed} {wide_msg}"));
         // Slowly, since it shares the generator's CPU.
         bar.enable_steady_tick(Duration::from_millis(250));
         bar

@@ -10,7 +10,6 @@ mod verdict;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::host::this_host;
 use super::page::PageArgs;
@@ -19,7 +18,7 @@ use super::scratch::ScratchBroker;
 use crate::base::TimestampMs;
 use crate::base::text::counted;
 use crate::base::units::parse_seconds;
-use crate::command::Failure;
+use crate::command::{Failure, progress};
 use crate::config::CoreSelection;
 use crate::io::cgroup::CgroupLimits;
 use crate::io::disk::Space;
@@ -89,7 +88,8 @@ pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
     load.batches_per_request = load.batches_per_request.min(load.partitions_per_core);
     let started_at_ms = TimestampMs::now().0;
 
-    let progress = progress(placements.len() * usize::from(args.rounds));
+    let count = placements.len() as u64 * u64::from(args.rounds);
+    let progress = progress::bar(count, "{bar:30} {pos}/{len} {msg}");
     let mut samples = vec![Vec::new(); placements.len()];
     // Round by round, so that a host that slows down does so for all steps.
     for round in 1..=args.rounds {
@@ -209,13 +209,4 @@ fn placement_warnings(planner: &Planner, placements: &[Placement]) -> Vec<String
             .then(|| "One core was given, so there is nothing to compare it with.".to_owned()),
     ];
     warnings.into_iter().flatten().collect()
-}
-
-/// Hidden unless stderr is a terminal, and cleared when dropped.
-fn progress(samples: usize) -> ProgressBar {
-    let bar = ProgressBar::new(samples as u64).with_finish(ProgressFinish::AndClear);
-    match ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}") {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }

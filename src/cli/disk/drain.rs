@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,14 +15,12 @@ use crate::base::units::show_bytes;
 use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
 use crate::cli::reassign::throttle::{self, Rate};
-use crate::cli::reassign::watch::progress_bar;
 use crate::client::configs::{ConfigSource, Resource};
 use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
 use crate::client::{ClientError, Cluster};
-use crate::command::interrupt;
 use crate::command::listing::{Column, Listing};
 use crate::command::options::ConnectArgs;
-use crate::command::progress::tell;
+use crate::command::progress::{tell, watch};
 use crate::config::dir_moves::{CORDONED_DIRS, MOVE_RATE};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -259,15 +258,8 @@ impl Drain<'_> {
 
     /// Returns the disk when nothing moves off it or to it any more.
     fn watch(&mut self, planned: &mut Plan) -> Result<Disk, Failure> {
-        let bar = progress_bar();
-        let interrupted = bar.clone();
-        interrupt::on_signal(move |signal| {
-            interrupted.finish_and_clear();
-            tell(DETACHED);
-            interrupt::die_of(signal)
-        })?;
         let mut told_at = Instant::now();
-        loop {
+        watch(DETACHED, |bar| {
             let started = Instant::now();
             let mut disks = self.describe()?;
             let source = disks.iter().position(|it| it.dir.path == self.path);
@@ -281,13 +273,12 @@ impl Drain<'_> {
             if running.is_empty() && arriving == 0 {
                 let is_new = |name| !planned.contains_key(name);
                 if !disks[source].is_cordoned || !disks[source].dir.replicas.keys().any(is_new) {
-                    bar.finish_and_clear();
-                    return Ok(disks.swap_remove(source));
+                    return Ok(Break(disks.swap_remove(source)));
                 }
                 let more = plan(&disks, source, &self.args.to).map_err(Failure::run)?;
                 self.submit(more.iter().map(|(name, it)| (name, &*it.to)))?;
                 planned.extend(more);
-                continue;
+                return Ok(Continue(Duration::ZERO));
             }
             let copied = |name| disks.iter().find_map(|it| it.dir.futures.get(name));
             let missing = running.iter().fold(0, |sum, (name, it)| {
@@ -309,8 +300,9 @@ impl Drain<'_> {
             bar.set_position(done);
             bar.set_message(left);
             // A broker with many partitions is asked less often.
-            std::thread::sleep((4 * started.elapsed()).clamp(POLL_INTERVAL, LINE_INTERVAL));
-        }
+            let pause = (4 * started.elapsed()).clamp(POLL_INTERVAL, LINE_INTERVAL);
+            Ok(Continue(pause))
+        })
     }
 
     /// Waits for a broker that restarts, up to the timeout.

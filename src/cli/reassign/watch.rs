@@ -1,9 +1,8 @@
 //! Follows running moves.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::{Duration, Instant};
-
-use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
@@ -11,8 +10,7 @@ use crate::cli::Failure;
 use crate::client::reassignment_progress::progress;
 use crate::client::reassignments::{Reassignments, TopicPartition};
 use crate::client::{Client, ClientError, Cluster};
-use crate::command::interrupt;
-use crate::command::progress::{is_watched, tell};
+use crate::command::progress::{tell, watch};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 
@@ -25,16 +23,9 @@ const STALL_NOTICE_AFTER: Duration = Duration::from_secs(10);
 
 /// Returns when none of these partitions is moving.
 pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failure> {
-    let bar = progress_bar();
-    let interrupted = bar.clone();
-    interrupt::on_signal(move |signal| {
-        interrupted.finish_and_clear();
-        tell(DETACHED);
-        interrupt::die_of(signal)
-    })?;
     let (mut synced_at, mut reported_down) = (Instant::now(), BTreeSet::new());
     let (mut measured_at, mut stall) = (Instant::now(), Stall::default());
-    loop {
+    watch(DETACHED, |bar| {
         let started = Instant::now();
         let (running, brokers) = cluster.with_failover(|it| {
             let mut running = still_running(it.home(), awaited)?;
@@ -45,8 +36,7 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
             Ok((running, it.live_brokers()?))
         })?;
         if running.is_empty() {
-            bar.finish_and_clear();
-            return Ok(());
+            return Ok(Break(()));
         }
         let live: BTreeSet<i32> = brokers.iter().map(|it| it.id).collect_compact();
         for node in running
@@ -79,8 +69,9 @@ pub fn wait(cluster: &mut Cluster, awaited: &Reassignments) -> Result<(), Failur
             bar.set_message(counted(running.len() as u64, "partition"));
         }
         // A large cluster is asked less often.
-        std::thread::sleep(started.elapsed().clamp(POLL_INTERVAL, SYNC_INTERVAL));
-    }
+        let pause = started.elapsed().clamp(POLL_INTERVAL, SYNC_INTERVAL);
+        Ok(Continue(pause))
+    })
 }
 
 /// Notices once that the moves stand still.
@@ -134,15 +125,6 @@ fn still_running(
     let mut running = client.reassignments()?;
     running.retain(|name, _| awaited.contains_key(name));
     Ok(running)
-}
-
-pub fn progress_bar() -> ProgressBar {
-    match ProgressStyle::with_template(
-        "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {msg} and {eta} left",
-    ) {
-        Ok(style) if is_watched() => ProgressBar::new(0).with_style(style),
-        _ => ProgressBar::hidden(),
-    }
 }
 
 /// Fails if a move has ended somewhere else than at its target.
