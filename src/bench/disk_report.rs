@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::limit::DiskLimit;
 use super::report::Report;
+use crate::base::text::counted;
 use crate::base::units::show_bytes;
 use crate::io::bench_disk::sweep::{Sweep, Trial};
 use crate::io::bench_disk::{Access, DiskFigures, Pieces, Transfer, WHOLE_FILE};
@@ -77,12 +78,9 @@ fn show_shape(trial: &Trial) -> String {
         Access::Write | Access::DurableWrite => "writer",
     };
     let shape = trial.shape;
-    let plural = if shape.writers == 1 { "" } else { "s" };
+    let writers = counted(shape.writers as u64, who);
     let size = show_bytes(shape.block_bytes as u64);
-    format!(
-        "{size}, depth {}, {} {who}{plural}",
-        shape.depth, shape.writers
-    )
+    format!("{size}, depth {}, {writers}", shape.depth)
 }
 
 fn add_trials(report: &mut Report, sweep: &Sweep) {
@@ -121,7 +119,7 @@ fn add_whole_file(report: &mut Report, figures: &DiskFigures) {
         let rate = megabytes_per_second(transfer);
         let label = format!("sequential {access}, {}, MB/s", show_pieces(&WHOLE_FILE));
         let key = format!("sequential_{access}_megabytes_per_second");
-        report.add(&label, format!("{rate:.0}"), &key, rate);
+        report.add_number(&label, &key, rate, 0);
     }
 }
 

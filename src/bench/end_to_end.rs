@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::TargetArgs;
 use super::fetcher::FetchShape;
 use super::fetching::Cursor;
 use super::flights::Flights;
@@ -62,16 +61,10 @@ Examples:
 )]
 pub struct EndToEndArgs {
     #[command(flatten)]
-    pub(super) produce: ProduceArgs,
+    pub(crate) produce: ProduceArgs,
     /// Number of consumers, each with its own connection, thread and share of the partitions.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     consumers: u16,
-}
-
-impl EndToEndArgs {
-    pub(crate) fn target(&self) -> &TargetArgs {
-        &self.produce.target
-    }
 }
 
 /// `network_limit` is what the network can do, in MB/s, if that was measured.

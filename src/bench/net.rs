@@ -321,23 +321,18 @@ fn add_rest(report: &mut Report, limit: &NetworkLimit, links: &[Link], found: &[
 fn add_rows(report: &mut Report, found: &Found, label: &str, prefix: &str) {
     let rate = found.megabytes_per_second();
     let key = format!("{prefix}megabytes_per_second");
-    report.add(
-        &format!("{label}throughput, MB/s"),
-        format!("{rate:.0}"),
-        &key,
-        rate,
-    );
+    report.add_number(&format!("{label}throughput, MB/s"), &key, rate, 0);
     let cost = found.usage.client_cpu_seconds * 1e9 / found.bytes.max(1) as f64;
     let key = format!("{prefix}cpu_seconds_per_gigabyte");
     let cost_label = format!("{label}CPU-s/GB of this host's ends");
-    report.add(&cost_label, format!("{cost:.3}"), &key, cost);
+    report.add_number(&cost_label, &key, cost, 3);
     let key = format!("{prefix}round_trip_ms");
     let trip_label = format!("{label}round trip of 1 KiB");
     report.add_latency(&trip_label, &key, &found.round_trip);
     let share = found.usage.foreign_cpu_share;
     let key = format!("{prefix}foreign_cpu_share");
     let others = format!("{label}CPU of others");
-    report.add(&others, format!("{:.1} %", share * 100.0), &key, share);
+    report.add_share(&others, &key, share);
     report.set(&format!("{prefix}steal_share"), found.usage.steal_share);
 }
 

@@ -46,6 +46,14 @@ impl Report {
         self.json.insert(key.to_owned(), value.into());
     }
 
+    pub fn add_number(&mut self, label: &str, key: &str, value: f64, decimals: usize) {
+        self.add(label, format!("{value:.decimals$}"), key, value);
+    }
+
+    pub fn add_share(&mut self, label: &str, key: &str, share: f64) {
+        self.add(label, format!("{:.1} %", share * 100.0), key, share);
+    }
+
     /// `None` for a broker that does not tell, such as Apache Kafka.
     pub fn with_io_backend(mut self, backend: Option<String>) -> Self {
         if let Some(backend) = &backend {
@@ -148,34 +156,19 @@ impl Report {
         self.add("time", format!("{seconds:.2} s"), "seconds", seconds);
         let rate = records as f64 / seconds;
         let label = "records per second";
-        self.add(label, format!("{rate:.0}"), "records_per_second", rate);
+        self.add_number(label, "records_per_second", rate, 0);
         let rate = bytes as f64 / 1e6 / seconds;
-        self.add("MB/s", format!("{rate:.1}"), "megabytes_per_second", rate);
+        self.add_number("MB/s", "megabytes_per_second", rate, 1);
         let cost = per_gigabyte(usage.client_cpu_seconds);
         let label = "client CPU-s/GB";
-        self.add(
-            label,
-            format!("{cost:.3}"),
-            "client_cpu_seconds_per_gigabyte",
-            cost,
-        );
+        self.add_number(label, "client_cpu_seconds_per_gigabyte", cost, 3);
         if let Some(broker) = &usage.broker {
             let cost = per_gigabyte(broker.cpu_seconds);
             let label = "broker CPU-s/GB";
-            self.add(
-                label,
-                format!("{cost:.3}"),
-                "broker_cpu_seconds_per_gigabyte",
-                cost,
-            );
+            self.add_number(label, "broker_cpu_seconds_per_gigabyte", cost, 3);
             let cost = per_million(broker.cpu_seconds);
             let key = "broker_cpu_seconds_per_million_records";
-            self.add(
-                "broker CPU-s per million records",
-                format!("{cost:.3}"),
-                key,
-                cost,
-            );
+            self.add_number("broker CPU-s per million records", key, cost, 3);
             let memory = broker.resident_bytes;
             self.add(
                 "broker memory",
@@ -193,19 +186,8 @@ impl Report {
             );
         }
         let share = usage.foreign_cpu_share;
-        self.add(
-            "CPU of others",
-            format!("{:.1} %", share * 100.0),
-            "foreign_cpu_share",
-            share,
-        );
-        let share = usage.steal_share;
-        self.add(
-            "stolen CPU",
-            format!("{:.1} %", share * 100.0),
-            "steal_share",
-            share,
-        );
+        self.add_share("CPU of others", "foreign_cpu_share", share);
+        self.add_share("stolen CPU", "steal_share", usage.steal_share);
         self.set("usage", serde_json::to_value(usage).unwrap_or(Value::Null));
     }
 

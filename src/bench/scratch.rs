@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::thread;
 
 use procfs_core::FromRead;
@@ -170,7 +170,7 @@ fn live() -> MutexGuard<'static, Live> {
         children: BTreeMap::new(),
         dirs: Vec::new(),
     });
-    LIVE.lock().unwrap_or_else(PoisonError::into_inner)
+    crate::base::sync::lock(&LIVE)
 }
 
 fn clean_up_on_signal() -> Result<(), Failure> {

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::Failure;
-use super::output::{confirm, print_json, print_lines};
+use super::output::{confirm, print_json, print_lines, print_result};
 use crate::base::compact::SortCompact;
 use crate::base::text::counted;
 use crate::client::{Client, ClientError, Cluster};
@@ -101,10 +101,7 @@ pub(super) fn run(args: AclArgs) -> Result<(), Failure> {
 
 fn list(args: &FilterArgs) -> Result<(), Failure> {
     let acls = find(&mut args.common.connect.connect()?, args, true)?;
-    match args.common.json {
-        true => print_json(&acls),
-        false => print_lines(&table(&acls)),
-    }
+    print_result(args.common.json, &acls, || table(&acls))
 }
 
 fn add(args: &CommonArgs) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand};
 
 use super::Failure;
-use super::output::{print_json, print_lines};
+use super::output::print_result;
 use crate::bench::page::Page;
 use crate::bench::report::Report;
 use crate::bench::{
@@ -66,7 +66,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         BenchCommand::Produce(args) => measure_broker(&args.target, &|| produce::run(args, None)),
         BenchCommand::Consume(args) => measure_broker(&args.target, &|| consume::run(args, None)),
         BenchCommand::EndToEnd(args) => {
-            measure_broker(args.target(), &|| end_to_end::run(args, None))
+            measure_broker(&args.produce.target, &|| end_to_end::run(args, None))
         }
         BenchCommand::Disk(args) => measure(&args.output, &|| {
             Ok(disk::run(args)?.with_io_backend(Some(backend::current().to_string())))
@@ -117,10 +117,7 @@ fn print(report: &Report, output: &OutputArgs) -> Result<(), String> {
 fn measure_scaling(args: &scale::ScaleArgs) -> Result<(), Failure> {
     args.page.check()?;
     let scaling = scale::measure(args)?;
-    let printed = match args.json {
-        true => print_json(&scaling),
-        false => print_lines(&scale::output::text(&scaling)),
-    };
+    let printed = print_result(args.json, &scaling, || scale::output::text(&scaling));
     args.page.write(|| scale::output::page(&scaling))?;
     printed
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{print_json, print_lines};
+use super::output::print_result;
 use super::reassign::report::running_text;
 use crate::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
 use crate::admin::disk_problems::DiskProblem;
@@ -328,10 +328,7 @@ fn report(
 
 impl Report {
     fn print(&self, args: &StatusArgs) -> Result<(), Failure> {
-        match args.json {
-            true => print_json(self),
-            false => print_lines(&self.text(args.cores)),
-        }
+        print_result(args.json, self, || self.text(args.cores))
     }
 
     fn add_settings(&mut self, settings: Vec<BrokerSetting>) {

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Failure;
-use super::output::{confirm, print_json, print_line, print_lines};
+use super::output::{confirm, print_json, print_line, print_result};
 use super::when::{When, parse_when};
 use crate::base::text::counted;
 use crate::client::Cluster;
@@ -156,10 +156,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             PlanError::Place(error) => error.into(),
         })?);
     }
-    let printed = match args.json {
-        true => print_json(&resets),
-        false => print_lines(&resets_text(&resets)),
-    };
+    let printed = print_result(args.json, &resets, || resets_text(&resets));
     if args.dry_run {
         return printed;
     }

@@ -32,6 +32,18 @@ pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     output.flush()
 }
 
+/// Prints `value` for `--json`, and otherwise the lines of `text`.
+pub(super) fn print_result(
+    json: bool,
+    value: &impl Serialize,
+    text: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    match json {
+        true => print_json(value),
+        false => print_lines(&text()),
+    }
+}
+
 /// Appends JSON without raw control characters.
 pub(super) fn append_json(out: &mut Vec<u8>, value: &impl Serialize) -> serde_json::Result<()> {
     let start = out.len();

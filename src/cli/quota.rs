@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::Failure;
-use super::output::{confirm, print_json, print_lines};
+use super::output::{confirm, print_json, print_lines, print_result};
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
 use crate::base::units::{parse_bytes, show_bytes};
@@ -161,10 +161,7 @@ pub(super) fn run(args: QuotaArgs) -> Result<(), Failure> {
 
 fn list(args: &CommonArgs) -> Result<(), Failure> {
     let rows = find(&mut args.connect.connect()?, &args.entity())?;
-    match args.json {
-        true => print_json(&rows),
-        false => print_lines(&table(&rows)),
-    }
+    print_result(args.json, &rows, || table(&rows))
 }
 
 fn set(args: &SetArgs) -> Result<(), Failure> {

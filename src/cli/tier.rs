@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::Failure;
 use super::cluster::admin::locate;
 use super::cluster::find_admin;
-use super::output::{Consent, confirm, print_json, print_lines};
+use super::output::{Consent, confirm, print_json, print_lines, print_result};
 use crate::admin::tier::{
     AdoptRequest, ClaimRequest, Claimed, PartitionStatus, TierStatus, Verified, VerifyRequest,
 };
@@ -327,10 +327,9 @@ fn adopt(args: &AdoptArgs) -> Result<(), Failure> {
     let adopted: AdoptRequest = admin
         .post("/v1/tier/adopt", &request, args.node.long_timeout())
         .map_err(Failure::run)?;
-    match args.node.json {
-        true => print_json(&adopted),
-        false => print_lines(&format!("adopted the objects restored from cluster {id}")),
-    }
+    print_result(args.node.json, &adopted, || {
+        format!("adopted the objects restored from cluster {id}")
+    })
 }
 
 fn claim(args: &ClaimArgs) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::Failure;
-use super::output::{print_json, print_line, print_lines};
+use super::output::{print_json, print_line, print_lines, print_result};
 use crate::base::text::counted;
 use crate::base::units::parse_seconds;
 use crate::command::progress::{bar, tell};
@@ -126,10 +126,7 @@ pub fn run(args: TuneArgs) -> Result<(), Failure> {
     match args.command {
         TuneCommand::Check(args) => {
             let report = Report::new(check::check(&machine, &args.broker.plan()?));
-            let printed = match args.json {
-                true => print_json(&report),
-                false => print_lines(&report.text()),
-            };
+            let printed = print_result(args.json, &report, || report.text());
             report.result().and(printed)
         }
         TuneCommand::Apply(args) => apply(&machine, args),

@@ -94,6 +94,12 @@ pub fn format_cores(cores: &[usize]) -> String {
     parts.join(",")
 }
 
+/// `core 3`, `cores 0-3`
+pub(crate) fn core_list(cores: &[usize]) -> String {
+    let plural = if cores.len() == 1 { "" } else { "s" };
+    format!("core{plural} {}", format_cores(cores))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,13 +13,14 @@ use crate::storage::log::scan::Found;
 use crate::storage::{BatchFault, BatchView};
 
 /// Something that a person should know of a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
     pub file: PathBuf,
     /// In bytes from the file's start.
     pub position: Option<u64>,
     pub what: String,
     /// False for what is no loss, or mends itself at the next start.
+    #[serde(skip)]
     pub is_damage: bool,
 }
 
@@ -97,16 +98,12 @@ pub(super) async fn walk_segment(
             Found::End => break,
             Found::Batch(batch) => {
                 if batch.base_offset() < walked.end {
-                    findings.push(Finding {
-                        file: path.to_owned(),
-                        position: Some(position),
-                        what: format!(
-                            "a batch begins at offset {}, where {} or later is due; restore the file from a backup",
-                            batch.base_offset(),
-                            walked.end
-                        ),
-                        is_damage: true,
-                    });
+                    let what = format!(
+                        "a batch begins at offset {}, where {} or later is due; restore the file from a backup",
+                        batch.base_offset(),
+                        walked.end
+                    );
+                    findings.push(damage(path, Some(position), what));
                 } else if batch.base_offset() > walked.end {
                     walked.gaps += 1;
                     walked.first_gap = walked.first_gap.or(Some(Gap {
@@ -159,15 +156,11 @@ pub(super) async fn walk_segment(
             walked.tail = Tail::Bad { position, fault };
             break;
         }
-        findings.push(Finding {
-            file: path.to_owned(),
-            position: Some(position),
-            what: format!(
-                "the batch at offset {} is damaged: {fault}; restore the file from a backup",
-                walked.end
-            ),
-            is_damage: true,
-        });
+        let what = format!(
+            "the batch at offset {} is damaged: {fault}; restore the file from a backup",
+            walked.end
+        );
+        findings.push(damage(path, Some(position), what));
         if let Found::Batch(damaged) = scanner.header_at(position).await? {
             walked.end = walked.end.max(damaged.last_offset().next());
         }
@@ -175,14 +168,10 @@ pub(super) async fn walk_segment(
     }
     indexes.finish(position, walked.end, findings);
     if let Some((due, offset)) = flushed.filter(|flushed| *flushed != (position, walked.end)) {
-        findings.push(Finding {
-            file: path.to_owned(),
-            position: Some(due),
-            what: format!(
-                "offset {offset} was flushed up to there, and no batch ends there: the file is not what it was; restore it from a backup"
-            ),
-            is_damage: true,
-        });
+        let what = format!(
+            "offset {offset} was flushed up to there, and no batch ends there: the file is not what it was; restore it from a backup"
+        );
+        findings.push(damage(path, Some(due), what));
     }
     Ok(walked)
 }
@@ -289,13 +278,18 @@ impl Indexes {
     }
 }
 
-fn wrong_index(path: &Path, what: String) -> Finding {
+fn damage(path: &Path, position: Option<u64>, what: String) -> Finding {
     Finding {
         file: path.to_owned(),
-        position: None,
-        what: format!("{what}; remove the file, the next start makes it again"),
+        position,
+        what,
         is_damage: true,
     }
+}
+
+fn wrong_index(path: &Path, what: String) -> Finding {
+    let what = format!("{what}; remove the file, the next start makes it again");
+    damage(path, None, what)
 }
 
 /// The entries of an index; none where it is missing.

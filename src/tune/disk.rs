@@ -5,8 +5,9 @@ use procfs_core::process::MountInfo;
 use super::finding::{Level, Setting, Unseen, Verdict};
 use super::machine::DataDir;
 use super::system::chosen;
-use super::topology::{Device, Placement, among, named};
+use super::topology::{Device, Placement, among};
 use crate::base::units::show_bytes;
+use crate::config::cores::core_list;
 use crate::io::mounts;
 
 /// What the kernel says of a disk.
@@ -162,7 +163,11 @@ pub fn interrupts(disks: &[DiskQueue], placement: &Placement<'_>) -> Result<Verd
         if cores.is_empty() {
             continue;
         }
-        found.push(format!("those of {} go to {}", device.name, named(&cores)));
+        found.push(format!(
+            "those of {} go to {}",
+            device.name,
+            core_list(&cores)
+        ));
         let near = placement.topology.cores_on(device.node);
         let wanted = placement.interrupt_cores(device);
         let is_remote = !near.is_empty() && among(&cores, &near).is_empty();
@@ -171,7 +176,7 @@ pub fn interrupts(disks: &[DiskQueue], placement: &Placement<'_>) -> Result<Verd
             better.push(format!(
                 "interrupts of {} on {}",
                 device.name,
-                named(&wanted)
+                core_list(&wanted)
             ));
         }
     }

@@ -1,9 +1,10 @@
 //! Sockets, ports, pipes, and which cores serve the network interfaces.
 
 use super::finding::{Level, Setting, Unseen, Verdict};
-use super::topology::{Device, Placement, named, without};
+use super::topology::{Device, Placement, without};
 use crate::base::limits::{DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_PROCESS_MAX};
 use crate::base::text::counted;
+use crate::config::cores::core_list;
 use crate::io::socket::LISTEN_BACKLOG;
 
 /// An interface with a device, not one that the kernel imitates.
@@ -128,9 +129,9 @@ pub fn interrupts(interfaces: &[Interface], placement: &Placement<'_>) -> Result
         let misplaced = without(&cores, &targets);
         let remote = without(&misplaced, &placement.topology.cores_on(device.node));
         let remark = if !remote.is_empty() {
-            format!(", with {} on another NUMA node", named(&remote))
+            format!(", with {} on another NUMA node", core_list(&remote))
         } else if !misplaced.is_empty() {
-            format!(", and the broker runs on {}", named(&misplaced))
+            format!(", and the broker runs on {}", core_list(&misplaced))
         } else if is_crowded {
             format!(" for all {} receive queues", steering.len())
         } else {
@@ -139,12 +140,12 @@ pub fn interrupts(interfaces: &[Interface], placement: &Placement<'_>) -> Result
         found.push(format!(
             "those of {} go to {}{remark}",
             device.name,
-            named(&cores)
+            core_list(&cores)
         ));
         wanted.push(format!(
             "interrupts of {} on {}",
             device.name,
-            named(&targets)
+            core_list(&targets)
         ));
         if is_crowded || !misplaced.is_empty() {
             let moves = device.interrupts.iter().zip(targets.iter().cycle());

@@ -3,10 +3,10 @@
 use procfs_core::process::{Limit, LimitValue};
 
 use super::finding::{Level, Verdict};
-use super::topology::named;
 use crate::base::limits::OPEN_SEGMENTS_PER_PROCESS_MAX;
 use crate::base::text::{counted, grouped};
 use crate::base::units::show_bytes;
+use crate::config::cores::core_list;
 use crate::config::format_cores;
 use crate::config::io::IoBackend;
 use crate::io::memlock;
@@ -120,6 +120,9 @@ pub fn processor_quota(quota: Option<f64>, cores: &[usize]) -> Verdict {
 
 /// `online` is a list as the kernel writes it.
 pub fn cores(cores: &[usize], online: &str) -> Verdict {
-    let found = format!("the broker uses {}; the host has {online}", named(cores));
+    let found = format!(
+        "the broker uses {}; the host has {online}",
+        core_list(cores)
+    );
     Verdict::new(found, "cores that no other busy program uses")
 }

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 
 use super::check::Plan;
-use super::topology::{named, without};
+use super::topology::without;
 use crate::base::compact::SortCompact;
 use crate::base::units::show_bytes;
 use crate::bench::scratch::ScratchBroker;
@@ -30,6 +30,7 @@ use crate::cluster::directory_check::{check_directory, check_further_directory};
 use crate::cluster::identity::is_one_of_several;
 use crate::command::Failure;
 use crate::config::Entries;
+use crate::config::cores::core_list;
 use crate::config::io::IO_BACKEND;
 use crate::config::memory::COMMIT_LOG;
 use crate::io::{backend, features};
@@ -200,7 +201,7 @@ impl Bench {
         if self.generator_cores == self.cores {
             warnings.push(format!(
                 "the load generator shares {} with the broker, which distorts the results; leave it a core with --cores",
-                named(&self.cores)
+                core_list(&self.cores)
             ));
         }
         if let [first, _, ..] = &plan.directories[..] {

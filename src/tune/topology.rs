@@ -6,6 +6,7 @@ use super::finding::{Level, Unseen, Verdict};
 use super::machine::Machine;
 use crate::base::compact::{CollectCompact, SortCompact};
 use crate::base::text::counted;
+use crate::config::cores::core_list;
 use crate::config::format_cores;
 use crate::io::topology::{Cores, parse_list};
 
@@ -119,7 +120,7 @@ impl<'a> Placement<'a> {
             let siblings = without(&threads, cores);
             format!(
                 "the broker has one thread of each physical core; keep other programs off {}",
-                named(&siblings)
+                core_list(&siblings)
             )
         } else {
             format!(
@@ -144,7 +145,7 @@ impl<'a> Placement<'a> {
         let used = topology.nodes_of(cores);
         let found = used.iter().map(|node| {
             let there = topology.cores_on(Some(*node));
-            format!("{} on node {node}", named(&among(cores, &there)))
+            format!("{} on node {node}", core_list(&among(cores, &there)))
         });
         let found: Vec<String> = found.collect();
         let enough = match self.device_nodes.is_empty() {
@@ -178,7 +179,7 @@ impl<'a> Placement<'a> {
                 }
                 Some(node) => format!(
                     "{name} is on node {node}, with the broker's {}",
-                    named(&near)
+                    core_list(&near)
                 ),
             });
             is_near |= (node.is_some() && !near.is_empty()) || there.is_empty();
@@ -217,12 +218,6 @@ impl<'a> Placement<'a> {
 
 fn serve_on(cores: &[usize]) -> String {
     format!("ringmain serve --cores {}", format_cores(cores))
-}
-
-/// `core 3`, `cores 0-3`
-pub fn named(cores: &[usize]) -> String {
-    let plural = if cores.len() == 1 { "" } else { "s" };
-    format!("core{plural} {}", format_cores(cores))
 }
 
 pub fn among(cores: &[usize], others: &[usize]) -> Vec<usize> {

@@ -1,7 +1,7 @@
 //! The topic that the search writes to. It takes at most half of the brokers' free space, and is deleted
 //! at the end and on Ctrl-C.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
 use super::evidence::Setup;
+use crate::base::sync::lock;
 use crate::bench::TargetArgs;
 use crate::bench::target::Target;
 use crate::client::topics::LATEST;
@@ -238,10 +239,6 @@ fn is_forbidden(error: &ClientError) -> bool {
         ResponseError::PolicyViolation,
     ];
     matches!(error, ClientError::Refused { code, .. } if refusals.iter().any(|it| it.code() == *code))
-}
-
-fn lock(exists: &Mutex<bool>) -> MutexGuard<'_, bool> {
-    exists.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn delete(args: &TargetArgs, exists: &mut bool) -> Result<(), ClientError> {

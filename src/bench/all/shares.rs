@@ -1,9 +1,11 @@
 //! How much of each limit a step used, and what it would mean if that limit were the bottleneck. Pure.
 
 use super::evidence::{Cpus, DiskUse, Kind, NodeSetup, NodeUse, Setup, Usage};
-use super::words::{cores, figure, percent};
+use super::words::figure;
+use crate::base::text::percent;
 use crate::bench::limit::SHARE_MAX;
 use crate::bench::results::{Bound, Disk, Share, Verdict};
+use crate::config::cores::core_list;
 
 /// A broker that is ready to run for less of the time than this is not held up by a busy core.
 const DEMAND_MIN: f64 = 0.6;
@@ -132,7 +134,7 @@ impl Users {
     /// or the reverse.
     fn contention(&self, on: &[usize], other_side: f64) -> Option<Verdict> {
         let part = |used: f64| percent((used / on.len() as f64).min(1.0));
-        let on = cores(on);
+        let on = core_list(on);
         if self.others() > other_side && self.others() >= OTHER_PROGRAMS_MIN * self.all {
             let text = format!(
                 "Other programs and the kernel took {} of {on}, and the benchmark had to wait for them.",
@@ -396,7 +398,7 @@ impl Step<'_> {
                 match process.busiest_thread.as_ref().filter(|it| it.1 > all) {
                     Some((thread, cpu)) => (format!("thread {thread} of {name}"), *cpu, 0.0, true),
                     None => (
-                        format!("{} of {name}", cores(&node.cpus.cores)),
+                        format!("{} of {name}", core_list(&node.cpus.cores)),
                         all,
                         process.delayed,
                         false,
@@ -492,7 +494,7 @@ impl Step<'_> {
         let thread = used.busiest_thread.as_ref().map_or(0.0, |it| it.1);
         let label = match thread > all {
             true => "a thread of the generator".to_owned(),
-            false => format!("{} of the generator", cores(on)),
+            false => format!("{} of the generator", core_list(on)),
         };
         let share = cpu_share(Bound::Generator, label.clone(), all.max(thread), 1.0)?;
         let users = self.users(on);

@@ -1,9 +1,10 @@
 //! A run as text for people. Pure.
 
-use super::words::{cores, figure, nodes, offered, percent};
-use crate::base::text::{counted, grouped};
+use super::words::{figure, nodes, offered};
+use crate::base::text::{counted, grouped, percent};
 use crate::bench::results::{Bound, Disk, LoadResult, Run};
 use crate::command::listing::{Column, Listing};
+use crate::config::cores::core_list;
 
 const WIDTH: usize = 100;
 
@@ -56,7 +57,7 @@ fn hardware(run: &Run, lines: &mut Vec<String>) {
         };
         let on = match node.cores.is_empty() {
             true => "unknown cores".to_owned(),
-            false => cores(&node.cores),
+            false => core_list(&node.cores),
         };
         row(&format!("node {}", node.id), &format!("{on} of {place}"));
     }
@@ -64,12 +65,12 @@ fn hardware(run: &Run, lines: &mut Vec<String>) {
         true => String::new(),
         false => format!(
             "; shares {} with the broker",
-            cores(&run.generator.shared_cores)
+            core_list(&run.generator.shared_cores)
         ),
     };
     row(
         "generator",
-        &format!("{} of this host{shared}", cores(&run.generator.cores)),
+        &format!("{} of this host{shared}", core_list(&run.generator.cores)),
     );
     for disk in &run.disks {
         row("disk", &disk_limits(disk, run.nodes.len() > 1));

@@ -12,21 +12,6 @@ pub(super) fn figure(value: f64) -> String {
     }
 }
 
-pub(super) fn percent(share: f64) -> String {
-    format!("{:.0} %", share * 100.0)
-}
-
-/// `core 3`, or `cores 0-3,8`.
-pub(super) fn cores(cores: &[usize]) -> String {
-    let range = |run: &[usize]| match run {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => run.iter().map(usize::to_string).collect(),
-    };
-    let ranges: Vec<String> = cores.chunk_by(|a, b| a + 1 == *b).map(range).collect();
-    let plural = if cores.len() == 1 { "" } else { "s" };
-    format!("core{plural} {}", ranges.join(","))
-}
-
 /// `node 1`, or `nodes 1, 2`.
 pub(super) fn nodes(ids: &[i32]) -> String {
     let plural = if ids.len() == 1 { "" } else { "s" };

@@ -4,9 +4,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::input::kind;
-use crate::base::text::counted;
+use crate::base::text::{counted, percent};
 use crate::base::units::show_bytes;
-use crate::bench::page::{doubts, number, percentage, time};
+use crate::bench::page::{doubts, number, time};
 use crate::bench::results::{Host, LoadResult, Offered, RUN_KEY, Run};
 use crate::bench::scale::results::Scaling;
 
@@ -249,7 +249,7 @@ impl Side {
         }
         let foreign = json["foreign_cpu_share"].as_f64().unwrap_or_default();
         if foreign > FOREIGN_SHARE_MAX && !is_repeat {
-            let most = percentage(FOREIGN_SHARE_MAX);
+            let most = percent(FOREIGN_SHARE_MAX);
             self.warn(format!(
                 "Other programs took more than {most} of the host's CPU time."
             ));

@@ -6,14 +6,14 @@ use super::chart::{self, Bar, Series};
 use super::html::{Html, html, prose};
 use super::single::{latencies, load_by_core};
 use super::{
-    Page, bound_tone, card, facts, host_facts, number, panels, percentage, stat, stats, table,
-    time, verdict_badge, warnings,
+    Page, bound_tone, card, facts, host_facts, next_step, number, panels, stat, stats, table, time,
+    verdict_badge, warnings,
 };
-use crate::base::text::counted;
+use crate::base::text::{counted, percent};
 use crate::base::units::show_bytes;
 use crate::bench::report::Report;
 use crate::bench::results::{Disk, Latency, Link, LoadResult, Run, Step};
-use crate::config::format_cores;
+use crate::config::cores::core_list;
 
 pub fn page(run: &Run, report: &Report) -> Page {
     let headlines = run.loads.iter().filter_map(|load| {
@@ -129,12 +129,6 @@ fn setup(run: &Run) -> Vec<(String, String)> {
     facts
 }
 
-/// `core 3`, `cores 0-3`.
-pub fn core_list(cores: &[usize]) -> String {
-    let plural = if cores.len() == 1 { "" } else { "s" };
-    format!("core{plural} {}", format_cores(cores))
-}
-
 fn disk_limits(disk: &Disk) -> String {
     let limits = [
         (disk.write_megabytes_per_second, "MB/s writes"),
@@ -178,7 +172,7 @@ fn load_card(load: &LoadResult) -> Html {
         let is_bottleneck = share.resource == load.verdict.bound;
         let bar = Bar {
             label: capitalized(&share.label),
-            value: percentage(share.share),
+            value: percent(share.share),
             note: format!(
                 "{} of {} {}",
                 number(share.used),
@@ -216,17 +210,11 @@ fn load_card(load: &LoadResult) -> Html {
         ),
         ("Load by core", cores(best)),
     ]);
-    let next_step = (!load.verdict.next_step.is_empty()).then(|| {
-        html!(
-            "<p><b>Next step:</b> {}</p>",
-            prose(&load.verdict.next_step)
-        )
-    });
     let body = html!(
         "<div class='text'><p class='muted'>{}</p><p>{}</p>{}</div>{}{}<details><summary>All steps</summary>{}</details>",
         summary(load, best),
         prose(&load.verdict.text),
-        next_step,
+        next_step(&load.verdict),
         warnings(&load.warnings),
         charts,
         steps(&load.steps)

@@ -23,7 +23,7 @@ use crate::base::text::grouped;
 use crate::base::units::show_bytes;
 use crate::command::Failure;
 use crate::command::progress::{is_watched, tell};
-pub use all::{capitalized, core_list};
+pub use all::capitalized;
 use html::{Html, html, prose};
 pub use single::{doubts, load_by_core};
 
@@ -228,6 +228,11 @@ pub fn verdict_badge(verdict: &Verdict) -> Html {
     }
 }
 
+pub(crate) fn next_step(verdict: &Verdict) -> Option<Html> {
+    let text = &verdict.next_step;
+    (!text.is_empty()).then(|| html!("<p><b>Next step:</b> {}</p>", prose(text)))
+}
+
 /// About three significant digits: `0.412`, `41.2`, `4,120`.
 pub fn number(value: f64) -> String {
     match value.abs() {
@@ -243,10 +248,6 @@ pub fn number(value: f64) -> String {
         size if size >= 0.000_999 => format!("{value:.3}"),
         _ => format!("{value:.1e}"),
     }
-}
-
-pub fn percentage(share: f64) -> String {
-    format!("{:.0} %", share * 100.0)
 }
 
 /// Empty for 0, which means unknown.

@@ -4,11 +4,10 @@ use serde_json::Value;
 
 use super::chart::{self, Bar, Column, Series, TONES};
 use super::html::{Html, html};
-use super::{
-    Page, card, facts, host_facts, number, panels, percentage, stat, stats, time, warnings,
-};
+use super::{Page, card, facts, host_facts, number, panels, stat, stats, time, warnings};
 use crate::base::TimestampMs;
 use crate::base::compact::SortCompact;
+use crate::base::text::percent;
 use crate::base::units::show_bytes;
 use crate::bench::host::this_host;
 use crate::bench::report::Report;
@@ -184,7 +183,7 @@ pub fn load_by_core(cores: &[(usize, f64)]) -> Html {
     if cores.len() <= BARS_MAX {
         let bar = |(core, busy): &(usize, f64)| Bar {
             label: format!("Core {core}"),
-            value: format!("{} busy", percentage(*busy)),
+            value: format!("{} busy", percent(*busy)),
             share: *busy,
             tone: "accent",
             ..Bar::default()

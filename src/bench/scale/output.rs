@@ -1,15 +1,16 @@
 //! The results of `bench scale` for people: in a terminal, and as a page.
 
 use super::results::{Sample, Scaling, Step};
-use crate::base::text::{counted, printable};
+use crate::base::text::{counted, percent, printable};
 use crate::bench::page::chart::{self, Column as ChartColumn};
-use crate::bench::page::html::{Html, html, prose};
+use crate::bench::page::html::{Html, html};
 use crate::bench::page::{
-    Page, capitalized, card, core_list, facts, host_facts, load_by_core, number, panels,
-    percentage, stat, stats, table, time, verdict_badge, warnings,
+    Page, capitalized, card, facts, host_facts, load_by_core, next_step, number, panels, stat,
+    stats, table, time, verdict_badge, warnings,
 };
 use crate::bench::results::Bound;
 use crate::command::listing::{Column, Listing};
+use crate::config::cores::core_list;
 
 const CHART_WIDTH: f64 = 48.0;
 
@@ -76,14 +77,14 @@ fn row(step: &Step) -> Vec<String> {
     let median = &step.median;
     let spread = step
         .range(THROUGHPUT)
-        .map(|(low, high)| percentage((high - low) / median.records_per_second));
+        .map(|(low, high)| percent((high - low) / median.records_per_second));
     vec![
         step.cores.to_string(),
         number(median.records_per_second),
         spread.unwrap_or_else(|| "-".to_owned()),
         number(median.megabytes_per_second),
         format!("{:.2}", step.speedup),
-        percentage(step.efficiency),
+        percent(step.efficiency),
         number(median.cpu_us_per_record),
         number(median.latency_p99_ms),
     ]
@@ -235,7 +236,7 @@ fn headlines(scaling: &Scaling) -> Html {
             "Speedup",
             &format!("{:.2}", last.speedup),
             "times",
-            format!("{} of linear", percentage(last.efficiency)),
+            format!("{} of linear", percent(last.efficiency)),
         ),
         cpu(format!(
             "{} µs on 1 core",
@@ -250,16 +251,10 @@ fn step_card(step: &Step) -> Html {
         .iter()
         .copied()
         .zip(step.median.broker_core_busy_shares.iter().copied());
-    let next_step = (!step.verdict.next_step.is_empty()).then(|| {
-        html!(
-            "<p><b>Next step:</b> {}</p>",
-            prose(&step.verdict.next_step)
-        )
-    });
     let text = html!(
         "<p>{}</p>{}<p class='muted'>Broker on {}, generator on {}; {} and {}.</p>",
         step.verdict.text,
-        next_step,
+        next_step(&step.verdict),
         core_list(&step.broker_cores),
         core_list(&step.generator_cores),
         counted(step.partitions as u64, "partition"),

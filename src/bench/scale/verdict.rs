@@ -2,7 +2,8 @@
 
 use super::plan::Placement;
 use super::results::{Sample, mean};
-use crate::bench::page::{number, percentage};
+use crate::base::text::percent;
+use crate::bench::page::number;
 use crate::bench::results::{Bound, Verdict};
 
 /// A core that is never short of work still idles now and then, until an fsync or a wakeup arrives.
@@ -24,7 +25,7 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
     };
     let (cores, is_shared) = (placement.broker.len() as f64, placement.is_shared());
     let busy = mean(&sample.broker_core_busy_shares);
-    let busy_text = format!("The broker's cores were {} busy", percentage(busy));
+    let busy_text = format!("The broker's cores were {} busy", percent(busy));
     let both = sample.broker_cpu_cores + sample.generator_cpu_cores;
     let foreign = busy
         - if is_shared {
@@ -69,17 +70,17 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
     } else if foreign >= FOREIGN_SHARE {
         others(format!(
             "Other programs took {} of the broker's cores.",
-            percentage(foreign)
+            percent(foreign)
         ))
     } else if sample.steal_share >= STEAL_SHARE {
         others(format!(
             "The hypervisor gave {} of the CPU time to other machines.",
-            percentage(sample.steal_share)
+            percent(sample.steal_share)
         ))
     } else if busy >= FULL_SHARE && is_shared {
         let text = format!(
             "{busy_text}, and the generator took {} of them.",
-            percentage(sample.generator_cpu_cores / cores)
+            percent(sample.generator_cpu_cores / cores)
         );
         found(
             Bound::SharedCores,
@@ -92,12 +93,12 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
     } else if is_generator_full && generator_own < generator_busy / 2.0 {
         others(format!(
             "Other programs took {} of the generator's cores.",
-            percentage(generator_busy - generator_own)
+            percent(generator_busy - generator_own)
         ))
     } else if is_generator_full {
         let text = format!(
             "{busy_text} and the generator's {}.",
-            percentage(generator_busy)
+            percent(generator_busy)
         );
         found(
             Bound::Generator,
@@ -108,7 +109,7 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
     } else if sample.busiest_generator_thread_share >= FULL_SHARE {
         let text = format!(
             "{busy_text} and a thread of the generator {}.",
-            percentage(sample.busiest_generator_thread_share)
+            percent(sample.busiest_generator_thread_share)
         );
         found(
             Bound::Generator,
@@ -119,7 +120,7 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
     } else if busiest >= 0.95 {
         let text = format!(
             "{busy_text} on average, but the busiest {}.",
-            percentage(busiest)
+            percent(busiest)
         );
         found(
             Bound::Core,
@@ -129,7 +130,7 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
         )
     } else if sample.disk_busy_share >= FULL_SHARE {
         let (share, rate) = (
-            percentage(sample.disk_busy_share),
+            percent(sample.disk_busy_share),
             number(sample.megabytes_per_second),
         );
         disk(format!(
@@ -142,7 +143,7 @@ pub fn verdict(placement: &Placement, sample: &Sample, cpu_quota: Option<f64>) -
     } else {
         let text = format!(
             "{busy_text} and the disk {}; part of the time, requests waited for fsyncs.",
-            percentage(sample.disk_busy_share)
+            percent(sample.disk_busy_share)
         );
         found(
             Bound::Unknown,

@@ -9,7 +9,7 @@ use crate::base::text::{counted, printable};
 use crate::bench::compare::{Comparison, compare, page};
 use crate::bench::page::{PageArgs, number};
 use crate::cli::Failure;
-use crate::cli::output::{print_json, print_lines};
+use crate::cli::output::print_result;
 use crate::command::listing::{Column, Listing};
 
 #[derive(Debug, Args)]
@@ -59,10 +59,7 @@ pub fn run(args: &CompareArgs) -> Result<(), Failure> {
     }
     let comparison = compare(args.names(), [&args.a, &args.b])?;
     args.page.write(|| page::page(&comparison))?;
-    match args.json {
-        true => print_json(&comparison),
-        false => print_lines(&text(&comparison)),
-    }
+    print_result(args.json, &comparison, || text(&comparison))
 }
 
 impl CompareArgs {

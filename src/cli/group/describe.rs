@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::find;
 use crate::base::text::{counted, printable};
 use crate::cli::Failure;
-use crate::cli::output::{print_json, print_lines};
+use crate::cli::output::print_result;
 use crate::client::groups::MemberInfo;
 use crate::client::lag::{self, LagReader};
 use crate::command::listing::{Column, Listing};
@@ -126,10 +126,7 @@ pub(super) fn run(args: &DescribeArgs) -> Result<(), Failure> {
         coordinator,
         partitions,
     };
-    match args.json {
-        true => print_json(&described),
-        false => print_lines(&described.text()),
-    }
+    print_result(args.json, &described, || described.text())
 }
 
 fn described_member(member: &MemberInfo) -> DescribedMember {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use super::Verification;
+use super::{Finding, Verification};
 
 /// All that was found.
 #[derive(Debug, Default, Serialize)]
@@ -21,31 +21,15 @@ pub(crate) struct Findings {
     pub bytes: u64,
     /// The part of `bytes` that is in the backlog, and may be missing from the segments' files.
     pub bytes_in_backlog: u64,
-    pub damages: Vec<PrintedFinding>,
-    pub notes: Vec<PrintedFinding>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct PrintedFinding {
-    pub file: PathBuf,
-    pub position: Option<u64>,
-    pub what: String,
+    pub damages: Vec<Finding>,
+    pub notes: Vec<Finding>,
 }
 
 impl Verification {
     pub(super) fn finish(mut self) -> Findings {
         self.bar.finish_and_clear();
-        for finding in self.findings {
-            let printed = PrintedFinding {
-                file: finding.file,
-                position: finding.position,
-                what: finding.what,
-            };
-            match finding.is_damage {
-                true => self.found.damages.push(printed),
-                false => self.found.notes.push(printed),
-            }
-        }
+        let findings = self.findings.into_iter();
+        (self.found.damages, self.found.notes) = findings.partition(|it| it.is_damage);
         self.found.is_sound = self.found.damages.is_empty();
         self.found
     }

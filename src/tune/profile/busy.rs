@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::choice::summary;
-use crate::tune::topology::named;
+use crate::config::cores::core_list;
 
 const SAMPLE: Duration = Duration::from_millis(500);
 /// Of one core's time, before the first run.
@@ -40,7 +40,7 @@ pub fn between(before: &str, after: &str, cores: &[usize]) -> Option<String> {
     let (busy, shares): (Vec<usize>, Vec<f64>) = shares.filter(|it| it.1 > CORE_SHARE_MAX).unzip();
     (!busy.is_empty()).then(|| {
         let percent = 100.0 * shares.iter().sum::<f64>() / shares.len() as f64;
-        let busy = named(&busy);
+        let busy = core_list(&busy);
         format!("the host is busy: other programs use {percent:.0} % of {busy}, {ADVICE}")
     })
 }

@@ -7,7 +7,7 @@ use super::goal::Goal;
 use super::trials::{Outcome, ROUNDS, Trial};
 use crate::base::text::printable;
 use crate::command::listing::{Column, Listing};
-use crate::tune::topology::named;
+use crate::config::cores::core_list;
 
 #[derive(Debug, Serialize)]
 pub struct Profile {
@@ -43,8 +43,8 @@ impl Profile {
         let mut text = format!(
             "Goal: {}. Broker on {}, load generator on {}. Medians of {ROUNDS} interleaved runs.\n\n{}\n\n",
             self.goal.name(),
-            named(&self.cores),
-            named(&self.generator_cores),
+            core_list(&self.cores),
+            core_list(&self.generator_cores),
             table("TRIED", rows)
         );
         if !winners.is_empty() {
