@@ -18,8 +18,7 @@ use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
 use crate::client::error::io_reason;
 use crate::cluster::directory_check::check_directory;
 use crate::cluster::quorum::is_single_node;
-use crate::command::progress::tell;
-use crate::command::{Failure, one_line};
+use crate::command::{Failure, one_line, tell};
 use crate::config::{BrokerConfig, Overrides};
 use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
 use crate::io::bench_disk::{

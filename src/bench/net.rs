@@ -16,9 +16,8 @@ use super::report::Report;
 use super::{OutputArgs, save};
 use crate::base::compact::SortCompact;
 use crate::base::units::{parse_bytes, parse_seconds};
-use crate::command::Failure;
 use crate::command::options::parse_address;
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 use crate::io::link::{self, Link};
 
 /// One connection rarely fills a fast link, and clouds cap each.

@@ -6,8 +6,7 @@ use super::limit::{DiskLimit, NetworkLimit, NetworkSource};
 use crate::admin::stats::limits::{Limit, Resource, Source};
 use crate::base::TimestampMs;
 use crate::cluster::identity::read_identity;
-use crate::command::Failure;
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 
 /// Call it before measuring, so that a wrong directory fails at once.
 pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {

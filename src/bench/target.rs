@@ -16,8 +16,7 @@ use crate::client::connector::Connector;
 use crate::client::retry::Retry;
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
-use crate::command::Failure;
-use crate::command::progress::{is_watched, tell};
+use crate::command::{Failure, is_watched, tell};
 
 /// Shared by all workers of a run.
 #[derive(Debug)]

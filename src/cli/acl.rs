@@ -2,13 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use super::Failure;
 use super::output::{confirm, print_json, print_lines, print_result};
 use crate::base::compact::SortCompact;
 use crate::base::text::counted;
 use crate::client::{Client, ClientError, Cluster};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 use crate::security::acl::Acl;
 use crate::security::acl::validation::parse_principal;
 use selection::Selection;

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::Failure;
 use super::output::{print_json, print_line};
 use super::topic::joined;
 use crate::base::compact::CollectCompact;
@@ -18,7 +17,7 @@ use crate::client::broker_configs::Scope;
 use crate::client::configs::{ConfigChange, ConfigSource};
 use crate::client::{BrokerInfo, Cluster};
 use crate::command::options::{ConnectArgs, distinct, parse_broker_setting};
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 use crate::config::families::identity;
 use crate::config::per_core::node_wide_key;
 

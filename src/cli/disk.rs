@@ -8,11 +8,10 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 
-use super::Failure;
 use crate::client::configs::Resource;
 use crate::client::disks::DescribedDir;
 use crate::client::{BrokerInfo, ClientError, Cluster};
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 use crate::config::dir_moves::CORDONED_DIRS;
 
 /// List the brokers' disks, move replicas off a disk, or give up a failed one.

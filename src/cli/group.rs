@@ -7,7 +7,6 @@ mod list;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::Failure;
 use super::output::{confirm, print_json, print_line, print_result};
 use super::when::{When, parse_when};
 use crate::base::text::counted;
@@ -15,10 +14,10 @@ use crate::client::Cluster;
 use crate::client::groups::description::DescribedGroup;
 use crate::client::groups::share::Positions;
 use crate::client::offset_reset::{self, PlanError, Reset, Target};
-use crate::command::listing::{Column, Listing};
 use crate::command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions,
 };
+use crate::command::{Column, Failure, Listing};
 
 /// List, describe, reset and delete consumer groups and share groups.
 #[derive(Debug, Args)]

@@ -7,11 +7,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 
-use super::Failure;
 use super::output::{print_json, print_line};
 use crate::base::text::{counted, grouped};
 use crate::base::units::show_bytes;
-use crate::command::progress;
+use crate::command::{Failure, progress};
 use crate::inspect::verify::{self, Findings};
 use crate::inspect::write_back;
 

@@ -34,8 +34,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use crate::command::Failure;
-use crate::command::progress::tell;
-use crate::command::{bad_command_line, interrupt};
+use crate::command::{bad_command_line, interrupt, tell};
 
 /// A Kafka-compatible, thread-per-core broker for Linux.
 #[derive(Debug, Parser)]

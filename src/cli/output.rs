@@ -8,9 +8,8 @@ use std::io::{self, IsTerminal, Stdout, Write};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
-use super::Failure;
 use crate::base::text::{needs_escape, printable};
-use crate::command::progress::is_watched;
+use crate::command::{Failure, is_watched};
 
 /// Prints one line. Control characters in it are escaped, line breaks too.
 pub fn print_line(text: &str) -> Result<(), Failure> {

@@ -6,15 +6,13 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::Failure;
 use super::output::{confirm, print_json, print_lines, print_result};
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
 use crate::base::units::{parse_bytes, show_bytes};
 use crate::client::Cluster;
 use crate::client::quotas::{Entity, Limits};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 use crate::security::quota::{QuotaEntity, QuotaKey};
 
 /// List, set and delete quotas of users, client ids and IP addresses.

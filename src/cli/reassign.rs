@@ -10,12 +10,11 @@ pub(super) mod watch;
 
 use clap::Args;
 
-use super::Failure;
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
 use crate::client::Cluster;
 use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition};
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 use planner::{Partition, Plan};
 use report::Report;
 use snapshot::Snapshot;

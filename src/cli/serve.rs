@@ -9,11 +9,9 @@ use clap::Args;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use tracing::{info, warn};
 
-use super::Failure;
 use super::output::print_line;
 use crate::cluster::quorum::is_single_node;
-use crate::command::one_line;
-use crate::command::progress::tell;
+use crate::command::{Failure, one_line, tell};
 use crate::config::io::{IO_BACKEND, IoBackend};
 use crate::config::load::ExtraSources;
 use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};

@@ -7,7 +7,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::Failure;
 use super::cluster::admin::locate;
 use super::cluster::find_admin;
 use super::output::{Consent, confirm, print_json, print_lines, print_result};
@@ -18,9 +17,7 @@ use crate::base::text::{counted, printable};
 use crate::base::units::show_bytes;
 use crate::client::Cluster;
 use crate::cluster::controller::validate_topic_name;
-use crate::command::admin_client::AdminClient;
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{AdminClient, Column, ConnectArgs, Failure, Listing};
 
 /// The node first waits for its store.
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);

@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::Failure;
 use super::cluster::TopicCores;
 use super::config::placement::warn_of_topic;
 use super::config::surprises::warn_of_topic_settings;
@@ -21,8 +20,8 @@ use crate::client::configs::{ConfigChange, ConfigEntry};
 use crate::client::topic_description::{self, DescribedPartition, describe_partitions};
 use crate::client::topics::all_of;
 use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
-use crate::command::listing::{Column, Listing};
 use crate::command::options::{ConnectArgs, distinct, parse_topic_setting};
+use crate::command::{Column, Failure, Listing};
 use crate::config::pools::TOPIC_POOL;
 use crate::config::tier::ENABLE;
 

@@ -4,16 +4,13 @@ use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::Failure;
 use super::output::{confirm, print_json, print_line, print_lines};
 use super::when::{parse_time, show_time};
 use crate::base::TimestampMs;
 use crate::base::text::printable;
 use crate::client::transactions::TransactionInfo;
 use crate::client::{Cluster, hanging};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
-use crate::command::progress::tell;
+use crate::command::{Column, ConnectArgs, Failure, Listing, tell};
 
 /// List, describe and abort transactions.
 #[derive(Debug, Args)]

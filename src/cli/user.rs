@@ -4,14 +4,11 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::Failure;
 use super::output::{confirm, print_json, print_line, print_lines};
 use crate::base::compact::CollectCompact;
 use crate::client::Cluster;
 use crate::client::users::Credentials;
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
-use crate::command::progress::tell;
+use crate::command::{Column, ConnectArgs, Failure, Listing, tell};
 use crate::security::sasl::credential::{ITERATIONS, ScramMechanism};
 use password::PasswordArgs;
 

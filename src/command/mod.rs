@@ -3,10 +3,10 @@
 //! Reading order: this file (how a command fails), [`options`] with [`client_config`] (TLS and SASL),
 //! [`admin_client`] (admin HTTP), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
 
-pub(crate) mod admin_client;
+mod admin_client;
 pub(crate) mod client_config;
 pub(crate) mod interrupt;
-pub(crate) mod listing;
+mod listing;
 pub(crate) mod options;
 pub(crate) mod progress;
 
@@ -14,6 +14,10 @@ use clap::error::ErrorKind;
 
 use crate::client::ClientError;
 use crate::config::ConfigError;
+pub(crate) use admin_client::AdminClient;
+pub(crate) use listing::{Column, Listing};
+pub(crate) use options::ConnectArgs;
+pub(crate) use progress::{is_watched, tell, watch};
 
 /// Why a command ends otherwise than well.
 #[derive(Debug)]

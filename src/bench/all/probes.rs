@@ -10,7 +10,7 @@ use super::evidence::{DiskUse, NodeSetup, NodeUse, ProcessUse, Setup, Usage};
 use super::scrape::Scrape;
 use crate::bench::resources::{Counters, Thread, read_threads};
 use crate::bench::results::{CoreLoad, Disk};
-use crate::command::admin_client::AdminClient;
+use crate::command::AdminClient;
 
 pub(super) const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
 

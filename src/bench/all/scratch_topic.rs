@@ -15,9 +15,8 @@ use crate::bench::TargetArgs;
 use crate::bench::target::Target;
 use crate::client::topics::LATEST;
 use crate::client::{ClientError, NewTopic, TopicInfo};
-use crate::command::Failure;
 use crate::command::interrupt::{die_of, on_signal};
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
 

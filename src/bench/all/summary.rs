@@ -3,7 +3,7 @@
 use super::words::{figure, nodes, offered};
 use crate::base::text::{counted, grouped, percent};
 use crate::bench::results::{Bound, Disk, LoadResult, Run};
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Listing};
 use crate::config::cores::core_list;
 
 const WIDTH: usize = 100;

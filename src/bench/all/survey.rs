@@ -20,9 +20,7 @@ use crate::client::configs::Resource;
 use crate::client::connection::host_of;
 use crate::client::metadata::BrokerInfo;
 use crate::client::{Cluster, TopicInfo};
-use crate::command::Failure;
-use crate::command::admin_client::AdminClient;
-use crate::command::options::ConnectArgs;
+use crate::command::{AdminClient, ConnectArgs, Failure};
 use crate::io::cgroup::CpuQuota;
 use crate::io::link;
 

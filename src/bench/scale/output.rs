@@ -9,7 +9,7 @@ use crate::bench::page::{
     stats, table, time, verdict_badge, warnings,
 };
 use crate::bench::results::Bound;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Listing};
 use crate::config::cores::core_list;
 
 const CHART_WIDTH: f64 = 48.0;

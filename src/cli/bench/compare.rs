@@ -8,9 +8,8 @@ use clap::Args;
 use crate::base::text::{counted, printable};
 use crate::bench::compare::{Comparison, compare, page};
 use crate::bench::page::{PageArgs, number};
-use crate::cli::Failure;
 use crate::cli::output::print_result;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Failure, Listing};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

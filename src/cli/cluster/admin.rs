@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use super::cores::AdminStatus;
 use super::placement::CoresPage;
-use crate::cli::Failure;
 use crate::client::Cluster;
 use crate::client::configs::Resource;
-use crate::command::admin_client::AdminClient;
-use crate::command::options::ConnectArgs;
+use crate::command::{AdminClient, ConnectArgs, Failure};
 use crate::config::broker::ADMIN_LISTENER;
 
 /// Where a broker of ours has its admin HTTP unless told otherwise.

@@ -4,9 +4,8 @@ use super::StatusArgs;
 use super::admin::locate;
 use crate::admin::can_stop::StopCheck;
 use crate::base::text::printable;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line};
-use crate::command::admin_client::AdminClient;
+use crate::command::{AdminClient, Failure};
 
 /// `--can-stop NODE`. It succeeds only on a yes, also when nobody reads the output.
 pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {

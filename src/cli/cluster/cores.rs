@@ -15,7 +15,7 @@ use crate::base::TimestampMs;
 use crate::base::text::{grouped, printable};
 use crate::base::units::show_bytes;
 use crate::cli::when::show_time;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Listing};
 use crate::config::format_cores;
 use crate::config::per_core::EffectiveSetting;
 

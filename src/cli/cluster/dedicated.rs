@@ -2,8 +2,7 @@
 
 use super::replication::Replication;
 use super::{Report, StatusArgs, Trouble};
-use crate::cli::Failure;
-use crate::command::admin_client::AdminClient;
+use crate::command::{AdminClient, Failure};
 
 /// `None` unless `--admin` names a dedicated controller.
 pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {

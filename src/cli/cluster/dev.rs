@@ -11,11 +11,10 @@ use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::bench::scratch::serve_command;
-use crate::cli::Failure;
 use crate::cli::output::print_line;
 use crate::command::interrupt::on_signal;
 use crate::command::options::parse_pair;
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 use files::NodeFile;
 
 /// Run a cluster on this machine, for development and tests.

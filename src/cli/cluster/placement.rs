@@ -12,11 +12,9 @@ use crate::admin::placement::{PoolStatus, TopicOnCore};
 use crate::admin::stats::query::CoreStats;
 use crate::base::text::printable;
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::topic::joined;
 use crate::client::Cluster;
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 use crate::config::format_cores;
 use crate::config::per_core::EffectiveSetting;
 

@@ -4,14 +4,13 @@ use clap::Args;
 use serde_json::json;
 
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_lines};
 use crate::cli::reassign::report::running_text;
 use crate::cli::reassign::throttle::{self, Rate};
 use crate::cli::reassign::{elect, submit, watch};
 use crate::client::Cluster;
 use crate::client::reassignment_progress::progress;
-use crate::command::options::ConnectArgs;
+use crate::command::{ConnectArgs, Failure};
 
 /// List, watch, throttle or cancel running replica moves.
 #[derive(Debug, Args)]

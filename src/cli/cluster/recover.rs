@@ -11,14 +11,12 @@ use serde::Serialize;
 use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::{confirm, print_json, print_lines};
 use crate::cluster::controller::recovery::{self, RecoveryPlan, Risk};
 use crate::cluster::identity::{Identity, is_one_of_several, lock_for_node, read_identity};
 use crate::cluster::quorum::{Survivor, is_single_node};
 use crate::cluster::store::{RealFiles, has_records};
-use crate::command::listing::{Column, Listing};
-use crate::command::progress::tell;
+use crate::command::{Column, Failure, Listing, tell};
 
 /// The text names so many partitions of each kind. The JSON has all.
 const ROWS_MAX: usize = 20;

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::admin::remote_problems::RemoteProblem;
 use crate::base::text::printable;
-use crate::command::admin_client::AdminClient;
+use crate::command::AdminClient;
 
 /// `None` if the caller may not see the console's overview, or it does not come in time.
 pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Vec<RemoteProblem>> {

@@ -3,11 +3,10 @@
 use clap::Args;
 
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::print_line;
 use crate::cli::reassign::snapshot::Snapshot;
 use crate::cli::reassign::{MoveArgs, execute, planner};
-use crate::command::options::ConnectArgs;
+use crate::command::{ConnectArgs, Failure};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -4,10 +4,9 @@ use clap::Args;
 use kafka_protocol::ResponseError;
 
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line};
 use crate::client::ClientError;
-use crate::command::options::ConnectArgs;
+use crate::command::{ConnectArgs, Failure};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

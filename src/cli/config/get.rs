@@ -7,13 +7,11 @@ use serde::Serialize;
 
 use super::select_brokers;
 use crate::base::compact::CollectCompact;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
 use crate::cli::topic::joined;
 use crate::client::broker_configs::Scope;
 use crate::client::configs::{ConfigSource, DescribedConfig};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 use crate::config::families::identity;
 use crate::config::per_core::node_wide_key;
 

@@ -6,13 +6,12 @@ use clap::Args;
 use serde::Serialize;
 
 use super::select_brokers;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_lines};
 use crate::cli::topic::joined;
 use crate::client::broker_configs::Scope;
 use crate::client::configs::ConfigChange;
-use crate::command::listing::{Column, Listing};
 use crate::command::options::{ConnectArgs, distinct, parse_pair};
+use crate::command::{Column, Failure, Listing};
 
 /// Show or change the log levels of running brokers.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use crate::client::broker_configs::Scope;
 use crate::client::configs::DescribedConfig;
 use crate::client::{BrokerInfo, Cluster, TopicInfo};
 use crate::cluster::pools::warnings::{self, WARNINGS_MAX};
-use crate::command::progress::tell;
+use crate::command::tell;
 use crate::config::PinnedPartition;
 use crate::config::pools::{self, PINNED, PoolKey, PoolSettings, TOPIC_POOL};
 

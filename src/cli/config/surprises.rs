@@ -2,7 +2,7 @@
 //! takes them from its own settings table.
 
 use crate::client::Cluster;
-use crate::command::progress::tell;
+use crate::command::tell;
 use crate::config::table::{Setting, topic_setting};
 use crate::config::{families, flush};
 

@@ -12,15 +12,12 @@ use serde::Serialize;
 use super::{Disk, DiskSelection, Node};
 use crate::base::text::counted;
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
 use crate::cli::reassign::throttle::{self, Rate};
 use crate::client::configs::{ConfigSource, Resource};
 use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
 use crate::client::{ClientError, Cluster};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
-use crate::command::progress::{tell, watch};
+use crate::command::{Column, ConnectArgs, Failure, Listing, tell, watch};
 use crate::config::dir_moves::{CORDONED_DIRS, MOVE_RATE};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

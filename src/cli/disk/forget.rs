@@ -10,12 +10,9 @@ use serde::Serialize;
 use crate::admin::forget::{ForgetPlan, ForgetRequest};
 use crate::base::text::{counted, printable};
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::cluster::find_admin;
 use crate::cli::output::{confirm, print_json, print_lines};
-use crate::command::admin_client::AdminClient;
-use crate::command::options::ConnectArgs;
-use crate::command::progress::tell;
+use crate::command::{AdminClient, ConnectArgs, Failure, tell};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The least and the most time between two lines of progress.

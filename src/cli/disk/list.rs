@@ -5,10 +5,8 @@ use serde::Serialize;
 
 use super::{Disk, Node, describe_nodes};
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 use crate::protocol::dir_details::FailedMove;
 
 /// List the data directories of all live brokers, and the moves between them.

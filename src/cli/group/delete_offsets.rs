@@ -5,12 +5,11 @@ use serde::Serialize;
 
 use super::find;
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::{confirm, print_json, print_lines};
 use crate::client::groups::GroupOffsets;
 use crate::client::{ClientError, Cluster};
-use crate::command::listing::{Column, Listing};
 use crate::command::options::{ConnectArgs, PartitionList, distinct, parse_partitions};
+use crate::command::{Column, Failure, Listing};
 
 /// Delete a group's committed offsets in some topics, and keep the group.
 #[derive(Debug, Args)]

@@ -7,12 +7,10 @@ use serde::Serialize;
 
 use super::find;
 use crate::base::text::{counted, printable};
-use crate::cli::Failure;
 use crate::cli::output::print_result;
 use crate::client::groups::MemberInfo;
 use crate::client::lag::{self, LagReader};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 
 /// Show a group's members, committed offsets and lag.
 #[derive(Debug, Args)]

@@ -3,13 +3,10 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
 use crate::client::lag::{self, LagReader, PartitionLag};
 use crate::client::{ClientError, Cluster};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
-use crate::command::progress::tell;
+use crate::command::{Column, ConnectArgs, Failure, Listing, tell};
 
 /// List consumer groups and share groups with their lag.
 #[derive(Debug, Args)]

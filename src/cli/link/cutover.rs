@@ -9,12 +9,10 @@ use super::report::print_notes;
 use super::status::{ago, causes, causes_in, time_left};
 use super::{Selection, listed};
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::{Consent, confirm, print_json, print_line, print_lines};
 use crate::client::Cluster;
-use crate::command::listing::{Column, Listing};
 use crate::command::options::parse_timeout;
-use crate::command::progress::tell;
+use crate::command::{Column, Failure, Listing, tell};
 use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,9 +3,8 @@
 use super::{CreateArgs, listed};
 use crate::base::text::{counted, grouped};
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_line, print_lines};
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Failure, Listing};
 use crate::mirror::api::{Note, Report, ReportedTopic};
 
 pub(super) fn print(report: &Report, args: &CreateArgs) -> Result<(), Failure> {

@@ -10,10 +10,8 @@ use super::report::print_notes;
 use crate::base::TimestampMs;
 use crate::base::text::{counted, grouped};
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
-use crate::command::listing::{Column, Listing};
-use crate::command::options::ConnectArgs;
+use crate::command::{Column, ConnectArgs, Failure, Listing};
 use crate::mirror::api::{self, LinkStatus, PartitionState, Stage};
 
 /// Show the lag, rate and time left of links, and each stopped partition with its cause

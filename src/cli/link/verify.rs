@@ -9,10 +9,9 @@ use super::Selection;
 use super::report::print_notes;
 use crate::base::text::{counted, grouped};
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_line, print_lines};
 use crate::client::Client;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Failure, Listing};
 use crate::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
 use crate::partition::mirror::comparison::Tally;
 

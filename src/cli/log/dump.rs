@@ -11,12 +11,10 @@ use serde::Serialize;
 
 use crate::base::text::{counted, grouped};
 use crate::base::{Offset, ShardId, TimestampMs};
-use crate::cli::Failure;
 use crate::cli::output::{Output, append_json, print_json, print_line, print_lines};
 use crate::cli::record_json::PrintedRecord;
 use crate::cli::when::show_time;
-use crate::command::listing::{Column, Listing};
-use crate::command::progress::tell;
+use crate::command::{Column, Failure, Listing, tell};
 use crate::inspect::backlog::{BacklogView, SegmentView, markers};
 use crate::partition::producers::read_snapshot;
 use crate::protocol::batch::{BatchHeader, Compression};

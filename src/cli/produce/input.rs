@@ -8,7 +8,7 @@ use super::lines::{Decoding, Lines, ReadError};
 use crate::base::TimestampMs;
 use crate::cli::record_json::{NO_INTEGER, ReadRecord};
 use crate::client::producer::{OutgoingRecord, Producer, SendError};
-use crate::command::progress::{is_watched, tell};
+use crate::command::{is_watched, tell};
 
 /// The last millisecond of the year 9999: beyond it differences of times could overflow.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;

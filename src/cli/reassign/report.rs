@@ -9,11 +9,10 @@ use super::snapshot::Snapshot;
 use crate::base::compact::SortCompact;
 use crate::base::text::counted;
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_lines};
 use crate::cli::topic::joined;
 use crate::client::reassignment_progress::Move;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Failure, Listing};
 
 /// Moves in the text; JSON has all.
 const ROWS_MAX: usize = 40;

@@ -5,10 +5,9 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::base::units::{parse_bytes, show_bytes};
-use crate::cli::Failure;
 use crate::client::Cluster;
 use crate::client::configs::Resource;
-use crate::command::progress::tell;
+use crate::command::{Failure, tell};
 
 const SETTING: &str = "ringmain.reassignment.throttled.rate";
 

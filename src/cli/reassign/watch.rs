@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::client::reassignment_progress::progress;
 use crate::client::reassignments::{Reassignments, TopicPartition};
 use crate::client::{Client, ClientError, Cluster};
-use crate::command::progress::{tell, watch};
+use crate::command::{Failure, tell, watch};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 

@@ -8,11 +8,10 @@ use super::NodeArgs;
 use crate::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
 use crate::base::text::{counted, printable};
 use crate::base::units::show_bytes;
-use crate::cli::Failure;
 use crate::cli::output::{print_json, print_lines};
 use crate::client::Cluster;
 use crate::client::groups::GroupOffsets;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Failure, Listing};
 
 /// Bring back a topic, or all of a cluster, from the object store alone.
 ///

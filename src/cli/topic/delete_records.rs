@@ -7,13 +7,12 @@ use serde::Serialize;
 
 use crate::base::compact::CollectCompact;
 use crate::base::text::counted;
-use crate::cli::Failure;
 use crate::cli::output::{confirm, print_json, print_lines};
 use crate::cli::when::{When, offsets_at, parse_when, ranges};
 use crate::client::topics::all_of;
 use crate::client::{Cluster, TopicInfo};
-use crate::command::listing::{Column, Listing};
 use crate::command::options::{ConnectArgs, PartitionList, parse_partitions, select_partitions};
+use crate::command::{Column, Failure, Listing};
 
 /// Delete a topic's records before an offset or time.
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use super::choice::{Difference, Effect};
 use super::goal::Goal;
 use super::trials::{Outcome, ROUNDS, Trial};
 use crate::base::text::printable;
-use crate::command::listing::{Column, Listing};
+use crate::command::{Column, Listing};
 use crate::config::cores::core_list;
 
 #[derive(Debug, Serialize)]

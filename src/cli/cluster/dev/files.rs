@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::DevArgs;
-use crate::cli::Failure;
 use crate::cluster::directory_check::check_directory;
 use crate::cluster::store::files::{RealFiles, publish_file};
-use crate::command::one_line;
+use crate::command::{Failure, one_line};
 use crate::config::{BrokerConfig, Overrides};
 use crate::tune::sizing::cores_of;
 
