@@ -4,6 +4,7 @@
 //! at a time, and a failure is remembered and drops the pages, which a recovery would otherwise trust.
 
 use std::io;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -22,6 +23,10 @@ use crate::io::ring::Files;
 pub(super) struct BufferedSyncs {
     failure: Arc<Mutex<Option<Errno>>>,
 }
+
+// The public file types have these auto traits, which the mutex lacks. A panic cannot leave its value half written.
+impl UnwindSafe for BufferedSyncs {}
+impl RefUnwindSafe for BufferedSyncs {}
 
 impl BufferedSyncs {
     pub fn new() -> Self {
