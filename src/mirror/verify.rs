@@ -16,7 +16,7 @@ use crate::client::fetched::whole_batches;
 use crate::client::source::{FetchLimits, SourceFetch};
 use crate::client::topics::{EARLIEST, LATEST};
 use crate::partition::mirror::comparison::compare;
-use crate::partition::replica::mirror::LINK_COORDINATOR_EPOCH;
+use crate::partition::mirror::replica::LINK_COORDINATOR_EPOCH;
 use crate::protocol::batch::Attributes;
 use crate::protocol::marker::EndMarker;
 use crate::storage::BatchView;

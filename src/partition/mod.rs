@@ -37,7 +37,7 @@ pub(crate) mod replication;
 mod samples;
 pub(crate) mod share;
 pub mod state;
-pub(crate) mod tiering;
+pub(crate) mod tier;
 pub mod transactions;
 
 mod compat;

@@ -11,19 +11,15 @@ pub(crate) mod flush_times;
 pub(crate) mod follower;
 mod follower_reads;
 mod leader;
-pub(crate) mod mirror;
 mod moving;
 mod producer_expiry;
-pub(crate) mod remote_reads;
-mod role;
+pub(super) mod role;
 pub(crate) mod serving;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
 mod tests;
-mod tiered;
 mod truncation;
-mod uploading;
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -154,16 +150,16 @@ impl<S> CountedRead<S> {
     }
 }
 
-type SharedFile<D> = <<D as Disk>::File as DiskFile>::Shared;
+pub(super) type SharedFile<D> = <<D as Disk>::File as DiskFile>::Shared;
 
 /// One partition of this node, on the executor that owns it.
 pub struct Partition<D: Disk> {
     topic_id: TopicId,
-    config: RefCell<TopicConfig>,
-    state: Rc<RefCell<PartitionState>>,
-    replayed: Rc<RefCell<Replayed>>,
-    log: Log<D, Replayed>,
-    replication: Rc<Replication>,
+    pub(super) config: RefCell<TopicConfig>,
+    pub(super) state: Rc<RefCell<PartitionState>>,
+    pub(super) replayed: Rc<RefCell<Replayed>>,
+    pub(super) log: Log<D, Replayed>,
+    pub(super) replication: Rc<Replication>,
     cost: Cell<Cost>,
 }
 
@@ -593,7 +589,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// `None` if the topic deletes nothing.
-    fn retention(&self) -> Option<Retention> {
+    pub(super) fn retention(&self) -> Option<Retention> {
         let config = self.config.borrow();
         // A mirror's log start follows its source's.
         (config.cleanup_policy.delete && !self.is_mirror()).then_some(Retention {
@@ -683,7 +679,9 @@ impl<D: Disk> Partition<D> {
     }
 }
 
-async fn bytes_of<D: Disk>(extents: Vec<Extent<SharedFile<D>>>) -> std::io::Result<Bytes> {
+pub(super) async fn bytes_of<D: Disk>(
+    extents: Vec<Extent<SharedFile<D>>>,
+) -> std::io::Result<Bytes> {
     let mut bytes = Vec::new();
     for extent in extents {
         bytes.extend_from_slice(&extent.bytes::<D::File>().await?);

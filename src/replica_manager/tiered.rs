@@ -15,7 +15,7 @@ use crate::config::tier::is_tiered;
 use crate::io::local::Notify;
 use crate::io::runtime::Runtime;
 use crate::observability::rate_limit::RateLimit;
-use crate::partition::tiering::{TierHost, Tiering};
+use crate::partition::tier::{TierHost, Tiering};
 
 const LOGGER: &str = "ringmain::shard::partitions::tiered";
 

@@ -30,7 +30,7 @@ use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
-use crate::partition::tiering::Tiering;
+use crate::partition::tier::Tiering;
 use crate::replica_manager::coordinators::verification::knows_partitions;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;

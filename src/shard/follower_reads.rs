@@ -12,7 +12,7 @@ use super::messages::{PartitionKey, ReadItem, ShardDisk};
 use super::reads::CountedRead;
 use crate::base::NodeId;
 use crate::partition::replica::ReadInfo;
-use crate::partition::replica::remote_reads::ReadRequest;
+use crate::partition::tier::remote_reads::ReadRequest;
 use crate::partition::{Partition, PartitionError};
 
 /// Three pings of a replication connection.

@@ -9,7 +9,7 @@ use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
 use crate::base::Offset;
 use crate::base::time::monotonic_now;
 use crate::io::executor::{self, Task};
-use crate::partition::replica::remote_reads::OffsetRequest;
+use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError};
 use crate::replica_manager::events;
 

@@ -19,7 +19,7 @@ use crate::io::local::{Notify, OneshotSender, oneshot};
 use crate::io::runtime::RealRuntime;
 use crate::observability::tier::Scope;
 use crate::partition::replication::ReplicaId;
-use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
+use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::events;
 use crate::storage::log::Expiry;
 use crate::tier::bucket::Bucket;

@@ -13,7 +13,7 @@ use crate::base::{PartitionKey, ShardId};
 use crate::cluster::MetadataImage;
 use crate::io::runtime::Runtime;
 use crate::observability::ShardMetrics;
-use crate::partition::tiering::Tiering;
+use crate::partition::tier::Tiering;
 use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::compaction::DiskShare;
 use crate::replica_manager::coordinators::markers::send_markers;

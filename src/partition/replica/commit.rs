@@ -128,7 +128,10 @@ impl<D: Disk> Partition<D> {
         futures_lite::future::or(self.replication.waiters.wait(i64::MAX, is_deposed), flush).await
     }
 
-    pub(super) fn outcome_of(&self, wait: CommitWait) -> Option<Result<(), CommitError>> {
+    pub(in crate::partition) fn outcome_of(
+        &self,
+        wait: CommitWait,
+    ) -> Option<Result<(), CommitError>> {
         if self.replication.has_moved.get() {
             return Some(Err(CommitError::Moved));
         }

@@ -189,7 +189,7 @@ impl<D: Disk> Partition<D> {
         self.fill_until(gap.end, epoch, now)
     }
 
-    pub(super) fn fill_until(
+    pub(in crate::partition) fn fill_until(
         &self,
         end: Offset,
         epoch: LeaderEpoch,
@@ -207,7 +207,7 @@ impl<D: Disk> Partition<D> {
         self.place_copied(&gap_filler(base, delta, epoch.max(LeaderEpoch(0))), now)
     }
 
-    pub(super) fn place_copied(
+    pub(in crate::partition) fn place_copied(
         &self,
         bytes: &Bytes,
         now: TimestampMs,

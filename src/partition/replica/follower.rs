@@ -7,16 +7,16 @@ use super::Partition;
 use super::copying::CopySource;
 use super::divergence::Divergence;
 use super::role::Role;
-use super::tiered::Restart;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::reports::LogEnd;
 use crate::io::disk::Disk;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Need, Position, Watermarks};
+use crate::partition::tier::replica::Restart;
 use crate::protocol::batch::BatchHeader;
 
 /// What a follower knows in one leader epoch.
 #[derive(Debug, Clone)]
-pub(super) struct Following {
+pub(in crate::partition) struct Following {
     /// Coordinators rely on their records being fsynced, whatever `flush.messages` says.
     is_internal: bool,
     watermarks: Option<Watermarks>,
@@ -221,7 +221,7 @@ impl<D: Disk> Partition<D> {
     /// Leaves the rest to a task that may wait for the object store.
     fn await_restart(&self, local_start: Offset, dropped_below: Offset) -> Result<(), FetchError> {
         if self.tier().is_some() && !self.is_tiered() {
-            return Err(failed(super::remote_reads::no_store()));
+            return Err(failed(crate::partition::tier::remote_reads::no_store()));
         }
         let restart = Restart {
             log_end: self.end(),
@@ -232,13 +232,13 @@ impl<D: Disk> Partition<D> {
         Err(FetchError::Stale)
     }
 
-    pub(super) fn restart(&self) -> Option<Restart> {
+    pub(in crate::partition) fn restart(&self) -> Option<Restart> {
         let restart = self.with_following(|it| it.restart)??;
         let is_suspended = self.replication.state.borrow().is_suspended;
         (restart.log_end == self.end() && !is_suspended).then_some(restart)
     }
 
-    pub(super) fn restarted(&self, restart: Restart) {
+    pub(in crate::partition) fn restarted(&self, restart: Restart) {
         self.with_following(|it| {
             (it.restart, it.next_log_start) = (None, None);
             it.copy_began_at = Some(restart.dropped_below);

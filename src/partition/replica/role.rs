@@ -8,7 +8,6 @@ use std::time::Duration;
 use super::Partition;
 use super::flush_times::FlushTimes;
 use super::follower::Following;
-use super::tiered::Tiered;
 use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::reports::{Incarnation, IsrChange, LogEnd};
 use crate::cluster::{MetadataImage, PartitionImage};
@@ -19,6 +18,7 @@ use crate::partition::consumers::subscriptions::{Notifier, Subscriptions};
 use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
+use crate::partition::tier::replica::Tiered;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::waiters::Waiters;
 
@@ -26,7 +26,7 @@ use crate::storage::waiters::Waiters;
 const WATCHERS_MAX: usize = 16;
 
 /// Shared by a replica and the callback of its log.
-pub(super) struct Replication {
+pub(in crate::partition) struct Replication {
     pub state: RefCell<RoleState>,
     /// By the high watermark that they wait for.
     pub waiters: Waiters,
@@ -37,15 +37,15 @@ pub(super) struct Replication {
     pub edit_lock: Semaphore,
     pub has_moved: Cell<bool>,
     pub announces_commits: Cell<bool>,
-    pub flush_times: FlushTimes,
+    pub(super) flush_times: FlushTimes,
     pub on_commit: Box<dyn Fn()>,
 }
 
 /// The part that moves to another core with the replica.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RoleState {
+pub(in crate::partition) struct RoleState {
     pub role: Role,
-    pub(super) image_version: i64,
+    pub(in crate::partition) image_version: i64,
     /// By the image the replica awaits its rebuild, so it may be emptied and must not report progress.
     pub is_suspended: bool,
     /// The log is from another history of the cluster, so the replica takes no role.
@@ -72,7 +72,7 @@ pub(super) struct RoleState {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) enum Role {
+pub(in crate::partition) enum Role {
     #[default]
     None,
     Leader(Box<Leadership>),
@@ -394,7 +394,7 @@ impl<D: Disk> Partition<D> {
         self.end_at(self.log_end())
     }
 
-    pub(super) fn end_at(&self, offset: Offset) -> LogEnd {
+    pub(in crate::partition) fn end_at(&self, offset: Offset) -> LogEnd {
         LogEnd {
             epoch: self.epoch_before(offset),
             offset,

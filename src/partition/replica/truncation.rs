@@ -53,7 +53,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// `snapshot` has the producers at `start`.
-    pub(super) async fn reset_with(
+    pub(in crate::partition) async fn reset_with(
         &self,
         start: LogEnd,
         first_batch: Option<Bytes>,

@@ -4,7 +4,7 @@ use super::Step;
 use crate::cluster::image::tiers::TierState;
 use crate::io::disk::Disk;
 use crate::io::runtime::Runtime;
-use crate::partition::tiering::{self, Span, TierHost};
+use crate::partition::tier::{self, Span, TierHost};
 use crate::storage::Retention;
 use crate::tier::manifest::Manifest;
 
@@ -47,7 +47,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             None => vec![span(tier.end.offset, tier.bytes, tier.aged_from)],
         };
         let local_bytes = log.bytes_from(tier.end.offset).at_least;
-        let mut expired = tiering::expiry(tier.start, &spans, local_bytes, retention, now);
+        let mut expired = tier::expiry(tier.start, &spans, local_bytes, retention, now);
         if expired.below >= tier.end.offset {
             let local = log.expiry(retention, replica.high_watermark(), now).await;
             let local = local.map_err(|error| error.to_string())?;

@@ -10,7 +10,7 @@ use super::Step;
 use crate::base::Offset;
 use crate::io::disk::Disk;
 use crate::io::runtime::Runtime;
-use crate::partition::tiering::TierHost;
+use crate::partition::tier::TierHost;
 use crate::storage::BatchView;
 use crate::tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
 use crate::tier::store::Store;

@@ -1,5 +1,5 @@
 //! Tiered storage: what to give up and what to delete, as pure functions, and the [`Tiering`] that one core's replicas
-//! share. A replica's steps are in `replica::tiered`, `replica::uploading` and `replica::remote_reads`.
+//! share. A replica's steps are in `replica`, `uploading` and [`remote_reads`].
 //!
 //! ```text
 //!   log start           local start        tier end      LSO    LEO
@@ -12,6 +12,10 @@
 //! - **Invariant:** the tier is contiguous, and holds only committed records of decided transactions.
 //! - **Invariant:** an object is deleted only if a committed manifest with a higher stamp does not list it, or, after
 //!   `tier claim`, one that was committed after the object was seen. Nothing is deleted while there is another writer.
+
+pub(crate) mod remote_reads;
+pub(super) mod replica;
+mod uploading;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -37,6 +41,7 @@ use crate::tier::manifest::Manifest;
 use crate::tier::store::StoreError;
 use crate::tier::writers::Access;
 
+const LOGGER: &str = "ringmain::partition::tiering";
 /// Of one core.
 const UPLOADS_MAX: usize = 4;
 
@@ -78,7 +83,7 @@ pub(crate) struct Tiering<H> {
     pub host: Rc<H>,
     pub settings: TieringSettings,
     pub cache: Cache<H>,
-    pub(super) uploads: Semaphore,
+    uploads: Semaphore,
     running: RefCell<BTreeSet<PartitionKey>>,
     failures: RateLimit<3, 30>,
 }
@@ -111,7 +116,7 @@ impl<H: TierHost> Tiering<H> {
                 if let Err(reason) = &result
                     && this.failures.admit_at(now).is_some()
                 {
-                    warn!(dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
+                    warn!(target: LOGGER, dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
                 }
                 if result != Ok(true) || !replica.has_tier_work(now) {
                     break;
@@ -125,14 +130,14 @@ impl<H: TierHost> Tiering<H> {
 
 /// Consecutive remote records, which expire together.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
+struct Span {
     pub end: Offset,
     pub bytes: u64,
     pub aged_from: i64,
 }
 
 /// The spans that retention gives up, oldest first and as Kafka does. `local_bytes` follow them and are not uploaded.
-pub(super) fn expiry(
+fn expiry(
     start: Offset,
     spans: &[Span],
     local_bytes: u64,
@@ -166,7 +171,7 @@ pub(super) fn expiry(
 
 /// Sorts the listed keys of one partition.
 #[derive(Debug)]
-pub(super) struct Garbage {
+struct Garbage {
     committed: Option<Stamp>,
     /// A replaced manifest, which replicas with an older image may still read.
     spared: Option<Stamp>,

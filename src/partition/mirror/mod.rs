@@ -6,6 +6,7 @@
 
 pub(crate) mod comparison;
 pub(crate) mod drain;
+pub(crate) mod replica;
 #[cfg(test)]
 mod tests;
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::image::tiers::TierState;
 use crate::io::disk::{Disk, Extent};
 use crate::partition::list_offsets::{self, ListedOffset};
+use crate::partition::replica::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
-use crate::partition::tiering::{TierHost, Tiering};
+use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
 use crate::storage::BatchView;
 use crate::tier::cache::{Cache, Demand};
@@ -50,7 +50,7 @@ struct Hit {
     range: BatchRange,
 }
 
-pub(super) fn no_store() -> PartitionError {
+pub(in crate::partition) fn no_store() -> PartitionError {
     let reason = "the topic is tiered, and this node has no ringmain.tier.url";
     PartitionError::Storage(reason.to_owned())
 }
@@ -186,7 +186,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// The leader epochs from the log start on. Of remote records, only those of a manifest that is in memory.
-    pub(super) fn visible_epochs(&self) -> LeaderEpochs {
+    pub(in crate::partition) fn visible_epochs(&self) -> LeaderEpochs {
         let mut epochs = self.replayed.borrow().epochs.clone();
         let mut start = self.log_start();
         if let Some(manifest) = self.known_manifest().filter(|it| it.end >= start) {

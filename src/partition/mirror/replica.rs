@@ -2,8 +2,6 @@
 //!
 //! **Invariant:** the link writes only below [`PROMOTED_EPOCH`], and clients only from there on.
 
-use super::commit::{CommitTarget, CommitWait};
-use super::{Partition, bytes_of};
 use crate::base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
 use crate::base::{Offset, ProducerSession, TimestampMs};
 use crate::cluster::controller::producer_ids::is_unique;
@@ -14,6 +12,8 @@ use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::producers::RememberedBatch;
 use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
+use crate::partition::replica::commit::{CommitTarget, CommitWait};
+use crate::partition::replica::{Partition, bytes_of};
 use crate::protocol::batch;
 use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::protocol::records::ValidBatch;
@@ -31,7 +31,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Retriable, because producers may point here before the promotion ends.
-    pub(super) fn check_not_mirror(&self) -> Result<(), PartitionError> {
+    pub(in crate::partition) fn check_not_mirror(&self) -> Result<(), PartitionError> {
         match self.is_mirror() {
             true => Err(PartitionError::Storage(
                 "the topic is a mirror until its promotion ends; try again".to_owned(),
@@ -42,7 +42,7 @@ impl<D: Disk> Partition<D> {
 
     /// Refuses a batch that has the sequence numbers of `known`, but is no retry of it by its timestamp. Two producers of a
     /// promoted topic can have the same id if both got it from clusters that counted from 0.
-    pub(super) fn check_same_sender(
+    pub(in crate::partition) fn check_same_sender(
         &self,
         batch: &ValidBatch,
         log_append_time: bool,

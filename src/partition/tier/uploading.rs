@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures_lite::future::or;
 use tracing::warn;
 
-use super::Partition;
 use crate::base::{LeaderEpoch, Offset};
 use crate::cluster::controller::tiers::{TierCommit, TierUpdate};
 use crate::cluster::image::tiers::TierState;
@@ -22,13 +21,15 @@ use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
 use crate::io::local::Permit;
 use crate::io::runtime::Runtime;
-use crate::partition::tiering::{TierHost, Tiering};
+use crate::partition::Partition;
+use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
 use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::Manifest;
 use crate::tier::store::{Store, StoreError};
 use crate::tier::writers::Access;
 
+const LOGGER: &str = "ringmain::partition::replica::uploading";
 /// One step of the leader of one epoch.
 struct Step<'a, D: Disk, H> {
     replica: &'a Partition<D>,
@@ -193,7 +194,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             if tier.end.offset >= local_start {
                 return Ok(());
             }
-            warn!(dir = %self.replica.log.dir().display(), tier_end = %tier.end.offset, %local_start,
+            warn!(target: LOGGER, dir = %self.replica.log.dir().display(), tier_end = %tier.end.offset, %local_start,
                 "the leader lacks the records behind the tier end, so the log now starts with its own");
         }
         self.commit_start(local_start).await

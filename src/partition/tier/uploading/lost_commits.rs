@@ -10,13 +10,14 @@ use super::Step;
 use crate::base::Offset;
 use crate::io::disk::Disk;
 use crate::io::runtime::Runtime;
-use crate::partition::tiering::TierHost;
+use crate::partition::tier::TierHost;
 use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::keys::{CLAIMED, Stamp};
 use crate::tier::manifest::Manifest;
 use crate::tier::rebuild::Rebuild;
 use crate::tier::writers::Access;
 
+const LOGGER: &str = "ringmain::partition::replica::uploading::lost_commits";
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// True if it has committed something, or must look again.
     pub(super) async fn recover_commits(&self) -> Result<bool, String> {
@@ -149,7 +150,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let (tier, stamp) = (self.tier()?, self.stamp()?);
         let next = Arc::new(Manifest { stamp, ..newest });
         self.commit_manifest(&next, tier.manifest).await?;
-        warn!(dir = %replica.log.dir().display(), tier_end = %next.end,
+        warn!(target: LOGGER, dir = %replica.log.dir().display(), tier_end = %next.end,
             "the store had uploads that the metadata lacked; they count again");
         Ok(())
     }

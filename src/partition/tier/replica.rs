@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use tracing::{error, info, warn};
 
-use super::Partition;
-use super::role::RoleState;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::cluster::image::tiers::TierState;
@@ -16,7 +14,9 @@ use crate::config::tier::TierConfig;
 use crate::io::disk::Disk;
 use crate::io::runtime::Runtime;
 use crate::observability::snapshot::TierSnapshot;
-use crate::partition::tiering::{TierHost, Tiering, TieringSettings};
+use crate::partition::Partition;
+use crate::partition::replica::role::RoleState;
+use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::storage::Retention;
 use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::keys::{Place, Stamp};
@@ -24,11 +24,12 @@ use crate::tier::manifest::{Manifest, Object};
 use crate::tier::rebuild::Rebuild;
 use crate::tier::store::{Store, StoreError};
 
+const LOGGER: &str = "ringmain::partition::replica::tiered";
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 
 /// Times are monotonic.
 #[derive(Debug, Clone)]
-pub(super) struct Tiered {
+pub(in crate::partition) struct Tiered {
     pub config: TierConfig,
     pub place: Arc<Place>,
     /// The last committed one that was read or written.
@@ -62,7 +63,7 @@ pub(super) struct Tiered {
 
 /// A follower must begin again at an object boundary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Restart {
+pub(in crate::partition) struct Restart {
     /// Its own, when it learned that.
     pub log_end: LogEnd,
     /// The leader has no records below it.
@@ -128,13 +129,13 @@ impl<D: Disk> Partition<D> {
         replication.tiered.as_deref_mut().map(change)
     }
 
-    pub(super) fn follow_source_start(&self, start: Offset) {
+    pub(in crate::partition) fn follow_source_start(&self, start: Offset) {
         self.with_tiered(|it| it.source_start = start);
     }
 
     /// Whether an unclean election or a lost tail has left this log without the last tiered record. Leading from it
     /// would give tiered offsets to other records.
-    pub(super) fn lacks_tier_end(&self, replication: &RoleState) -> bool {
+    pub(in crate::partition) fn lacks_tier_end(&self, replication: &RoleState) -> bool {
         let Some(tier) = self.tier().filter(|_| !flaw!(LeadBelowTierEnd)) else {
             return false;
         };
@@ -145,7 +146,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether this follower is empty, and is to copy only what is not uploaded (KIP-1023).
-    pub(super) fn skips_uploaded(&self) -> bool {
+    pub(in crate::partition) fn skips_uploaded(&self) -> bool {
         let is_behind = |it: TierState| it.has_records() && self.log_end() < it.end.offset;
         self.tier().is_some_and(is_behind)
             && self.is_empty()
@@ -206,7 +207,7 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    pub(in crate::partition) fn has_tier_work(&self, now: Duration) -> bool {
+    pub(super) fn has_tier_work(&self, now: Duration) -> bool {
         let Some((retry_at, awaits_reset)) = self.with_tiered(|it| (it.retry_at, it.awaits_reset))
         else {
             return false;
@@ -219,7 +220,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// One step. True if it has changed something, so that another may be due. Must not be cancelled.
-    pub(in crate::partition) async fn do_tier_work<H: TierHost>(
+    pub(super) async fn do_tier_work<H: TierHost>(
         &self,
         tiering: &Tiering<H>,
     ) -> Result<bool, String> {
@@ -248,12 +249,7 @@ impl<D: Disk> Partition<D> {
         self.tier().filter(TierState::has_records).zip(place)
     }
 
-    pub(in crate::partition) fn end_tier_work(
-        &self,
-        is_ok: bool,
-        now: Duration,
-        settings: &TieringSettings,
-    ) {
+    pub(super) fn end_tier_work(&self, is_ok: bool, now: Duration, settings: &TieringSettings) {
         self.with_tiered(|it| {
             it.backoff = match is_ok {
                 true => Duration::ZERO,
@@ -314,7 +310,7 @@ impl<D: Disk> Partition<D> {
         let lock = self.lock_edits().await;
         if self.with_tiered(|it| it.awaits_reset) == Some(true) && self.tier() == Some(tier) {
             if self.log_end() > Offset::ZERO {
-                warn!(dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
+                warn!(target: LOGGER, dir = %self.log.dir().display(), log_end = %self.log_end(), tier_end = %start.offset,
                     "the new leader lacks tiered records; its log begins again behind them");
             }
             self.reset_to_boundary(start, producers, H::Runtime::timestamp())
@@ -342,7 +338,7 @@ impl<D: Disk> Partition<D> {
         // The store is not waited for with the lock, which an election needs.
         let _lock = self.lock_edits().await;
         if self.restart() == Some(restart) && self.leader_epoch() == epoch {
-            info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
+            info!(target: LOGGER, dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset,
                 "earlier records are in the object store; copying the leader's log from there on");
             self.reset_to_boundary(start, producers, H::Runtime::timestamp())
                 .await?;
@@ -381,7 +377,7 @@ impl<D: Disk> Partition<D> {
             Err(error) => {
                 let successor = Box::pin(successor(host.store(), &place, tier)).await?;
                 if successor.is_none() {
-                    error!(%error, "going on without the idempotent producers that wrote last below offset {}", tier.end.offset);
+                    error!(target: LOGGER, %error, "going on without the idempotent producers that wrote last below offset {}", tier.end.offset);
                 }
                 successor
             }
@@ -432,7 +428,7 @@ async fn rebuild_manifest(
         .await
     {
         Ok(manifest) => {
-            warn!(%loss, "rebuilt a manifest from its objects");
+            warn!(target: LOGGER, %loss, "rebuilt a manifest from its objects");
             store.dismiss(&loss);
             Ok(manifest)
         }
@@ -457,7 +453,7 @@ pub(super) async fn producers_after(
         Ok(meta) => Ok(Some(meta.producers)),
         Err(error @ StoreError::Unavailable(_)) => Err(error),
         Err(error) => {
-            error!(%error, "going on without the idempotent producers that wrote last below offset {}", object.end);
+            error!(target: LOGGER, %error, "going on without the idempotent producers that wrote last below offset {}", object.end);
             Ok(None)
         }
     }

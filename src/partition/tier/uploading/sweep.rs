@@ -5,7 +5,7 @@ use tracing::warn;
 use super::Step;
 use crate::io::disk::Disk;
 use crate::io::runtime::Runtime;
-use crate::partition::tiering::{Garbage, TierHost};
+use crate::partition::tier::{Garbage, TierHost};
 use crate::tier::catalog::load_restored_end;
 use crate::tier::inspect::Listing;
 use crate::tier::keys::{CLAIMED, base_of_key};
@@ -13,6 +13,7 @@ use crate::tier::manifest::Manifest;
 use crate::tier::store::{Store, StoreError};
 use crate::tier::writers::Access;
 
+const LOGGER: &str = "ringmain::partition::replica::uploading::sweep";
 const KEYS_PER_PAUSE: usize = 1024;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
@@ -154,7 +155,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         let keys = uploads.len();
         store.delete(uploads).await?;
         store.delete(claims).await?;
-        warn!(dir = %replica.log.dir().display(), keys, "deleted the uploads that `tier claim` has given up");
+        warn!(target: LOGGER, dir = %replica.log.dir().display(), keys, "deleted the uploads that `tier claim` has given up");
         Ok(())
     }
 }
