@@ -26,7 +26,6 @@ use crate::cluster::MetadataImage;
 use crate::coordinator::messages::{
     CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
 };
-use crate::coordinator::records::client_epoch;
 use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::io::executor;
 
@@ -78,7 +77,7 @@ pub async fn offset_commit(
                     topic: name.clone(),
                     partition: partition.partition_index,
                     offset: partition.committed_offset,
-                    leader_epoch: client_epoch(partition.committed_leader_epoch),
+                    leader_epoch: partition.committed_leader_epoch,
                     metadata: metadata.unwrap_or_default().into(),
                 });
             }
@@ -213,7 +212,7 @@ fn group_response(
             match offset {
                 Ok(Some(known)) => response
                     .with_committed_offset(known.offset.0)
-                    .with_committed_leader_epoch(client_epoch(known.leader_epoch.0))
+                    .with_committed_leader_epoch(known.client_epoch())
                     .with_metadata(Some(text(&known.metadata))),
                 Ok(None) => response,
                 Err(error) => response.with_error_code(group_code(error).code()),
@@ -259,7 +258,7 @@ fn single_response(
             match offset {
                 Ok(Some(known)) => response
                     .with_committed_offset(known.offset.0)
-                    .with_committed_leader_epoch(client_epoch(known.leader_epoch.0))
+                    .with_committed_leader_epoch(known.client_epoch())
                     .with_metadata(Some(text(&known.metadata))),
                 Ok(None) => response,
                 Err(error) => response.with_error_code(group_code(error).code()),

@@ -35,9 +35,7 @@ pub async fn txn_offset_commit(
                     topic: name.clone(),
                     partition: partition.partition_index,
                     offset: partition.committed_offset,
-                    leader_epoch: crate::coordinator::records::client_epoch(
-                        partition.committed_leader_epoch,
-                    ),
+                    leader_epoch: partition.committed_leader_epoch,
                     metadata: metadata.unwrap_or_default().into(),
                 });
             }

@@ -1,7 +1,9 @@
 //! All groups of one partition of `__consumer_offsets`: events in, decisions out.
 
 mod committing;
+mod compat;
 mod consumers;
+pub(crate) mod input;
 mod migrating;
 mod progress;
 mod shares;
@@ -16,24 +18,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::consumer::records::Matches;
-use super::consumer::{Assignor, ConsumerGroup, ConsumerRecord, NoTopics, TopicRights, Topics};
+use super::consumer::{Assignor, ConsumerGroup, ConsumerRecord, NoTopics, Topics};
 use super::group::members::protocols_bytes;
 use super::group::views::CONSUMER;
 use super::group::{ClassicGroup, Turn};
 use super::memory::{Charge, MemoryBudget};
 use super::messages::{
-    Caller, Decision, Event, GroupKind, JoinRequest, ListedGroup, Reply, Request, SyncRequest,
-    Timer,
+    Caller, Event, GroupKind, JoinRequest, ListedGroup, Reply, Request, SyncRequest, Timer,
 };
-use super::notices::Rebalance;
 use super::offsets::Offsets;
 use super::records::{GroupMetadata, Record};
 use super::share::group::ShareGroup;
-use super::share::records::Encoded;
 use super::{GroupError, Text};
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::base::{TimestampMs, TopicId};
+use input::{Effects, Origin, Subscriber};
 use transactions::Transactions;
 
 pub(crate) use progress::GroupProgress;
@@ -80,14 +79,7 @@ pub struct GroupCoordinator {
     topics: Arc<dyn Topics>,
     groups: BTreeMap<Text, Group>,
     transactions: Transactions,
-    /// The topics of the next heartbeat's new pattern; its group may not exist yet.
-    new_matches: Option<Matches>,
-    /// Those of the next heartbeat's sender.
-    sender_rights: Option<TopicRights>,
-    /// Those that the last event began.
-    rebalances: Vec<Rebalance>,
-    /// Records of share groups that the host has not taken yet.
-    encoded: Vec<Encoded>,
+    unreturned: compat::Unreturned,
     /// The monotonic time since the load began.
     age: Duration,
 }
@@ -155,10 +147,7 @@ impl GroupCoordinator {
             topics: Arc::new(NoTopics),
             groups: BTreeMap::new(),
             transactions: Transactions::default(),
-            new_matches: None,
-            sender_rights: None,
-            rebalances: Vec::new(),
-            encoded: Vec::new(),
+            unreturned: compat::Unreturned::default(),
             age: Duration::ZERO,
         }
     }
@@ -255,32 +244,27 @@ impl GroupCoordinator {
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event.
-    pub fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
-        self.rebalances.clear();
-        let mut decision = Decision::default();
+    pub(crate) fn decide(&mut self, now: TimestampMs, event: Event, origin: Origin) -> Effects {
+        let mut out = Effects::default();
         match event {
             Event::Request { from, request } => {
                 if let Err(error) =
                     check_group_id(&request).and_then(|()| self.check_group_type(&request))
                 {
-                    decision.replies.push((from, request.refuse(error)));
+                    out.decision.replies.push((from, request.refuse(error)));
                 } else {
-                    self.answer(now, from, request, &mut decision);
+                    self.answer(now, from, request, origin, &mut out);
                 }
             }
-            Event::Timeout(timer) => self.timeout(now, &timer, &mut decision),
-            Event::Loaded => self.loaded(now, &mut decision),
-            Event::TopicsDeleted(topics) => self.forget_topics(&topics, &mut decision),
+            Event::Timeout(timer) => self.timeout(now, &timer, &mut out),
+            Event::Loaded => self.loaded(now, &mut out),
+            Event::TopicsDeleted(topics) => self.forget_topics(&topics, &mut out.decision),
             Event::ExpireOffsets => {
-                self.forget_deleted_share_topics();
-                self.expire(now, &mut decision);
+                self.forget_deleted_share_topics(&mut out);
+                self.expire(now, &mut out);
             }
         }
-        decision
-    }
-
-    pub(crate) fn take_rebalances(&mut self) -> impl Iterator<Item = Rebalance> {
-        self.rebalances.drain(..)
+        out
     }
 
     /// Has the classic part of a group deal with something.
@@ -288,7 +272,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        decision: &mut Decision,
+        out: &mut Effects,
         act: impl FnOnce(&mut ClassicGroup, &mut Turn<'_>) -> T,
     ) -> Option<T> {
         let (settings, age) = (Rc::clone(&self.settings), self.age);
@@ -298,7 +282,7 @@ impl GroupCoordinator {
                 settings: &settings,
                 group: id.clone(),
                 is_stored: group.stored.is_some(),
-                decision,
+                decision: &mut out.decision,
             };
             let before = (group.classic.state(), group.classic.state_since());
             let outcome = act(&mut group.classic, &mut turn);
@@ -307,7 +291,7 @@ impl GroupCoordinator {
             }
             (outcome, group.classic.take_rebalance())
         })?;
-        self.rebalances.extend(rebalance);
+        out.rebalances.extend(rebalance);
         Some(outcome)
     }
 
@@ -316,7 +300,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        decision: &mut Decision,
+        out: &mut Effects,
         act: impl FnOnce(&mut ConsumerGroup, &mut Turn<'_>, &dyn Topics) -> T,
     ) -> Option<T> {
         let settings = self.settings_of(id);
@@ -327,19 +311,26 @@ impl GroupCoordinator {
                 settings: &settings,
                 group: id.clone(),
                 is_stored: true,
-                decision,
+                decision: &mut out.decision,
             };
             let consumer = group.consumer.as_mut()?;
             let outcome = act(consumer, &mut turn, &*topics);
             Some((outcome, consumer.take_rebalance()))
         });
         let (outcome, rebalance) = outcome.flatten().unzip();
-        self.rebalances.extend(rebalance.flatten());
-        self.downgrade_if_due(now, id, decision);
+        out.rebalances.extend(rebalance.flatten());
+        self.downgrade_if_due(now, id, out);
         outcome
     }
 
-    fn answer(&mut self, now: TimestampMs, from: Caller, request: Request, out: &mut Decision) {
+    fn answer(
+        &mut self,
+        now: TimestampMs,
+        from: Caller,
+        request: Request,
+        origin: Origin,
+        out: &mut Effects,
+    ) {
         let reply = match request {
             Request::Join(request) => return self.join(now, from, &request, out),
             Request::Sync(request) => return self.sync(now, from, request, out),
@@ -358,7 +349,11 @@ impl GroupCoordinator {
                 Reply::Heartbeat(outcome.unwrap_or(Err(GroupError::UnknownMember)))
             }
             Request::ConsumerHeartbeat(heartbeat) => {
-                Reply::ConsumerHeartbeat(self.consumer_heartbeat(now, &heartbeat, out))
+                let sender = match origin {
+                    Origin::Member(it) => it,
+                    Origin::Client | Origin::Link => Subscriber::default(),
+                };
+                Reply::ConsumerHeartbeat(self.consumer_heartbeat(now, &heartbeat, sender, out))
             }
             Request::Leave { group, members } if self.has_consumers(&group) => {
                 let answers = self.consumer_turn(now, &group, out, |group, turn, topics| {
@@ -374,7 +369,7 @@ impl GroupCoordinator {
             }
             Request::CommitOffsets(request) => match self.verify(from, request.transaction) {
                 Some(verification) => Reply::VerifyTransaction(verification),
-                None => Reply::CommitOffsets(self.commit(now, &request, out)),
+                None => Reply::CommitOffsets(self.commit(now, &request, &origin, out)),
             },
             Request::FetchOffsets {
                 group,
@@ -409,20 +404,20 @@ impl GroupCoordinator {
                 Reply::DescribeConsumers(described.ok_or(GroupError::UnknownGroup))
             }
             Request::DeleteGroup { group } if self.share_group(&group).is_ok() => {
-                Reply::DeleteGroup(self.delete_share_group(&group))
+                Reply::DeleteGroup(self.delete_share_group(&group, out))
             }
             Request::DeleteGroup { group } => Reply::DeleteGroup(self.delete(now, &group, out)),
         };
-        out.replies.push((from, reply));
+        out.decision.replies.push((from, reply));
     }
 
     // --- members -----------------------------------------------------------------------------
 
-    fn join(&mut self, now: TimestampMs, from: Caller, request: &JoinRequest, out: &mut Decision) {
+    fn join(&mut self, now: TimestampMs, from: Caller, request: &JoinRequest, out: &mut Effects) {
         let id = &request.group;
         if let Err(error) = self.check_join(request) {
             let refusal = Request::Join(request.clone()).refuse(error);
-            out.replies.push((from, refusal));
+            out.decision.replies.push((from, refusal));
             return;
         }
         if self.has_consumers(id) {
@@ -430,7 +425,7 @@ impl GroupCoordinator {
                 group.join(turn, topics, request)
             };
             if let Some(outcome) = self.consumer_turn(now, id, out, act) {
-                out.replies.push((from, Reply::Join(outcome)));
+                out.decision.replies.push((from, Reply::Join(outcome)));
             }
             return;
         }
@@ -477,14 +472,14 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn sync(&mut self, now: TimestampMs, from: Caller, request: SyncRequest, out: &mut Decision) {
+    fn sync(&mut self, now: TimestampMs, from: Caller, request: SyncRequest, out: &mut Effects) {
         let id = request.membership.group.clone();
         if self.has_consumers(&id) {
             let outcome = self.consumer_turn(now, &id, out, |group, turn, topics| {
                 group.sync(turn, topics, &request)
             });
             let outcome = outcome.unwrap_or(Err(GroupError::UnknownMember));
-            out.replies.push((from, Reply::Sync(outcome)));
+            out.decision.replies.push((from, Reply::Sync(outcome)));
             return;
         }
         let refusal = match self.groups.get(&id) {
@@ -497,10 +492,10 @@ impl GroupCoordinator {
                 return;
             }
         };
-        out.replies.push((from, Reply::Sync(Err(refusal))));
+        out.decision.replies.push((from, Reply::Sync(Err(refusal))));
     }
 
-    fn timeout(&mut self, now: TimestampMs, timer: &Timer, out: &mut Decision) {
+    fn timeout(&mut self, now: TimestampMs, timer: &Timer, out: &mut Effects) {
         let (Timer::Session { group, .. }
         | Timer::Join { group }
         | Timer::Sync { group }
@@ -508,7 +503,7 @@ impl GroupCoordinator {
         if let Timer::Session { member, .. } = timer
             && self.share_group(group).is_ok()
         {
-            return self.expire_share_member(group, member);
+            return self.expire_share_member(group, member, out);
         }
         let is_consumer = |group: &Group| group.consumer.is_some();
         if self.groups.get(group).is_some_and(is_consumer) {
@@ -527,7 +522,7 @@ impl GroupCoordinator {
         });
     }
 
-    fn loaded(&mut self, now: TimestampMs, out: &mut Decision) {
+    fn loaded(&mut self, now: TimestampMs, out: &mut Effects) {
         self.start_share_sessions(out);
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.on_group(&id, |group| {

@@ -2,7 +2,7 @@
 //! each group has read.
 //!
 //! ```text
-//!   event --handle--> Decision { records, replies, timers }
+//!   event --decide--> Decision { records, replies, timers }
 //!                        |          |        `-- the host calls back with Event::Timeout
 //!                        |          `-- given out when the records are committed
 //!                        `-- appended to the partition of __consumer_offsets, then: replay

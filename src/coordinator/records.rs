@@ -20,6 +20,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Text;
 use super::consumer::ConsumerRecord;
+use super::machine::input::Origin;
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use crate::protocol::wire::{Reader, WireError, Writer};
 
@@ -55,18 +56,29 @@ pub struct CommittedOffset {
     pub expires_at: Option<TimestampMs>,
 }
 
-/// In place of a leader epoch, marks an offset that a link has copied. Clients are told -1: the source's epochs mean
-/// nothing here.
-pub(crate) const LINKED_OFFSET_EPOCH: LeaderEpoch = LeaderEpoch(i32::MIN);
+/// How the stored format marks an offset that a link has copied. The source's leader epochs mean nothing here.
+const LINKED_OFFSET_EPOCH: LeaderEpoch = LeaderEpoch(i32::MIN);
 
 /// The group, topic and partition of an offset that a link has copied.
 pub(crate) type LinkedKey = (String, String, PartitionIndex);
 
-/// The leader epoch of an offset that comes from a client, or goes to one.
-pub(crate) fn client_epoch(epoch: i32) -> i32 {
-    match LeaderEpoch(epoch) {
-        LINKED_OFFSET_EPOCH => LeaderEpoch::UNKNOWN.0,
+/// The leader epoch field of a committed offset's record.
+pub(super) fn stored_epoch(epoch: LeaderEpoch, origin: &Origin) -> LeaderEpoch {
+    match (origin, epoch) {
+        (Origin::Link, _) => LINKED_OFFSET_EPOCH,
+        (_, LINKED_OFFSET_EPOCH) => LeaderEpoch::UNKNOWN,
         _ => epoch,
+    }
+}
+
+impl CommittedOffset {
+    pub(super) fn is_linked(&self) -> bool {
+        self.leader_epoch == LINKED_OFFSET_EPOCH
+    }
+
+    /// The leader epoch that clients are told.
+    pub(crate) fn client_epoch(&self) -> i32 {
+        stored_epoch(self.leader_epoch, &Origin::Client).0
     }
 }
 

@@ -25,7 +25,7 @@ use crate::base::ShardId;
 use crate::cluster::MetadataImage;
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{GroupError, MemoryBudget, Reply, Request};
+use crate::coordinator::{Caller, GroupError, MemoryBudget, Reply, Request};
 use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::observability::ShardMetrics;
@@ -37,6 +37,9 @@ use crate::security::node::NodeSecurity;
 
 #[allow(deprecated)]
 pub use super::compat::{Appended, StartedCall};
+
+/// Hands a request to its coordinator, on the core of that.
+pub(super) type TakeRequest = fn(&GroupCoordinators, PartitionKey, Caller, Request);
 
 /// Everything that one core owns. Lives on its executor, behind an `Rc`.
 pub struct Shard {
@@ -272,12 +275,20 @@ impl Shard {
     /// Asks the coordinator of the group that the request names. Resolves when it is asked, in the
     /// order of the requests; the future returned with its reply, which may take a whole rebalance.
     pub async fn coordinate(&self, request: Request) -> impl Future<Output = Reply> + use<> {
+        self.coordinate_by(GroupCoordinators::take, request).await
+    }
+
+    async fn coordinate_by(
+        &self,
+        take: TakeRequest,
+        request: Request,
+    ) -> impl Future<Output = Reply> + use<> {
         let refusal = request.refuse(GroupError::NotCoordinator);
         let mut expected = None;
         if let Some(key) = self.partition_of(request.group()) {
             let (from, reply) = self.router.expect_reply();
             let take = move |shard: &Rc<Self>| -> Pending<bool> {
-                shard.coordinators.take(key, from, request);
+                take(&shard.coordinators, key, from, request);
                 Box::pin(ready(true))
             };
             let callee = self.callee(self.owner_of(key), Lane::Request).await;
@@ -326,8 +337,13 @@ impl Shard {
     /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a
     /// retriable error, and may still be written.
     pub(crate) async fn commit_offsets(&self, request: Request) -> Reply {
+        self.commit_offsets_by(GroupCoordinators::take, request)
+            .await
+    }
+
+    pub(super) async fn commit_offsets_by(&self, take: TakeRequest, request: Request) -> Reply {
         let timed_out = request.refuse(GroupError::NotAvailable);
-        let reply = self.coordinate(request).await;
+        let reply = self.coordinate_by(take, request).await;
         executor::timeout(self.offsets_commit_timeout, reply)
             .await
             .unwrap_or(timed_out)

@@ -9,18 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use super::calls::{Lane, PartitionCall, Pending, Replies};
 use super::coordinators::{OFFSETS_TOPIC, partition_of_group};
-use super::core::Shard;
+use super::core::{Shard, TakeRequest};
 use super::messages::{PartitionKey, ShardDisk};
 use super::offsets::Inspect;
 use super::replication::messages::{PeerRequest, PeerResponse};
 use super::runtime::ShardsHandle;
 use super::watermarks::ask_leaders;
-use crate::base::{NodeId, Offset, TimestampMs};
+use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use crate::cluster::links::Seal;
+use crate::coordinator::machine::input::Origin;
 use crate::coordinator::messages::{
     CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
 };
-use crate::coordinator::records::{LINKED_OFFSET_EPOCH, LinkedKey};
+use crate::coordinator::records::LinkedKey;
 use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::io::executor;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
@@ -224,7 +225,7 @@ impl Shard {
                     topic: topic.name.clone(),
                     partition: key.partition,
                     offset: offset.0,
-                    leader_epoch: LINKED_OFFSET_EPOCH.0,
+                    leader_epoch: LeaderEpoch::UNKNOWN.0,
                     metadata: metadata.into(),
                 });
             }
@@ -241,7 +242,9 @@ impl Shard {
             topics_version: image.version(),
             transaction: None,
         });
-        let error = match self.commit_offsets(request).await {
+        let take: TakeRequest =
+            |host, key, from, it| host.take_resolved(key, from, it, Origin::Link);
+        let error = match self.commit_offsets_by(take, request).await {
             Reply::CommitOffsets(Ok(results)) => {
                 let errors = results.into_iter().filter_map(Result::err);
                 errors.min_by_key(|it| *it == GroupError::Subscribed)

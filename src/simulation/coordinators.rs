@@ -14,6 +14,7 @@ use super::world::World;
 use crate::base::{LeaderEpoch, NodeId, ShardId, TopicPartition};
 use crate::cluster::MetadataImage;
 use crate::config::{BrokerConfig, Overrides};
+use crate::coordinator::machine::input::Origin;
 use crate::coordinator::messages::CommitRequest;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::messages::AddPartitions;
@@ -143,10 +144,10 @@ impl Broker {
                 let response = self.owner(home).coordinators.groups.decide_share(
                     home,
                     true,
-                    move |machine, _| {
+                    move |machine, out| {
                         let id = group::Text::from("share");
-                        machine.reset_share_offsets(&id, &[])?;
-                        Ok(machine.access_share_state(&id, key, request))
+                        machine.reset_share_offsets(&id, &[], out)?;
+                        Ok(machine.access_share_state(&id, key, request, out))
                     },
                 );
                 return Some(Reply::ShareState(
@@ -187,7 +188,7 @@ impl Broker {
             coordinators.callers.borrow_mut().insert(caller, sender);
             coordinators
                 .groups
-                .take_resolved(key, caller, request.clone());
+                .take_resolved(key, caller, request.clone(), Origin::Client);
             match (reply.await.ok()?, &mut request) {
                 (
                     group::Reply::VerifyTransaction(verification),

@@ -147,8 +147,8 @@ pub(in crate::broker) async fn alter(
     let starts: Vec<_> = starts.into_iter().collect();
     let reset = broker
         .shard()
-        .coordinate_share(&group, move |machine, id, _| {
-            machine.reset_share_offsets(id, &starts)
+        .coordinate_share(&group, move |machine, id, out| {
+            machine.reset_share_offsets(id, &starts, out)
         });
     reset.await.map(|()| topics).map_err(refusal)
 }
@@ -177,8 +177,8 @@ pub(in crate::broker) async fn delete(
     );
     let deleted = broker
         .shard()
-        .coordinate_share(&group, move |machine, id, _| {
-            machine.delete_share_offsets(id, &ids)
+        .coordinate_share(&group, move |machine, id, out| {
+            machine.delete_share_offsets(id, &ids, out)
         });
     let deleted = deleted.await.map_err(refusal)?;
     let topics = request.topics.iter().zip(found).map(|(asked, found)| {

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use super::input::{Effects, Origin};
 use super::{Group, GroupCoordinator};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::coordinator::consumer::ConsumerGroup;
 use crate::coordinator::group::{ClassicGroup, State};
-use crate::coordinator::messages::{
-    CommitRequest, Decision, Membership, OffsetToCommit, TopicPartitions,
-};
+use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit, TopicPartitions};
 use crate::coordinator::offsets::{OFFSET_OVERHEAD_BYTES, UnusedSince};
-use crate::coordinator::records::{CommittedOffset, LINKED_OFFSET_EPOCH, LinkedKey, Record};
+use crate::coordinator::records::{CommittedOffset, LinkedKey, Record, stored_epoch};
 use crate::coordinator::{GroupError, Text};
 
 /// Well within one message between nodes.
@@ -22,7 +21,8 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         request: &CommitRequest,
-        out: &mut Decision,
+        origin: &Origin,
+        out: &mut Effects,
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let id = &request.membership.group;
         let transaction = request.transaction.map(|it| it.producer);
@@ -57,20 +57,21 @@ impl GroupCoordinator {
             if self.is_too_long(&offset.metadata) {
                 return Err(GroupError::MetadataTooLarge);
             }
-            let is_linked = offset.leader_epoch == LINKED_OFFSET_EPOCH.0;
+            let is_linked = matches!(origin, Origin::Link);
             let last = known
                 .filter(|_| is_linked)
                 .and_then(|it| it.newest(&offset.topic, offset.partition));
             // The link's source has deleted it.
             if is_linked && offset.offset < 0 {
-                if last.is_some_and(|(it, _)| it.leader_epoch == LINKED_OFFSET_EPOCH) {
-                    out.records
+                if last.is_some_and(|(it, _)| it.is_linked()) {
+                    out.decision
+                        .records
                         .push(forgotten(id, &offset.topic, offset.partition));
                 }
                 return Ok(());
             }
             if let Some((last, _)) = last {
-                if last.leader_epoch != LINKED_OFFSET_EPOCH {
+                if !last.is_linked() {
                     // A link never replaces what the group has committed here.
                     return Err(GroupError::Subscribed);
                 }
@@ -87,7 +88,7 @@ impl GroupCoordinator {
             let expires_at = request
                 .retention_ms
                 .map(|retention_ms| TimestampMs(committed_at.0.saturating_add(retention_ms)));
-            out.records.push(Record::Offset {
+            out.decision.records.push(Record::Offset {
                 group: id.clone(),
                 topic: offset.topic.clone(),
                 partition: offset.partition,
@@ -96,7 +97,7 @@ impl GroupCoordinator {
                     // The record that tells of the one has no room for the other.
                     leader_epoch: match expires_at {
                         Some(_) => LeaderEpoch::UNKNOWN,
-                        None => LeaderEpoch(offset.leader_epoch),
+                        None => stored_epoch(LeaderEpoch(offset.leader_epoch), origin),
                     },
                     metadata: offset.metadata.clone(),
                     committed_at,
@@ -115,7 +116,7 @@ impl GroupCoordinator {
         let after = (after.0.as_str(), after.1.as_str(), after.2);
         for (id, group) in self.groups.range(Text::from(after.0)..) {
             for (topic, partition, committed, _) in group.offsets.iter() {
-                if committed.is_some_and(|it| it.leader_epoch == LINKED_OFFSET_EPOCH)
+                if committed.is_some_and(CommittedOffset::is_linked)
                     && (&**id, &**topic, partition) > after
                 {
                     page.push((id.to_string(), topic.to_string(), partition));
@@ -152,7 +153,7 @@ impl GroupCoordinator {
         &self,
         id: &Text,
         topics: &[TopicPartitions],
-        out: &mut Decision,
+        out: &mut Effects,
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::UnknownGroup)?;
         let classic = &group.classic;
@@ -169,7 +170,7 @@ impl GroupCoordinator {
                 }
                 answers.push(Ok(()));
                 if group.offsets.knows(topic, *partition) {
-                    out.records.push(forgotten(id, topic, *partition));
+                    out.decision.records.push(forgotten(id, topic, *partition));
                 }
             }
         }
@@ -180,7 +181,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         id: &Text,
-        out: &mut Decision,
+        out: &mut Effects,
     ) -> Result<(), GroupError> {
         let group = self.groups.get(id).ok_or(GroupError::UnknownGroup)?;
         let has_consumers = group.consumer.as_ref().is_some_and(|it| !it.is_empty());
@@ -188,15 +189,15 @@ impl GroupCoordinator {
             return Err(GroupError::NotEmpty);
         }
         for (topic, partition, ..) in group.offsets.iter() {
-            out.records.push(forgotten(id, topic, partition));
+            out.decision.records.push(forgotten(id, topic, partition));
         }
-        out.records.extend(group.dissolved(id));
+        out.decision.records.extend(group.dissolved(id));
         self.turn(now, id, out, ClassicGroup::forget_expected);
         Ok(())
     }
 
     /// Forgets offsets that nobody used for `offsets.retention.minutes`, and groups without any.
-    pub(super) fn expire(&self, now: TimestampMs, out: &mut Decision) {
+    pub(super) fn expire(&self, now: TimestampMs, out: &mut Effects) {
         for (id, group) in &self.groups {
             let classic = &group.classic;
             let consumer = group.consumer.as_ref();
@@ -230,11 +231,11 @@ impl GroupCoordinator {
             expired.dedup();
             let is_all = expired.len() == offsets.iter().count();
             for (topic, partition) in expired {
-                out.records.push(forgotten(id, &topic, partition));
+                out.decision.records.push(forgotten(id, &topic, partition));
             }
             let is_deserted = consumer.is_none_or(ConsumerGroup::is_empty) && classic.is_deserted();
             if is_all && is_deserted {
-                out.records.extend(group.dissolved(id));
+                out.decision.records.extend(group.dissolved(id));
             }
         }
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use super::input::{Effects, Subscriber};
 use super::{Group, GroupCoordinator};
 use crate::base::TimestampMs;
 use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
-use crate::coordinator::consumer::records::Matches;
 use crate::coordinator::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
-use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord, TopicRights, Topics};
-use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Decision};
+use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
+use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat};
 use crate::coordinator::records::Record;
 use crate::coordinator::{GroupError, Text};
 
@@ -22,24 +22,13 @@ impl GroupCoordinator {
         self.groups.get_mut(id)?.consumer.as_mut()
     }
 
-    /// Such a host calls this before each heartbeat with a new pattern; `None` refuses the pattern.
-    pub(crate) fn set_new_matches(&mut self, matches: Option<Matches>) {
-        self.new_matches = matches;
-    }
-
-    /// A host calls this before each heartbeat; `None` allows all topics.
-    pub(crate) fn set_sender_rights(&mut self, rights: Option<TopicRights>) {
-        self.sender_rights = rights;
-    }
-
     pub(super) fn consumer_heartbeat(
         &mut self,
         now: TimestampMs,
         request: &ConsumerHeartbeat,
-        out: &mut Decision,
+        Subscriber { matches, rights }: Subscriber,
+        out: &mut Effects,
     ) -> Result<ConsumerBeat, GroupError> {
-        let new_matches = self.new_matches.take();
-        let rights = self.sender_rights.take();
         self.check_heartbeat(request)?;
         let id = &request.membership.group;
         let joins = request.membership.generation == 0;
@@ -51,7 +40,7 @@ impl GroupCoordinator {
             // A classic group whose newcomer is refused afterwards would have to join again.
             if !self.topics.host_matches_patterns() {
                 request.check_pattern()?;
-            } else if request.new_pattern(None).is_some() && new_matches.is_none() {
+            } else if request.new_pattern(None).is_some() && matches.is_none() {
                 return Err(GroupError::InvalidPattern);
             }
             self.become_consumer(now, &request.membership, out)?;
@@ -60,7 +49,7 @@ impl GroupCoordinator {
             if let Some(rights) = rights {
                 group.set_rights(&request.membership.member, rights);
             }
-            let Some((pattern, matches)) = request.new_pattern(Some(group)).zip(new_matches) else {
+            let Some((pattern, matches)) = request.new_pattern(Some(group)).zip(matches) else {
                 return group.heartbeat(turn, topics, request);
             };
             group.offer_matches(pattern, matches);
@@ -138,14 +127,14 @@ impl GroupCoordinator {
         consumer.is_some_and(|consumer| !consumer.is_empty())
     }
 
-    pub(super) fn store_consumer(&mut self, id: &Text, out: &mut Decision, record: ConsumerRecord) {
+    pub(super) fn store_consumer(&mut self, id: &Text, out: &mut Effects, record: ConsumerRecord) {
         let group = id.clone();
         self.store(out, Record::Consumer { group, record });
     }
 
     /// Decides a record, and applies it at once: what comes next in the same event builds on it.
-    pub(super) fn store(&mut self, out: &mut Decision, record: Record) {
+    pub(super) fn store(&mut self, out: &mut Effects, record: Record) {
         self.replay(&record);
-        out.records.push(record);
+        out.decision.records.push(record);
     }
 }

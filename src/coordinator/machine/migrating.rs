@@ -9,6 +9,7 @@
 
 use std::rc::Rc;
 
+use super::input::Effects;
 use super::{Group, GroupCoordinator};
 use crate::base::TimestampMs;
 use crate::coordinator::consumer::classic::member_of_classic;
@@ -16,7 +17,7 @@ use crate::coordinator::consumer::reconcile::Current;
 use crate::coordinator::consumer::records::GroupEpoch;
 use crate::coordinator::consumer::{ConsumerGroup, ConsumerRecord};
 use crate::coordinator::group::{ClassicGroup, State};
-use crate::coordinator::messages::{Decision, Membership};
+use crate::coordinator::messages::Membership;
 use crate::coordinator::notices::RebalanceReason;
 use crate::coordinator::records::Record;
 use crate::coordinator::{GroupError, Text};
@@ -27,7 +28,7 @@ impl GroupCoordinator {
         &mut self,
         now: TimestampMs,
         newcomer: &Membership,
-        out: &mut Decision,
+        out: &mut Effects,
     ) -> Result<(), GroupError> {
         let id = &newcomer.group;
         let classic = self.groups.get(id).map(|group| &group.classic);
@@ -115,7 +116,7 @@ impl GroupCoordinator {
     }
 
     /// Goes on with the offsets of a consumer group that has no members, as a classic one.
-    pub(super) fn become_classic(&mut self, id: &Text, out: &mut Decision) {
+    pub(super) fn become_classic(&mut self, id: &Text, out: &mut Effects) {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());
         for record in consumer.map(ConsumerGroup::tombstones).unwrap_or_default() {
@@ -124,7 +125,7 @@ impl GroupCoordinator {
     }
 
     /// Makes a classic group of one whose members all speak the classic protocol.
-    pub(super) fn downgrade_if_due(&mut self, now: TimestampMs, id: &Text, out: &mut Decision) {
+    pub(super) fn downgrade_if_due(&mut self, now: TimestampMs, id: &Text, out: &mut Effects) {
         let group = self.groups.get(id);
         let consumer = group.and_then(|group| group.consumer.as_ref());
         let consumer = consumer.filter(|_| self.settings.consumer.downgrades);

@@ -1,18 +1,19 @@
 //! The share groups among a partition's groups. [`super::Record`] and [`super::Request`] are closed, so their requests
-//! are methods, and their records are replayed at once and wait, encoded, in [`GroupCoordinator::take_encoded`].
+//! are methods, and their records are replayed at once and returned in [`Effects::share_records`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::input::Effects;
 use super::{Group, GroupCoordinator};
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::{Offset, PartitionKey, TimestampMs, TopicId};
 use crate::coordinator::consumer::Topic;
-use crate::coordinator::messages::{Decision, Request, Timer, TimerChange};
+use crate::coordinator::messages::{Request, Timer, TimerChange};
 use crate::coordinator::share::group::{ENTRY_BYTES, ShareGroup};
 use crate::coordinator::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome, Position};
-use crate::coordinator::share::records::{Encoded, ShareRecord};
+use crate::coordinator::share::records::ShareRecord;
 use crate::coordinator::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
 use crate::coordinator::{GroupError, Text};
 
@@ -39,15 +40,6 @@ impl GroupCoordinator {
         (self.groups.iter()).filter_map(|(id, group)| Some((id, group.share.as_deref()?)))
     }
 
-    /// The records of share groups that were decided since the last call.
-    pub(crate) fn take_encoded(&mut self) -> Vec<Encoded> {
-        std::mem::take(&mut self.encoded)
-    }
-
-    pub(crate) fn has_encoded(&self) -> bool {
-        !self.encoded.is_empty()
-    }
-
     pub(super) fn replay_share(&mut self, id: &Text, record: ShareRecord) {
         let new = || Group::new(&self.budget, TimestampMs::NONE);
         self.groups.entry(id.clone()).or_insert_with(new);
@@ -57,9 +49,14 @@ impl GroupCoordinator {
         });
     }
 
-    fn store_share(&mut self, id: &Text, records: impl IntoIterator<Item = ShareRecord>) {
+    fn store_share(
+        &mut self,
+        id: &Text,
+        out: &mut Effects,
+        records: impl IntoIterator<Item = ShareRecord>,
+    ) {
         for record in records {
-            self.encoded.push(record.encode(id));
+            out.share_records.push(record.encode(id));
             self.replay_share(id, record);
         }
     }
@@ -81,7 +78,7 @@ impl GroupCoordinator {
         &mut self,
         id: &Text,
         request: &Heartbeat,
-        out: &mut Decision,
+        out: &mut Effects,
     ) -> Outcome<Beat> {
         let texts = request
             .topics
@@ -118,9 +115,10 @@ impl GroupCoordinator {
                 decided
             }
         };
-        self.store_share(id, records);
+        self.store_share(id, out, records);
         let timeout_ms = (beat.epoch != LEAVES).then_some(request.session_timeout_ms);
-        out.timers
+        out.decision
+            .timers
             .push(session_timer(id, &request.member, timeout_ms));
         Ok(beat)
     }
@@ -130,6 +128,7 @@ impl GroupCoordinator {
         id: &Text,
         key: PartitionKey,
         request: StateRequest,
+        out: &mut Effects,
     ) -> StateResponse {
         if request.write.is_none()
             && let Ok(group) = self.share_group(id)
@@ -140,7 +139,7 @@ impl GroupCoordinator {
             let topic = topic.filter(|it| key.partition < it.partition_count);
             match topic.map(|it| group.track(&it)) {
                 Some(records) if self.budget.has_room((records.len() + 1) * ENTRY_BYTES) => {
-                    self.store_share(id, records)
+                    self.store_share(id, out, records)
                 }
                 _ => return StateResponse::Unavailable,
             }
@@ -149,7 +148,7 @@ impl GroupCoordinator {
             return StateResponse::UnknownGroup;
         };
         let (response, record) = group.access(key, request);
-        self.store_share(id, record);
+        self.store_share(id, out, record);
         response
     }
 
@@ -171,6 +170,7 @@ impl GroupCoordinator {
         &mut self,
         id: &Text,
         starts: &[(PartitionKey, Offset)],
+        out: &mut Effects,
     ) -> Outcome<()> {
         let group = self.share_group(id).ok();
         group.map_or_else(|| self.check_new_share_group(id), ShareGroup::check_empty)?;
@@ -200,7 +200,7 @@ impl GroupCoordinator {
                 }),
             )
         });
-        self.store_share(id, created.into_iter().chain(tracked).chain(reset));
+        self.store_share(id, out, created.into_iter().chain(tracked).chain(reset));
         Ok(())
     }
 
@@ -209,21 +209,26 @@ impl GroupCoordinator {
         &mut self,
         id: &Text,
         topics: &BTreeSet<TopicId>,
+        out: &mut Effects,
     ) -> Outcome<BTreeSet<TopicId>> {
         let group = self.share_group(id)?;
         group.check_empty()?;
         let known = group.positions().map(|(key, _)| key.topic_id);
         let deleted = known.filter(|it| topics.contains(it)).collect();
         let records = group.forget(|key| topics.contains(&key.topic_id));
-        self.store_share(id, records);
+        self.store_share(id, out, records);
         Ok(deleted)
     }
 
-    pub(super) fn delete_share_group(&mut self, id: &Text) -> Outcome<()> {
+    pub(super) fn delete_share_group(&mut self, id: &Text, out: &mut Effects) -> Outcome<()> {
         let group = self.share_group(id)?;
         group.check_empty()?;
         let records = group.forget(|_| true);
-        self.store_share(id, records.into_iter().chain([ShareRecord::Group(None)]));
+        self.store_share(
+            id,
+            out,
+            records.into_iter().chain([ShareRecord::Group(None)]),
+        );
         Ok(())
     }
 
@@ -241,32 +246,32 @@ impl GroupCoordinator {
             .map_or(Ok(()), |_| Err(error))
     }
 
-    pub(super) fn expire_share_member(&mut self, id: &Text, member: &Text) {
+    pub(super) fn expire_share_member(&mut self, id: &Text, member: &Text, out: &mut Effects) {
         if let Ok(group) = self.share_group(id)
             && group.members().contains_key(member)
         {
             let records = group.remove(member);
-            self.store_share(id, records);
+            self.store_share(id, out, records);
         }
     }
 
-    pub(super) fn start_share_sessions(&self, out: &mut Decision) {
+    pub(super) fn start_share_sessions(&self, out: &mut Effects) {
         for (id, group) in self.share_groups() {
             let members = group.members().iter();
-            (out.timers).extend(
+            (out.decision.timers).extend(
                 members.map(|(member, it)| session_timer(id, member, Some(it.session_timeout_ms))),
             );
         }
     }
 
     /// State is keyed by topic id, so that of a deleted topic only takes memory until this runs.
-    pub(super) fn forget_deleted_share_topics(&mut self) {
+    pub(super) fn forget_deleted_share_topics(&mut self, out: &mut Effects) {
         let is_gone = |key: PartitionKey| self.topics.name_of(key.topic_id).is_none();
         let gone = self
             .share_groups()
             .map(|(id, group)| (id.clone(), group.forget(is_gone)));
         for (id, records) in gone.collect::<Vec<_>>() {
-            self.store_share(&id, records);
+            self.store_share(&id, out, records);
         }
     }
 }

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId};
+use crate::coordinator::Decision;
 use crate::coordinator::messages::{
     Assigned, CommitRequest, JoinRefusal, Joined, JoinedMember, LeavingMember, Membership,
     OffsetToCommit, Protocol, TimerChange, TopicPartitions,
@@ -54,6 +55,7 @@ struct Scene {
     log: Vec<Logged>,
     now: TimestampMs,
     next_caller: u64,
+    next_origin: Origin,
 }
 
 impl Scene {
@@ -66,11 +68,13 @@ impl Scene {
             log: Vec::new(),
             now: TimestampMs(1000),
             next_caller: 0,
+            next_origin: Origin::Client,
         }
     }
 
     fn handle(&mut self, event: Event) -> Decision {
-        let decision = self.machine.handle(self.now, event);
+        let origin = std::mem::take(&mut self.next_origin);
+        let decision = self.machine.decide(self.now, event, origin).decision;
         for record in &decision.records {
             self.machine.replay(record);
             let (key, value) = record.encode();

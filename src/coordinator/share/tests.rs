@@ -4,12 +4,13 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::messages::{Beat, Heartbeat, Outcome};
-use super::records::{Encoded, Member, ShareRecord};
+use super::records::{Member, ShareRecord};
 use super::state::{
     Cause, Fence, Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun, StoredState,
 };
 use crate::base::{LeaderEpoch, Offset, PartitionKey, ShardId, TimestampMs, TopicId};
 use crate::coordinator::consumer::{Topic, Topics};
+use crate::coordinator::machine::input::{Effects, Origin};
 use crate::coordinator::messages::{CommitRequest, Membership};
 use crate::coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
@@ -62,7 +63,8 @@ struct Fixture {
     machine: GroupCoordinator,
     budget: Rc<MemoryBudget>,
     group: Text,
-    log: Vec<Encoded>,
+    /// Its share records are the log.
+    out: Effects,
 }
 
 impl Fixture {
@@ -91,14 +93,14 @@ impl Fixture {
             machine,
             budget,
             group: "g".into(),
-            log: Vec::new(),
+            out: Effects::default(),
         }
     }
 
     fn beat(&mut self, member: &str, epoch: i32) -> Outcome<Beat> {
         let request = heartbeat(member, epoch);
         self.machine
-            .share_heartbeat(&self.group, &request, &mut Decision::default())
+            .share_heartbeat(&self.group, &request, &mut self.out)
     }
 
     /// The member's epoch, and the number of its partitions if it is told them.
@@ -116,7 +118,8 @@ impl Fixture {
             },
             write: write.map(|(serial, start)| (serial, Snapshot::at(Offset(start)))),
         };
-        self.machine.access_share_state(&self.group, KEY, request)
+        self.machine
+            .access_share_state(&self.group, KEY, request, &mut self.out)
     }
 
     /// The start offset that a leader loads; `None` leaves it to `share.auto.offset.reset`.
@@ -130,7 +133,10 @@ impl Fixture {
             PartitionKey { partition, ..KEY },
             StateRequest { fence, write: None },
         );
-        match self.machine.access_share_state(&self.group, key, request) {
+        match self
+            .machine
+            .access_share_state(&self.group, key, request, &mut self.out)
+        {
             StateResponse::Loaded(stored) => Ok(stored.snapshot.map(|it| it.start.0)),
             other => Err(other),
         }
@@ -139,7 +145,7 @@ impl Fixture {
     fn reset(&mut self, partition: i32, start: i64) {
         let starts = [(PartitionKey { partition, ..KEY }, Offset(start))];
         self.machine
-            .reset_share_offsets(&self.group, &starts)
+            .reset_share_offsets(&self.group, &starts, &mut self.out)
             .unwrap();
     }
 
@@ -153,13 +159,18 @@ impl Fixture {
         positions.next().map(|(_, it)| it.start.0)
     }
 
+    fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
+        let effects = self.machine.decide(now, event, Origin::Client);
+        self.out.share_records.extend(effects.share_records);
+        effects.decision
+    }
+
     fn ask(&mut self, request: Request) -> Reply {
         let from = Caller {
             shard: ShardId(0),
             id: 0,
         };
-        self.machine
-            .handle(TimestampMs(0), Event::Request { from, request })
+        self.handle(TimestampMs(0), Event::Request { from, request })
             .replies
             .remove(0)
             .1
@@ -167,9 +178,8 @@ impl Fixture {
 
     /// Replays the log into a new machine, which must know the same.
     fn fail_over(&mut self) -> Decision {
-        self.log.extend(self.machine.take_encoded());
         let mut next = Self::new();
-        for (key, value) in &self.log {
+        for (key, value) in &self.out.share_records {
             next.machine.load(key, value.as_deref(), None).unwrap();
         }
         let known = |it: &Self| -> Vec<_> {
@@ -183,7 +193,7 @@ impl Fixture {
             (known(self), self.budget.used_bytes())
         );
         (self.machine, self.budget) = (next.machine, next.budget);
-        self.machine.handle(TimestampMs(0), Event::Loaded)
+        self.handle(TimestampMs(0), Event::Loaded)
     }
 }
 
@@ -207,7 +217,7 @@ fn members_follow_joins_growth_expiry_and_a_failover() {
         group: "g".into(),
         member: "b".into(),
     };
-    it.machine.handle(TimestampMs(0), Event::Timeout(timer));
+    it.handle(TimestampMs(0), Event::Timeout(timer));
     assert_eq!(it.told("a", 4), (5, Some(4)));
     it.fail_over();
 }
@@ -234,7 +244,7 @@ fn only_the_last_load_writes_until_a_reset() {
     assert_eq!(it.start(), Some(20));
     let reset = |it: &mut Fixture| {
         it.machine
-            .reset_share_offsets(&it.group, &[(KEY, Offset(5))])
+            .reset_share_offsets(&it.group, &[(KEY, Offset(5))], &mut it.out)
     };
     assert_eq!(reset(&mut it), Err(GroupError::NotEmpty));
     it.told("a", -1);
@@ -256,7 +266,9 @@ fn only_partitions_that_are_added_to_a_known_topic_start_at_zero() {
     type Step = fn(&mut Fixture);
     let delete_offsets: Step = |it| {
         let topics = [KEY.topic_id].into();
-        it.machine.delete_share_offsets(&it.group, &topics).unwrap();
+        it.machine
+            .delete_share_offsets(&it.group, &topics, &mut it.out)
+            .unwrap();
     };
     // Before and after the topic grows from two partitions to four.
     let rows: [(Step, Step, [Option<i64>; 4]); 5] = [
@@ -333,7 +345,7 @@ fn a_members_texts_are_limited_together() {
             topics: Some(names.collect()),
             ..heartbeat("a", 0)
         };
-        let out = &mut Decision::default();
+        let out = &mut it.out;
         it.machine
             .share_heartbeat(&it.group, &request, out)
             .map(drop)
@@ -364,8 +376,7 @@ fn a_group_id_has_one_type() {
         it.ask(Request::CommitOffsets(commit)),
         Reply::CommitOffsets(Err(GroupError::UnknownGroup))
     );
-    it.machine
-        .handle(TimestampMs(i64::MAX), Event::ExpireOffsets);
+    it.handle(TimestampMs(i64::MAX), Event::ExpireOffsets);
     assert_eq!(
         (it.machine.list().count(), it.machine.share_groups().count()),
         (0, 1)

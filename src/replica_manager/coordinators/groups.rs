@@ -16,8 +16,10 @@ use crate::cluster::MetadataImage;
 use crate::config::{GroupsConfig, group_overrides};
 use crate::coordinator::consumer::{Assignor, Topic, Topics};
 use crate::coordinator::machine::SettingsLookup;
+use crate::coordinator::machine::input::{Effects, Origin};
 use crate::coordinator::messages::{ListedGroup, Membership};
 use crate::coordinator::records::LinkedKey;
+use crate::coordinator::share::records::Encoded;
 use crate::coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Record, Reply, Request, Text, Timer,
@@ -114,9 +116,15 @@ impl Kind for Groups {
     }
 
     fn handle(machine: &mut GroupCoordinator, now: TimestampMs, event: Event) -> Decided<Self> {
-        let decision = machine.handle(now, event);
-        machine.take_rebalances().for_each(events::log_rebalance);
-        decided(decision)
+        decided(machine.handle(now, event))
+    }
+
+    fn decide(
+        machine: &mut GroupCoordinator,
+        now: TimestampMs,
+        event: Event,
+    ) -> (Decided<Self>, Vec<Encoded>) {
+        logged(machine.decide(now, event, Origin::Client))
     }
 
     fn set_age(machine: &mut GroupCoordinator, age: Duration) {
@@ -154,7 +162,7 @@ impl Kind for Groups {
     }
 
     fn take_encoded(machine: &mut GroupCoordinator) -> Vec<(Bytes, Option<Bytes>)> {
-        machine.take_encoded()
+        machine.take_unreturned()
     }
 
     fn encoded_of(machine: &GroupCoordinator, id: &Text) -> Vec<(Bytes, Option<Bytes>)> {
@@ -341,7 +349,13 @@ impl Coordinators<Groups> {
     }
 
     /// Takes a request that waits for no pattern.
-    pub(crate) fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request) {
+    pub(crate) fn take_resolved(
+        &self,
+        key: PartitionKey,
+        from: Caller,
+        request: Request,
+        origin: Origin,
+    ) {
         let hosted = self.hosted(key);
         let refusal = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
             None | Some(Condition::Gone) => request.refuse(GroupError::NotCoordinator),
@@ -361,7 +375,8 @@ impl Coordinators<Groups> {
             Some(Condition::Active) => {
                 if let Some(hosted) = hosted {
                     self.forget_deleted_topics(&hosted);
-                    self.handle(&hosted, Event::Request { from, request });
+                    let event = Event::Request { from, request };
+                    self.decide(&hosted, |it, now| logged(it.decide(now, event, origin)));
                 }
                 return;
             }
@@ -411,12 +426,18 @@ impl Coordinators<Groups> {
         }
         if !self.refuses_appends(hosted.key()) {
             self.forget_deleted_topics(hosted);
-            self.decide(hosted, |machine, _| decided(machine.add_topic_ids()));
+            self.decide(hosted, |it, _| (decided(it.add_topic_ids()), Vec::new()));
         }
     }
 }
 
-pub(super) fn decided(decision: Decision) -> Decided<Groups> {
+/// Logs the rebalances, and returns the rest.
+pub(super) fn logged(effects: Effects) -> (Decided<Groups>, Vec<Encoded>) {
+    (effects.rebalances.into_iter()).for_each(events::log_rebalance);
+    (decided(effects.decision), effects.share_records)
+}
+
+fn decided(decision: Decision) -> Decided<Groups> {
     let timers = decision.timers.into_iter();
     let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
     Decided {

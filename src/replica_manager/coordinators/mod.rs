@@ -44,6 +44,7 @@ use crate::base::timers::Timers;
 use crate::base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::coordinator::Text;
+use crate::coordinator::share::records::Encoded;
 use crate::io::disk::local_task;
 use crate::io::local::{Notify, OneshotReceiver};
 use crate::partition::PartitionError;
@@ -100,7 +101,16 @@ pub trait Kind: Sized + 'static {
         }
         Ok(())
     }
-    /// Keys and values of records that the machine has decided and replayed, and that [`Kind::Record`] cannot express.
+    /// [`Kind::handle`], and the keys and values of replayed records that [`Kind::Record`] cannot express.
+    fn decide(
+        machine: &mut Self::Machine,
+        now: TimestampMs,
+        event: Self::Event,
+    ) -> (Decided<Self>, Vec<Encoded>) {
+        (Self::handle(machine, now, event), Vec::new())
+    }
+    /// Those that [`Kind::handle`] has left out.
+    #[deprecated(note = "use `decide`")]
     fn take_encoded(_: &mut Self::Machine) -> Vec<(Bytes, Option<Bytes>)> {
         Vec::new()
     }
@@ -474,25 +484,25 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn handle(&self, hosted: &Rc<Hosted<K>>, event: K::Event) {
-        self.decide(hosted, |machine, now| K::handle(machine, now, event));
+        self.decide(hosted, |machine, now| K::decide(machine, now, event));
     }
 
     /// Carries out what the machine decides.
     fn decide(
         &self,
         hosted: &Rc<Hosted<K>>,
-        decide: impl FnOnce(&mut K::Machine, TimestampMs) -> Decided<K>,
+        decide: impl FnOnce(&mut K::Machine, TimestampMs) -> (Decided<K>, Vec<Encoded>),
     ) {
         let now = self.environment().timestamp();
         let mut machine = hosted.machine.borrow_mut();
         K::set_age(&mut machine, self.environment().now() - hosted.opened_at);
-        let decided = decide(&mut machine, now);
+        let (decided, encoded) = decide(&mut machine, now);
         let mut outbox = hosted.outbox.borrow_mut();
         for record in &decided.records {
             K::replay(&mut machine, record);
             outbox.push(&machine, record, now);
         }
-        for encoded in K::take_encoded(&mut machine) {
+        for encoded in encoded {
             outbox.push_encoded(encoded, None, now);
         }
         let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();

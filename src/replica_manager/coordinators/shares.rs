@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
-use super::groups::{GroupCoordinators, decided};
+use super::groups::{GroupCoordinators, logged};
 use super::{Condition, Hosted};
+use crate::coordinator::machine::input::Effects;
 use crate::coordinator::share::messages::Outcome;
-use crate::coordinator::{Decision, GroupCoordinator, GroupError, Text};
+use crate::coordinator::{GroupCoordinator, GroupError, Text};
 use crate::replica_manager::coordinators::groups::Groups;
 use crate::storage::log_manager::PartitionKey;
 
@@ -19,19 +20,20 @@ impl GroupCoordinators {
         decide: F,
     ) -> impl Future<Output = Outcome<T>> + use<T, F>
     where
-        F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
+        F: FnOnce(&mut GroupCoordinator, &mut Effects) -> Outcome<T>,
     {
         let started = self.share_host(key, may_write).map(|hosted| {
             let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
             self.decide(&hosted, |machine, _| {
-                let mut decision = Decision::default();
-                outcome = decide(machine, &mut decision);
-                hosted.is_urgent.update(|it| it || machine.has_encoded());
+                let mut effects = Effects::default();
+                outcome = decide(machine, &mut effects);
+                let has_records = !effects.share_records.is_empty();
+                hosted.is_urgent.update(|it| it || has_records);
                 // Before the write can begin, or this would wait for the next one too.
-                if machine.has_encoded() || hosted.is_writing.get() {
+                if has_records || hosted.is_writing.get() {
                     committed = Some(hosted.outbox.borrow_mut().mark());
                 }
-                decided(decision)
+                logged(effects)
             });
             (outcome, committed)
         });

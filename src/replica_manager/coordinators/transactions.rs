@@ -117,7 +117,7 @@ impl Kind for Transactions {
         // Otherwise the first tick does it.
         if !host.refuses_appends(hosted.key) {
             host.decide(hosted, |machine, now| {
-                decided(machine.correct_start_times(now))
+                (decided(machine.correct_start_times(now)), Vec::new())
             });
         }
     }

@@ -16,6 +16,7 @@ use super::{Coordinators, Hosted};
 use crate::base::TimestampMs;
 use crate::coordinator::consumer::TopicRights;
 use crate::coordinator::consumer::records::Matches;
+use crate::coordinator::machine::input::{Origin, Subscriber};
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::{Caller, GroupError, Request, Text};
 use crate::io::executor;
@@ -60,7 +61,7 @@ impl PartitionCall for TakeHeartbeat {
             let rights = Some(host.rights_of(self.sender.clone()));
             match host.hosted(key).filter(|it| it.is_active()) {
                 Some(hosted) => host.take_heartbeat(hosted, self.from, heartbeat, rights),
-                None => host.take_resolved(key, self.from, Request::ConsumerHeartbeat(heartbeat)),
+                None => host.take(key, self.from, Request::ConsumerHeartbeat(heartbeat)),
             }
         }
         Box::pin(async { taken })
@@ -79,7 +80,7 @@ impl Coordinators<Groups> {
             (Request::ConsumerHeartbeat(heartbeat), Some(hosted)) => {
                 self.take_heartbeat(hosted, from, heartbeat, None)
             }
-            (request, _) => self.take_resolved(key, from, request),
+            (request, _) => self.take_resolved(key, from, request, Origin::Client),
         }
     }
 
@@ -120,10 +121,11 @@ impl Coordinators<Groups> {
         heartbeat: Box<ConsumerHeartbeat>,
         rights: Option<TopicRights>,
     ) {
+        let origin = |matches| Origin::Member(Subscriber { matches, rights });
         let stale = hosted.begin_refresh(&heartbeat.membership.group);
         if stale.is_none() && hosted.new_pattern(&heartbeat).is_none() {
-            hosted.machine.borrow_mut().set_sender_rights(rights);
-            return self.take_resolved(hosted.key(), from, Request::ConsumerHeartbeat(heartbeat));
+            let request = Request::ConsumerHeartbeat(heartbeat);
+            return self.take_resolved(hosted.key(), from, request, origin(None));
         }
         let this = self.clone();
         executor::spawn_local(async move {
@@ -137,14 +139,13 @@ impl Coordinators<Groups> {
                     refresh.detach();
                 }
             }
-            if let Some(pattern) = hosted.new_pattern(&heartbeat) {
-                let matches = hosted.match_topics(pattern).await;
-                hosted.machine.borrow_mut().set_new_matches(matches.ok());
-            }
+            let matches = match hosted.new_pattern(&heartbeat) {
+                Some(pattern) => hosted.match_topics(pattern).await.ok(),
+                None => None,
+            };
             let request = Request::ConsumerHeartbeat(heartbeat);
             if hosted.is_active() {
-                hosted.machine.borrow_mut().set_sender_rights(rights);
-                this.take_resolved(hosted.key(), from, request);
+                this.take_resolved(hosted.key(), from, request, origin(matches));
             } else {
                 this.kind()
                     .reply(from, request.refuse(GroupError::NotCoordinator));

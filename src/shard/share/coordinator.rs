@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
+use crate::coordinator::machine::input::Effects;
 use crate::coordinator::share::messages::Outcome;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
-use crate::coordinator::{Decision, GroupCoordinator, GroupError, Text};
+use crate::coordinator::{GroupCoordinator, GroupError, Text};
 use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
@@ -15,7 +16,7 @@ impl Shard {
     pub(crate) async fn coordinate_share<T: Send + 'static>(
         &self,
         group: &Text,
-        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
+        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Effects) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
         self.call_share_coordinator(group, true, decide).await
     }
@@ -34,7 +35,7 @@ impl Shard {
         &self,
         group: &Text,
         may_write: bool,
-        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Decision) -> Outcome<T> + Send + 'static,
+        decide: impl FnOnce(&mut GroupCoordinator, &Text, &mut Effects) -> Outcome<T> + Send + 'static,
     ) -> Outcome<T> {
         let key = self.partition_of(group).ok_or(GroupError::NotCoordinator)?;
         let group = group.clone();
@@ -83,8 +84,8 @@ impl Shard {
         key: PartitionKey,
         request: StateRequest,
     ) -> StateResponse {
-        let response = self.coordinate_share(group, move |machine, id, _| {
-            Ok(machine.access_share_state(id, key, request))
+        let response = self.coordinate_share(group, move |machine, id, out| {
+            Ok(machine.access_share_state(id, key, request, out))
         });
         response.await.unwrap_or(StateResponse::Unavailable)
     }

@@ -399,12 +399,16 @@ fn a_pattern_yields_each_member_only_what_it_may_describe() {
         known.version = version;
         scene.machine.set_topics(Arc::new(known));
         let (is_trusted, is_granted) = (member == "trusted", is_granted.clone());
-        scene.machine.set_sender_rights(Some(TopicRights {
+        let rights = Some(TopicRights {
             holder: member.into(),
             may_describe: std::rc::Rc::new(move |topic| {
                 (topic == "open") != is_trusted && is_granted.get()
             }),
-        }));
+        });
+        scene.next_origin = Origin::Member(Subscriber {
+            matches: None,
+            rights,
+        });
         scene.told(ConsumerHeartbeat {
             pattern: Some(".*".into()),
             ..full(member, epoch, &[], owned)

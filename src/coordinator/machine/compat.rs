@@ -1,0 +1,24 @@
+//! The released way into the machine.
+
+use super::GroupCoordinator;
+use super::input::Origin;
+use crate::base::TimestampMs;
+use crate::coordinator::messages::{Decision, Event};
+use crate::coordinator::share::records::Encoded;
+
+/// Share records that [`GroupCoordinator::handle`] could not return. In a broker there are none.
+#[derive(Default)]
+pub(super) struct Unreturned(Vec<Encoded>);
+
+impl GroupCoordinator {
+    /// Decides what an event leads to. The decision's records have to be replayed before the next event.
+    pub fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
+        let effects = self.decide(now, event, Origin::Client);
+        self.unreturned.0.extend(effects.share_records);
+        effects.decision
+    }
+
+    pub(crate) fn take_unreturned(&mut self) -> Vec<Encoded> {
+        std::mem::take(&mut self.unreturned.0)
+    }
+}

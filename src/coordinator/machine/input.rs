@@ -1,0 +1,35 @@
+//! What goes into [`GroupCoordinator::decide`](super::GroupCoordinator::decide), and what comes out.
+
+use crate::coordinator::consumer::TopicRights;
+use crate::coordinator::consumer::records::Matches;
+use crate::coordinator::messages::Decision;
+use crate::coordinator::notices::Rebalance;
+use crate::coordinator::share::records::Encoded;
+
+/// Who has sent a request, and what the host has looked up for it.
+#[derive(Default)]
+pub(crate) enum Origin {
+    /// Also for an event that is no request.
+    #[default]
+    Client,
+    /// The sender of a KIP-848 heartbeat.
+    Member(Subscriber),
+    /// A cluster link, which commits its source's offsets.
+    Link,
+}
+
+#[derive(Default)]
+pub(crate) struct Subscriber {
+    /// The topics of its new pattern. A new pattern without them is refused.
+    pub matches: Option<Matches>,
+    /// `None` allows all topics.
+    pub rights: Option<TopicRights>,
+}
+
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub decision: Decision,
+    /// Already replayed. They are appended behind the decision's records.
+    pub share_records: Vec<Encoded>,
+    pub rebalances: Vec<Rebalance>,
+}
