@@ -55,6 +55,8 @@ pub fn partition_code(error: &PartitionError) -> ResponseError {
 pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
     match error {
         CommitError::Partition(error) => partition_code(error),
+        // Producers of all ages retry after it.
+        CommitError::Busy(_) => ResponseError::KafkaStorageError,
         CommitError::TimedOut => ResponseError::RequestTimedOut,
         CommitError::IsrTooSmall => ResponseError::NotEnoughReplicasAfterAppend,
         CommitError::Moved => ResponseError::NotLeaderOrFollower,
@@ -75,6 +77,7 @@ pub(crate) fn share_code(error: &ShareError) -> ResponseError {
         ) => ResponseError::InvalidRecordState,
         ShareError::Acknowledge(AcknowledgeError::PastEnd) => ResponseError::InvalidRequest,
         ShareError::UnknownGroup => ResponseError::GroupIdNotFound,
+        ShareError::NoMemory => ResponseError::KafkaStorageError,
         ShareError::TimedOut => ResponseError::RequestTimedOut,
     }
 }

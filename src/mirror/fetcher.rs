@@ -21,7 +21,7 @@ use crate::client::{Client, ClientError};
 use crate::cluster::links::Stop;
 use crate::partition::PartitionError;
 use crate::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
-use crate::shard::mirrors::Outcomes;
+use crate::shard::mirrors::PendingAppends;
 use crate::storage::BatchView;
 use crate::storage::log_manager::PartitionKey;
 
@@ -105,7 +105,7 @@ impl Copying {
     }
 
     /// This node's own replica has failed.
-    fn fail_here(&mut self, error: &PartitionError) {
+    fn fail_here(&mut self, error: &dyn std::error::Error) {
         self.cursor = None;
         self.fail(Trouble::passing(format!(
             "the mirror takes nothing at present: {error}"
@@ -124,7 +124,7 @@ struct Fetcher<'a> {
     runner: &'a Runner,
     assignment: Arc<Vec<Assigned>>,
     partitions: BTreeMap<PartitionKey, Copying>,
-    appending: Option<(Vec<PartitionKey>, flume::Receiver<Outcomes<Offset>>)>,
+    appending: Option<(Vec<PartitionKey>, PendingAppends)>,
     retentions: TombstoneRetentions,
     round: u64,
     /// Bytes and offsets of this round.
@@ -336,7 +336,9 @@ impl Fetcher<'_> {
         };
         let mut outcomes = outcomes.recv().unwrap_or_default().into_iter();
         for key in keys {
-            let outcome = outcomes.next().unwrap_or(Err(PartitionError::Stopping));
+            let outcome = outcomes
+                .next()
+                .unwrap_or(Err(PartitionError::Stopping.into()));
             match (self.partitions.get_mut(&key), outcome) {
                 (
                     Some(Copying {

@@ -16,9 +16,9 @@ use std::collections::HashMap;
 
 use crate::base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
-use crate::partition::PartitionError;
 use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
+use crate::partition::{Busy, PartitionError, ProduceError};
 use crate::protocol::batch::BatchHeader;
 use crate::storage::log_manager::PartitionKey;
 
@@ -126,21 +126,23 @@ impl Admission {
         &mut self,
         batch: FirstBatch,
         may_have_failed_over: bool,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ProduceError> {
         let refusal = self.refusal_of(batch);
         let may_be_later = refusal.is_none() && batch.sequence > 0;
         if self.is_full() || (may_be_later && self.overflowed_at.is_some()) {
-            return Err(self.over_budget());
+            self.refused_count += 1;
+            return Err(Busy::ProducerStateFull.into());
         }
         if refusal.is_some_and(|refusal| precedes(refusal.sequence, batch.sequence)) {
             return Err(PartitionError::OutOfOrderSequence {
                 producer_id: batch.producer.id,
                 found: batch.sequence,
                 last: NO_SEQUENCE,
-            });
+            }
+            .into());
         }
         if may_be_later && may_have_failed_over && !flaw!(NoFailoverCheck) {
-            return Err(PartitionError::NotLeader);
+            return Err(PartitionError::NotLeader.into());
         }
         Ok(())
     }
@@ -171,9 +173,9 @@ impl Admission {
         header: &BatchHeader,
         knows: impl FnOnce(ProducerId) -> bool,
         broker_count: usize,
-        error: PartitionError,
+        error: ProduceError,
         now: TimestampMs,
-    ) -> PartitionError {
+    ) -> ProduceError {
         if let Some(first) = FirstBatch::of(key, header, knows) {
             self.refused(first, &error, now);
         }
@@ -186,12 +188,12 @@ impl Admission {
     /// Notes a batch from [`early::EarlyBatches::take`].
     pub fn refused_early(&mut self, batch: FirstBatch, now: TimestampMs) {
         if !flaw!(EarlyBatchesForgotten) {
-            self.refused(batch, &PartitionError::NotHere, now);
+            self.refused(batch, &PartitionError::NotHere.into(), now);
         }
     }
 
     /// Remembers the batch if its producer will send it again.
-    fn refused(&mut self, batch: FirstBatch, error: &PartitionError, now: TimestampMs) {
+    fn refused(&mut self, batch: FirstBatch, error: &ProduceError, now: TimestampMs) {
         let known = self.refusal_of(batch);
         if !is_retriable(error)
             || flaw!(RefusalsForgotten)
@@ -216,18 +218,15 @@ impl Admission {
         let refusal = self.refusals.get(&(batch.key, batch.producer.id))?;
         (refusal.epoch == batch.producer.epoch).then_some(refusal)
     }
-
-    fn over_budget(&mut self) -> PartitionError {
-        self.refused_count += 1;
-        let reason = "no memory for another producer's state; reuse producers, or raise ringmain.producer.state.bytes";
-        PartitionError::Storage(reason.to_owned())
-    }
 }
 
-fn is_retriable(error: &PartitionError) -> bool {
+fn is_retriable(error: &ProduceError) -> bool {
     use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Storage, Unverified};
     matches!(
         error,
-        Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
+        ProduceError::Busy(_)
+            | ProduceError::Partition(
+                Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
+            )
     )
 }

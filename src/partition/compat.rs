@@ -11,3 +11,10 @@ impl ProducerStates {
         self.apply(batch, now);
     }
 }
+
+/// The released error has no variant for these causes. This one has their error code.
+impl From<super::Busy> for super::PartitionError {
+    fn from(cause: super::Busy) -> Self {
+        Self::Storage(cause.to_string())
+    }
+}

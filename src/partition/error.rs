@@ -112,6 +112,34 @@ pub enum PartitionError {
     UnsupportedTimestamp { timestamp: i64, version: i16 },
 }
 
+/// Why a batch has not reached its log.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ProduceError {
+    #[error(transparent)]
+    Partition(#[from] PartitionError),
+    #[error(transparent)]
+    Busy(#[from] Busy),
+}
+
+/// Why a healthy leader has a producer try again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Busy {
+    #[error(
+        "no memory for another producer's state; reuse producers, or raise ringmain.producer.state.bytes"
+    )]
+    ProducerStateFull,
+    #[error("too many batches wait for compression work on this core; try again")]
+    QueueFull,
+    #[error("the topic is a mirror until its promotion ends; try again")]
+    Unpromoted,
+}
+
+impl From<RecordsError> for ProduceError {
+    fn from(error: RecordsError) -> Self {
+        Self::Partition(error.into())
+    }
+}
+
 /// A derived file does not hold what it should. It can be rebuilt from the log: delete it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]

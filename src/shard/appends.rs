@@ -18,7 +18,7 @@ use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::io::executor;
 use crate::io::local::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use crate::io::workers::{self, Lane};
-use crate::partition::{Partition, PartitionError};
+use crate::partition::{Busy, Partition, PartitionError, ProduceError};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::ingest::{Attempt, Effort, Ingested};
 
@@ -31,7 +31,7 @@ const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 /// What a queued batch is charged at least, for its bookkeeping.
 const QUEUED_BATCH_BYTES_MIN: usize = 512;
 
-pub(super) type Appended = Result<AppendedBatch, PartitionError>;
+pub(super) type Appended = Result<AppendedBatch, ProduceError>;
 
 /// Batches that are in their logs, or refused, or will be.
 pub(super) enum Appending {
@@ -118,7 +118,7 @@ impl Shard {
     /// Appends or queues the batches of one call. An error among `items` is that batch's result.
     pub(super) fn append_all(
         &self,
-        items: impl ExactSizeIterator<Item = Result<ProduceItem, PartitionError>>,
+        items: impl ExactSizeIterator<Item = Result<ProduceItem, ProduceError>>,
     ) -> Appending {
         let now = TimestampMs::now();
         let started = (items.len() > 1).then(Instant::now);
@@ -143,7 +143,7 @@ impl Shard {
                         let call = call.get_or_insert_default().clone();
                         queued.push((index, self.enqueue(item, call)?));
                         // Stands unless the queue answers.
-                        Err(PartitionError::Stopping)
+                        Err(PartitionError::Stopping.into())
                     }
                 }
             }));
@@ -165,10 +165,14 @@ impl Shard {
     }
 
     /// Returns `error` for a batch that does not reach its log, and tells [`admission`](crate::partition::admission).
-    pub(super) fn refuse(&self, item: &ProduceItem, error: PartitionError) -> PartitionError {
+    pub(super) fn refuse(
+        &self,
+        item: &ProduceItem,
+        error: impl Into<ProduceError>,
+    ) -> ProduceError {
         match BatchHeader::parse(&item.records) {
             Ok(header) => self.refuse_batch(item.key, &header, error, TimestampMs::now()),
-            Err(_) => error,
+            Err(_) => error.into(),
         }
     }
 
@@ -176,29 +180,28 @@ impl Shard {
         &self,
         key: PartitionKey,
         header: &BatchHeader,
-        error: PartitionError,
+        error: impl Into<ProduceError>,
         now: TimestampMs,
-    ) -> PartitionError {
+    ) -> ProduceError {
         let partition = self.replicas().get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
         let broker_count = self.image().brokers().len();
         let mut admission = self.replicas().admission();
-        admission.refuse(key, header, knows, broker_count, error, now)
+        admission.refuse(key, header, knows, broker_count, error.into(), now)
     }
 
     fn enqueue(
         &self,
         item: ProduceItem,
         call: CallPermits,
-    ) -> Result<OneshotReceiver<Appended>, PartitionError> {
+    ) -> Result<OneshotReceiver<Appended>, ProduceError> {
         let AppendQueues { queues, memory, .. } = self.append_queues();
         let bytes = match item.records.len() {
             bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
             bytes => bytes.max(QUEUED_BATCH_BYTES_MIN),
         };
         let Some(memory) = memory.try_acquire(bytes) else {
-            let reason = "too many batches wait for compression work on this core; try again";
-            return Err(self.refuse(&item, PartitionError::Storage(reason.to_owned())));
+            return Err(self.refuse(&item, Busy::QueueFull));
         };
         let key = item.key;
         let is_drained = self.append_queues().is_busy(key);
@@ -224,7 +227,7 @@ impl Shard {
         &self,
         item: ProduceItem,
         now: TimestampMs,
-    ) -> Result<Outcome, PartitionError> {
+    ) -> Result<Outcome, ProduceError> {
         let partition = self
             .writable(item.key, item.requires_all)
             .map_err(|error| self.refuse(&item, error))?;

@@ -24,6 +24,7 @@ use crate::coordinator::messages::{
 use crate::coordinator::records::LinkedKey;
 use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::io::executor;
+use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{Partition, PartitionError};
@@ -32,6 +33,7 @@ use crate::partition::{Partition, PartitionError};
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) type Outcomes<T> = Vec<Result<T, PartitionError>>;
+pub(crate) type PendingAppends = flume::Receiver<Vec<Result<Offset, MirrorError>>>;
 
 /// Offsets of one group at the source, for partitions of mirrors.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -76,10 +78,7 @@ impl MirrorPort {
     }
 
     /// Does not block. The reply has the log starts, and comes when what the partitions had before is committed.
-    pub fn append(
-        &self,
-        appends: Vec<(PartitionKey, MirrorAppend)>,
-    ) -> flume::Receiver<Outcomes<Offset>> {
+    pub fn append(&self, appends: Vec<(PartitionKey, MirrorAppend)>) -> PendingAppends {
         self.start(AppendMirrored, appends)
     }
 
@@ -400,7 +399,7 @@ struct AppendMirrored;
 impl PartitionCall for AppendMirrored {
     const LANE: Lane = Lane::Client;
     type Item = (PartitionKey, MirrorAppend);
-    type Reply = Result<Offset, PartitionError>;
+    type Reply = Result<Offset, MirrorError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
@@ -412,8 +411,8 @@ impl PartitionCall for AppendMirrored {
             let (mut replies, mut waits) = (Vec::with_capacity(items.len()), Vec::new());
             for (key, append) in items {
                 let (from, bytes) = (append.from, append.batches.len() as u64);
-                let skips = append.missed_until > from;
-                replies.push(shard.resting(key).and_then(|partition| {
+                let partition = shard.resting(key).map_err(MirrorError::from);
+                replies.push(partition.and_then(|partition| {
                     let records = partition.append_mirrored(append, TimestampMs::now())?;
                     shard.metrics().count_append(records, bytes);
                     shard.replicas().count_traffic(key, |traffic| {
@@ -427,7 +426,7 @@ impl PartitionCall for AppendMirrored {
                     ));
                     Ok(log_start)
                 }));
-                if skips && matches!(replies.last(), Some(Err(PartitionError::Storage(_)))) {
+                if let Some(Err(MirrorError::LogStartUnsaved)) = replies.last() {
                     shard.save_log_start(key).await;
                 }
                 executor::yield_if_needed().await;
@@ -445,7 +444,7 @@ impl PartitionCall for AppendMirrored {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 

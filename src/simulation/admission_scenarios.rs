@@ -9,8 +9,9 @@ use super::requests::{Acks, Request, Response};
 use super::script::{Script, assert_caught, plan};
 use super::world::{Cluster, World};
 use crate::base::{NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession};
-use crate::partition::PartitionError;
 use crate::partition::flaws::Flaw;
+use crate::partition::replica::commit::CommitError;
+use crate::partition::{Busy, PartitionError};
 
 const REORDERED: &str = "an idempotent write is repeated, lost or out of order";
 
@@ -44,11 +45,9 @@ fn refuse_the_first_batch_for_lack_of_memory() {
         .update(0, 0, script.clock.timestamp());
     // A tick between the batches makes room.
     let response = pipeline(&script, 1, 500);
-    assert!(
-        matches!(
-            response.map_err(PartitionError::from),
-            Err(PartitionError::Storage(_))
-        ),
+    assert_eq!(
+        response,
+        Err(CommitError::Busy(Busy::ProducerStateFull)),
         "the second batch gets the error of the first"
     );
     assert_eq!(script.trace.count_of("sequence gap"), 1);

@@ -8,8 +8,8 @@ use super::requests::{Acks, Request};
 use super::shard::Replicas;
 use super::world::{World, partition_in};
 use crate::base::limits::PRODUCER_STATE_BYTES;
-use crate::partition::PartitionError;
 use crate::partition::admission::Admission;
+use crate::partition::{PartitionError, ProduceError};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::produce::TopicRef;
 use crate::storage::log_manager::PartitionKey;
@@ -57,8 +57,8 @@ impl Broker {
         &self,
         key: PartitionKey,
         batch: &[u8],
-        error: PartitionError,
-    ) -> PartitionError {
+        error: ProduceError,
+    ) -> ProduceError {
         let replica = self.route(key).await;
         let response = self.admission(key).borrow_mut().refuse(
             key,

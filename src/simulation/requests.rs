@@ -14,7 +14,7 @@ use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::replication::MarkerStamp;
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
-use crate::partition::{PartitionError, Produced};
+use crate::partition::{PartitionError, ProduceError, Produced};
 use crate::protocol::marker::EndMarker;
 use crate::replica_manager::coordinators::markers::confirm_marker;
 use crate::storage::log_manager::PartitionKey;
@@ -128,7 +128,7 @@ impl Broker {
         key: PartitionKey,
         batch: &Batch,
         acks: Acks,
-    ) -> Result<(Replica, Produced), PartitionError> {
+    ) -> Result<(Replica, Produced), ProduceError> {
         let records = batch.encode(self.world.clock.timestamp());
         self.route_batch(key, &records).await?;
         match self.append(key, batch, records.clone(), acks).await {
@@ -143,7 +143,7 @@ impl Broker {
         batch: &Batch,
         records: Bytes,
         acks: Acks,
-    ) -> Result<(Replica, Produced), PartitionError> {
+    ) -> Result<(Replica, Produced), ProduceError> {
         let mut replica = self.leading(key, LeaderEpoch::UNKNOWN).await?;
         let (world, epoch) = (&self.world, replica.leader_epoch());
         let opening = Opening {

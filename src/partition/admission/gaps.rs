@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use super::{REFUSAL_KEPT_MS, is_retriable};
 use crate::base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
 use crate::base::{ProducerSession, TimestampMs};
-use crate::partition::PartitionError;
 use crate::partition::producers::verification::precedes;
+use crate::partition::{PartitionError, ProduceError};
 use crate::protocol::batch::BatchHeader;
 use crate::storage::log_manager::PartitionKey;
 
@@ -20,7 +20,7 @@ pub(super) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
 struct Gap {
     /// The lowest that was refused.
     sequence: i32,
-    error: PartitionError,
+    error: ProduceError,
     at: TimestampMs,
 }
 
@@ -30,15 +30,17 @@ impl SequenceGaps {
         &mut self,
         key: PartitionKey,
         header: &BatchHeader,
-        error: PartitionError,
+        error: ProduceError,
         now: TimestampMs,
-    ) -> PartitionError {
+    ) -> ProduceError {
         let id = (key, header.producer());
         let earlier = self
             .0
             .get(&id)
             .filter(|gap| precedes(gap.sequence, header.base_sequence));
-        if let (PartitionError::OutOfOrderSequence { .. }, Some(gap)) = (&error, earlier) {
+        if let (ProduceError::Partition(PartitionError::OutOfOrderSequence { .. }), Some(gap)) =
+            (&error, earlier)
+        {
             return gap.error.clone();
         }
         if header.has_producer()

@@ -47,7 +47,7 @@ fn with_room() -> Admission {
     admission
 }
 
-fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), PartitionError> {
+fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), ProduceError> {
     let batch = first(id, 0, sequence);
     let checked = admission.check(batch, false);
     match &checked {
@@ -83,14 +83,14 @@ fn a_new_producer_begins_with_its_lowest_refused_batch() {
                 &header(1, 0, sequence),
                 |_| false,
                 1,
-                error.clone(),
+                error.clone().into(),
                 START,
             );
         }
         let is_awaited = !refused.is_empty() && error == NotLeader;
         assert_eq!(admission.awaits_retry(KEY), is_awaited, "{row:?}");
         let checked = admission.check(first(1, epoch, sequence), has_failed_over);
-        assert_eq!(checked, expected, "{row:?}");
+        assert_eq!(checked, expected.map_err(Into::into), "{row:?}");
     }
 }
 
@@ -114,16 +114,22 @@ fn in_a_cluster_the_batch_behind_a_refused_one_gets_its_error() {
             &header(1, 0, 5),
             |_| true,
             brokers,
-            error.clone(),
+            error.clone().into(),
             START,
         );
-        assert_eq!(response, error, "{row:?}");
+        assert_eq!(response, error.into(), "{row:?}");
         assert!(!admission.awaits_retry(KEY), "{row:?}");
         admission.update(1, 1 << 20, now);
         let later = header(1, epoch, sequence);
-        let response =
-            admission.refuse(KEY, &later, |_| true, brokers, out_of_order(sequence), now);
-        assert_eq!(response, expected, "{row:?}");
+        let response = admission.refuse(
+            KEY,
+            &later,
+            |_| true,
+            brokers,
+            out_of_order(sequence).into(),
+            now,
+        );
+        assert_eq!(response, expected.into(), "{row:?}");
     }
 }
 

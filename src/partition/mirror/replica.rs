@@ -24,20 +24,24 @@ pub(crate) const LINK_COORDINATOR_EPOCH: i32 = -1;
 /// The most offsets that one batch can span.
 const FILLER_OFFSETS_MAX: i64 = 1 << 31;
 
+/// Why a mirror has not taken all batches of its source.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MirrorError {
+    #[error(transparent)]
+    Partition(#[from] PartitionError),
+    #[error(
+        "the source has more than {MIRROR_OPEN_TRANSACTIONS_MAX} transactions open in the partition"
+    )]
+    TooManyTransactions,
+    /// Write a checkpoint, then call [`Partition::log_start_saved`].
+    #[error("the records before the skipped offsets are being deleted")]
+    LogStartUnsaved,
+}
+
 impl<D: Disk> Partition<D> {
     /// Whether a link writes here, and no client.
     pub(crate) fn is_mirror(&self) -> bool {
         self.replayed.borrow().was_mirror && self.leader_epoch() < PROMOTED_EPOCH
-    }
-
-    /// Retriable, because producers may point here before the promotion ends.
-    pub(in crate::partition) fn check_not_mirror(&self) -> Result<(), PartitionError> {
-        match self.is_mirror() {
-            true => Err(PartitionError::Storage(
-                "the topic is a mirror until its promotion ends; try again".to_owned(),
-            )),
-            false => Ok(()),
-        }
     }
 
     /// Refuses a batch that has the sequence numbers of `known`, but is no retry of it by its timestamp. Two producers of a
@@ -106,10 +110,10 @@ impl<D: Disk> Partition<D> {
         &self,
         append: MirrorAppend,
         now: TimestampMs,
-    ) -> Result<u64, PartitionError> {
+    ) -> Result<u64, MirrorError> {
         self.check_mirror_leader(false)?;
         if (self.leader_epoch(), self.log_end()) != (append.leader_epoch, append.from) {
-            return Err(PartitionError::NotLeader);
+            return Err(PartitionError::NotLeader.into());
         }
         let source_start = append.source_start;
         let placed = self.place_mirrored(append, now);
@@ -129,19 +133,13 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    fn place_mirrored(
-        &self,
-        append: MirrorAppend,
-        now: TimestampMs,
-    ) -> Result<u64, PartitionError> {
+    fn place_mirrored(&self, append: MirrorAppend, now: TimestampMs) -> Result<u64, MirrorError> {
         let (mut batches, mut records) = (append.batches, 0);
         self.end_skipped(append.missed_until, now)?;
         self.count_cost(batches.len() as u64);
         while let Ok(header) = BatchView::header(&batches) {
             if self.producer_count() > MIRROR_OPEN_TRANSACTIONS_MAX {
-                return Err(PartitionError::Storage(format!(
-                    "the source has more than {MIRROR_OPEN_TRANSACTIONS_MAX} transactions open in the partition"
-                )));
+                return Err(MirrorError::TooManyTransactions);
             }
             let (base, next) = (header.base_offset(), header.last_offset().next());
             records += u64::from(header.records_count().unsigned_abs());
@@ -169,23 +167,21 @@ impl<D: Disk> Partition<D> {
 
     /// Ends the open transactions in the skipped offsets below `until`. Their markers may have been among those, and their
     /// records are about to be deleted.
-    fn end_skipped(&self, until: Offset, now: TimestampMs) -> Result<(), PartitionError> {
+    fn end_skipped(&self, until: Offset, now: TimestampMs) -> Result<(), MirrorError> {
         let end = self.log_end();
         if until <= end {
             return Ok(());
         }
         let open = self.open_transactions();
         if open.len() as i64 <= until.0 - end.0 {
-            return self.abort(&open, LINK_COORDINATOR_EPOCH, now);
+            return Ok(self.abort(&open, LINK_COORDINATOR_EPOCH, now)?);
         }
         // Consumers would take their records for committed, so the marker waits until those are deleted.
         self.follow_start(end.min(self.high_watermark()))?;
         if !self.is_deleted_durably(end) {
-            return Err(PartitionError::Storage(
-                "the records before the skipped offsets are being deleted".to_owned(),
-            ));
+            return Err(MirrorError::LogStartUnsaved);
         }
-        self.abort(&open[..1], GAP_COORDINATOR_EPOCH, now)
+        Ok(self.abort(&open[..1], GAP_COORDINATOR_EPOCH, now)?)
     }
 
     /// Whether no crash and no election from the ISR brings back a record below `end`.
@@ -197,7 +193,6 @@ impl<D: Disk> Partition<D> {
         self.earliest_offset() >= end && (is_saved || self.tier().is_some())
     }
 
-    /// After a refused append: write a checkpoint, then call [`Partition::log_start_saved`].
     pub(crate) fn unsaved_log_start(&self) -> Option<Offset> {
         let saved = self.replication.state.borrow().saved_log_start;
         Some(self.log_start()).filter(|start| *start > saved)

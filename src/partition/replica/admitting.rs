@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use super::{Partition, Produced};
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::Disk;
-use crate::partition::PartitionError;
 use crate::partition::admission::{Admission, FirstBatch};
+use crate::partition::{PartitionError, ProduceError};
 use crate::protocol::ingest::Ingested;
 use crate::protocol::marker::EndMarker;
 
@@ -19,7 +19,7 @@ impl<D: Disk> Partition<D> {
         admission: &RefCell<Admission>,
         make_room: impl FnOnce(),
         now: TimestampMs,
-    ) -> Result<Produced, PartitionError> {
+    ) -> Result<Produced, ProduceError> {
         let header = &ingested.valid.header;
         let Some(first) = FirstBatch::of(self.key(), header, |id| self.knows_producer(id)) else {
             return self.append_ingested(ingested, now);

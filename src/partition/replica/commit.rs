@@ -6,7 +6,7 @@ use super::Partition;
 use super::role::Role;
 use crate::base::{LeaderEpoch, Offset};
 use crate::io::disk::Disk;
-use crate::partition::PartitionError;
+use crate::partition::{Busy, PartitionError, ProduceError};
 use crate::storage::error::LogError;
 
 /// What a request waits for. It holds on whichever core the replica is.
@@ -29,11 +29,13 @@ pub(crate) enum CommitTarget {
     LogStart(Offset),
 }
 
-/// The change may still be committed after any of these.
+/// The change may still be committed after any of these but `Busy`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommitError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
+    #[error(transparent)]
+    Busy(Busy),
     #[error("the in-sync replicas did not acknowledge within the request's timeout")]
     TimedOut,
     #[error(
@@ -45,10 +47,20 @@ pub(crate) enum CommitError {
     Moved,
 }
 
+impl From<ProduceError> for CommitError {
+    fn from(error: ProduceError) -> Self {
+        match error {
+            ProduceError::Partition(error) => Self::Partition(error),
+            ProduceError::Busy(cause) => Self::Busy(cause),
+        }
+    }
+}
+
 impl From<CommitError> for PartitionError {
     fn from(error: CommitError) -> Self {
         match error {
             CommitError::Partition(error) => error,
+            CommitError::Busy(cause) => cause.into(),
             CommitError::TimedOut | CommitError::IsrTooSmall | CommitError::Moved => {
                 Self::NotLeader
             }

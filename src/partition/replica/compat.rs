@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use super::commit::CommitTarget;
+use super::commit::{CommitError, CommitTarget};
 use super::{Partition, Produced};
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::Disk;
@@ -26,7 +26,8 @@ impl<D: Disk> Partition<D> {
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
         let ingested = self.ingest(produce_version, now).run(records)?;
-        self.append_ingested(ingested, now)
+        let appended = self.append_ingested(ingested, now);
+        Ok(appended.map_err(CommitError::from)?)
     }
 
     /// Resolves when records below `end` are committed, and on stable media here whatever `flush.messages` says.

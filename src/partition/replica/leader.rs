@@ -12,6 +12,7 @@ use crate::partition::error::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::partition::producers::{AppendedBatch, Verdict};
 use crate::partition::replication::MarkerStamp;
+use crate::partition::{Busy, ProduceError};
 use crate::protocol::batch::{self, BatchHeader, Compression};
 use crate::protocol::ingest::{Ingest, Ingested};
 use crate::protocol::marker::EndMarker;
@@ -45,9 +46,11 @@ impl<D: Disk> Partition<D> {
         &self,
         ingested: Ingested,
         now: TimestampMs,
-    ) -> Result<Produced, PartitionError> {
+    ) -> Result<Produced, ProduceError> {
         self.check_writable()?;
-        self.check_not_mirror()?;
+        if self.is_mirror() {
+            return Err(Busy::Unpromoted.into());
+        }
         let Ingested {
             records,
             valid,

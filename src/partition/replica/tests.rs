@@ -9,6 +9,7 @@ use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
 use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::io::sim_executor::SimExecutor;
 use crate::partition::mirror::MirrorAppend;
+use crate::partition::mirror::replica::MirrorError;
 use crate::partition::producers::verification::Opening;
 use crate::protocol::batch::{Attributes, BatchHeader, Compression};
 use crate::protocol::builder::BatchBuilder;
@@ -138,7 +139,9 @@ impl World {
                 let ingested = partition
                     .ingest(11, NOW)
                     .run(batch.build(Compression::None).into())?;
-                partition.append_ingested(ingested, NOW)?;
+                partition
+                    .append_ingested(ingested, NOW)
+                    .map_err(commit::CommitError::from)?;
             }
         }
         self.log.borrow_mut().push(entry);
@@ -434,12 +437,12 @@ fn a_mirror_ends_the_transactions_of_a_gap_only_once_their_records_are_deleted()
         };
         // Records above the high watermark cannot be deleted.
         assert_eq!(partition.high_watermark(), Offset::ZERO);
-        assert!(matches!(skip(), Err(PartitionError::Storage(_))));
+        assert_eq!(skip(), Err(MirrorError::LogStartUnsaved));
         assert_eq!(state(), (0..2, 2));
         let flushed = partition.commit_wait(CommitTarget::SyncedRecords(Offset(2)), None);
         partition.wait_for(flushed).await.unwrap();
         // A crash would still bring them back.
-        assert!(matches!(skip(), Err(PartitionError::Storage(_))));
+        assert_eq!(skip(), Err(MirrorError::LogStartUnsaved));
         assert_eq!(state(), (2..2, 2));
         partition.log_start_saved(partition.unsaved_log_start().unwrap());
         assert_eq!(skip(), Ok(0));

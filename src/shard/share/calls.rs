@@ -149,8 +149,7 @@ impl Acquire {
         {
             Some(hosted) => hosted,
             None if !shard.coordinator_budget().has_room(HOSTED_BYTES) => {
-                let reason = "ringmain.coordinator.bytes has no room for another share-partition";
-                return Err(PartitionError::Storage(reason.to_owned()).into());
+                return Err(ShareError::NoMemory);
             }
             None => Hosted::start(shard, (self.group.clone(), key), leader_epoch, None),
         };

@@ -42,6 +42,8 @@ pub(crate) enum ShareError {
     Acknowledge(#[from] AcknowledgeError),
     #[error("There is no share group with this id.")]
     UnknownGroup,
+    #[error("ringmain.coordinator.bytes has no room for another share-partition")]
+    NoMemory,
     #[error(
         "The group's coordinator has not stored the acknowledgement in time. It may still take effect."
     )]
