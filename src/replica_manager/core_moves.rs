@@ -140,6 +140,7 @@ impl MoveStep {
                 Self::Release(key, owner) => {
                     routes.follow_dirs(replicas.log_dirs());
                     routes.release(key, owner);
+                    replicas.0.disk_moves_changed.notify_all();
                     rehost_coordinator(&*core, key);
                 }
             }

@@ -112,6 +112,8 @@ struct Inner<R: Runtime> {
     stores: StoreList<R>,
     /// A log store was added, or a failed one has opened a replica.
     stores_changed: Notify,
+    /// A disk move may have become due on this core.
+    disk_moves_changed: Notify,
     /// For the store on a disk that replaces a failed one.
     store_setup: OnceCell<StoreSetup>,
     failed: RefCell<FailedReplicas>,
@@ -164,6 +166,7 @@ impl<R: Runtime> ReplicaManager<R> {
             dirs,
             stores: StoreList::new(stores),
             stores_changed: Notify::new(),
+            disk_moves_changed: Notify::new(),
             store_setup: OnceCell::new(),
             failed: RefCell::default(),
             rebuild_count: Cell::new(0),

@@ -78,6 +78,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.find_failed_replicas();
         self.open_all(missing, found).await;
         self.assign_roles(new).await;
+        self.0.disk_moves_changed.notify_all();
     }
 
     /// Opens each in the store of its directory. One whose directory has failed stays closed.

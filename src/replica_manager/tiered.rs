@@ -1,70 +1,102 @@
-//! Which replicas of this shard are tiered.
+//! The tiered replicas of this shard. One is looked at when it has changed or its timer is due.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use slab::Slab;
 use tracing::error;
 
 use super::{Replica, ReplicaManager};
 use crate::base::PartitionKey;
+use crate::base::timers::Timers;
 use crate::cluster::TopicImage;
 use crate::config::BrokerConfig;
 use crate::config::tier::is_tiered;
-use crate::io::local::Notify;
 use crate::io::runtime::Runtime;
 use crate::observability::rate_limit::RateLimit;
+use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber, Subscription};
 use crate::partition::tier::{TierHost, Tiering};
 
 const LOGGER: &str = "ringmain::shard::partitions::tiered";
 
-const TICK: Duration = Duration::from_millis(100);
+/// Changes gather for so long, so that not every commit wakes the task.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+const CACHE_TRIM_INTERVAL: Duration = Duration::from_secs(5);
+/// Settings allow intervals that no `Instant` can hold.
+const TIMER_MAX: Duration = Duration::from_secs(3600);
 
 /// A key is added when its replica gets its role, and removed by the first lookup that finds no tiered replica.
 #[derive(Default)]
 pub(super) struct TieredKeys {
-    keys: RefCell<BTreeSet<PartitionKey>>,
-    added: Notify,
+    slots: RefCell<BTreeMap<PartitionKey, Slot>>,
+    subscriptions: RefCell<Slab<(PartitionKey, Option<Subscription>)>>,
+    subscriber: Subscriber,
 }
 
 impl TieredKeys {
+    /// The next round looks at the replica.
     pub fn add(&self, key: PartitionKey) {
-        if self.keys.borrow_mut().insert(key) {
-            self.added.notify_all();
-        }
+        self.subscribe(key).notify();
+    }
+
+    fn subscribe(&self, key: PartitionKey) -> Notifier {
+        let (mut slots, mut all) = (self.slots.borrow_mut(), self.subscriptions.borrow_mut());
+        let slot = *slots.entry(key).or_insert_with(|| all.insert((key, None)));
+        let (subscription, notifier) = self.subscriber.subscribe(slot);
+        all[slot].1 = Some(subscription);
+        notifier
+    }
+
+    fn take_changed(&self) -> BTreeSet<PartitionKey> {
+        let (all, mut keys) = (self.subscriptions.borrow(), BTreeSet::new());
+        (self.subscriber).take_changes(|slot| keys.extend(all.get(slot).map(|it| it.0)));
+        keys
     }
 }
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Some may have left this shard since; [`Self::get_tiered`] tells.
     pub(crate) fn tiered_keys(&self) -> Vec<PartitionKey> {
-        self.0.tiered.keys.borrow().iter().copied().collect()
+        self.0.tiered.slots.borrow().keys().copied().collect()
     }
 
     /// Starts the replicas' work with the object store until the task is dropped.
     pub async fn run_tiering(&self, tiering: &Rc<Tiering<impl TierHost>>) {
+        let (tiered, mut timers) = (&self.0.tiered, Timers::default());
         loop {
-            let keys = self.tiered_keys();
-            if keys.is_empty() && tiering.cache.used_bytes() == 0 {
-                self.0.tiered.added.notified().await;
-                continue;
-            }
+            let mut keys = tiered.take_changed();
+            keys.extend(std::iter::from_fn(|| timers.pop_due(R::instant())));
             for key in keys {
-                if let Some(partition) = self.get_tiered(key) {
-                    tiering.poll(&partition);
+                if let Some(replica) = self.get_tiered(key) {
+                    replica.subscribe(tiered.subscribe(key));
+                    let this = self.clone();
+                    if let Some(wait) = tiering.start_work(&replica, move || this.0.tiered.add(key))
+                    {
+                        timers.set(key, R::instant() + wait.min(TIMER_MAX));
+                    }
                 }
                 R::yield_if_needed().await;
             }
             tiering.cache.trim();
-            R::sleep(TICK).await;
+            R::sleep(ROUND_PAUSE).await;
+            let changed = tiered.subscriber.changed();
+            if tiered.slots.borrow().is_empty() && tiering.cache.used_bytes() == 0 {
+                changed.await;
+            } else {
+                let wait = (timers.next()).map_or(TIMER_MAX, |at| at - R::instant());
+                let _ = R::timeout(wait.min(CACHE_TRIM_INTERVAL), changed).await;
+            }
         }
     }
 
     pub(crate) fn get_tiered(&self, key: PartitionKey) -> Option<Replica<R>> {
         let partition = self.get(key).ok().filter(|it| it.is_tiered());
-        if partition.is_none() {
-            self.0.tiered.keys.borrow_mut().remove(&key);
+        if partition.is_none()
+            && let Some(slot) = self.0.tiered.slots.borrow_mut().remove(&key)
+        {
+            self.0.tiered.subscriptions.borrow_mut().remove(slot);
         }
         partition
     }

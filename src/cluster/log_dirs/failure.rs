@@ -124,6 +124,7 @@ impl LogDirs {
         let former = self.get(dir);
         assert!(former.is_forgotten());
         assert!(former.successor.set(Box::new(new)).is_ok());
+        self.replaced.notify_waiters();
     }
 
     /// Rises when replicas that were unplaced or in a forgotten directory have got one, and are to be opened.

@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::identity::IDENTITY_FILE_NAME;
 use super::placement::shard_of;
@@ -171,6 +172,8 @@ pub(crate) struct LogDirs {
     rebuild_count: AtomicU64,
     has_unplaced: AtomicBool,
     pub moves: DirMoves,
+    /// A directory has taken the place of a forgotten one.
+    pub replaced: Notify,
 }
 
 impl LogDirs {
@@ -199,6 +202,7 @@ impl LogDirs {
             rebuild_count: AtomicU64::new(0),
             has_unplaced: AtomicBool::new(false),
             moves: DirMoves::default(),
+            replaced: Notify::new(),
         }
     }
 
@@ -267,6 +271,7 @@ impl LogDirs {
             (self.write_map)(metadata_dir, known.collect(), &stored)?;
         }
         *lock(&self.replicas) = Arc::new(replicas);
+        self.moves.notify_cores();
         Ok(result)
     }
 

@@ -23,7 +23,7 @@ const BURST: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct DirMoves {
     state: Mutex<State>,
-    added: Notify,
+    changed: Notify,
     throttle: Mutex<Option<TokenBucket>>,
     /// Held while a partition changes its core or its disk. Whoever stops the shards takes it for good.
     pub turn: Arc<tokio::sync::Mutex<()>>,
@@ -95,7 +95,7 @@ impl DirMoves {
         if known.target.replace(target) != Some(target) {
             known.progress = None;
         }
-        self.added.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// For a move whose future folder a startup has found.
@@ -141,11 +141,14 @@ impl DirMoves {
         state.completed.retain(|key, _| key.topic_id != topic);
     }
 
-    /// Resolves when there is a move. Other threads wake it.
-    pub async fn any(&self) {
-        let added = self.added.notified();
-        if lock(&self.state).moves.is_empty() {
-            added.await;
+    /// Resolves when, since this call, a move was requested or may have become due on any core.
+    pub fn changed(&self) -> impl Future<Output = ()> {
+        self.changed.notified()
+    }
+
+    pub fn notify_cores(&self) {
+        if !lock(&self.state).moves.is_empty() {
+            self.changed.notify_waiters();
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::{FutureExt, or};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -16,6 +17,7 @@ use crate::cluster::log_dirs::LogDirs;
 use crate::cluster::log_dirs::failure::is_unconfirmed;
 use crate::observability::logging;
 
+/// The wait for a confirmation is counted in such steps, so a pause of the process does not use it up.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 pub(in crate::node) fn exit_if_fatal(dirs: &LogDirs) {
@@ -36,6 +38,11 @@ pub(in crate::node) async fn watch(
     let mut failed = BTreeMap::<String, Option<Duration>>::new();
     let mut stalled = BTreeSet::new();
     loop {
+        let mut changed = dirs.replaced.notified().boxed();
+        for (_, dir) in dirs.iter() {
+            changed = or(changed, dir.device.changed()).boxed();
+        }
+        let mut is_confirming = false;
         exit_if_fatal(&dirs);
         for (index, dir) in dirs.iter() {
             let (path, id) = (dir.path.display(), &dir.id);
@@ -57,6 +64,7 @@ pub(in crate::node) async fn watch(
                 spawn_blocking(move || drop(held));
                 Some(Duration::ZERO)
             });
+            is_confirming |= waited.is_some();
             // Until the node serves, it leads nothing, and its registration will tell the controller.
             if let Some(time) = waited.filter(|_| state.is_serving()) {
                 let is_waiting = replicas()
@@ -73,6 +81,9 @@ pub(in crate::node) async fn watch(
                 }
             }
         }
-        sleep(INTERVAL).await;
+        match is_confirming {
+            true => sleep(INTERVAL).await,
+            false => changed.await,
+        }
     }
 }

@@ -229,6 +229,8 @@ impl<D: Disk> Partition<D> {
             dropped_below,
         };
         self.with_following(|it| it.restart = Some(restart));
+        // That task subscribes like a consumer.
+        self.notify_consumers();
         Err(FetchError::Stale)
     }
 

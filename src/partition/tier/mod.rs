@@ -101,11 +101,19 @@ impl<H: TierHost> Tiering<H> {
         })
     }
 
-    /// Starts a task for what the replica has to do with the store, if anything. To be called a few times a second.
-    pub fn poll<D: Disk>(self: &Rc<Self>, replica: &Rc<Partition<D>>) {
-        let key = replica.key();
-        if !replica.has_tier_work(H::Runtime::now()) || !self.running.borrow_mut().insert(key) {
-            return;
+    /// Starts a task for what the replica has to do with the store, or returns how long it is until something is due.
+    pub fn start_work<D: Disk>(
+        self: &Rc<Self>,
+        replica: &Rc<Partition<D>>,
+        on_end: impl FnOnce() + 'static,
+    ) -> Option<Duration> {
+        let (key, now) = (replica.key(), H::Runtime::now());
+        let due = replica.tier_work_at(now)?;
+        if due > now {
+            return Some(due - now);
+        }
+        if !self.running.borrow_mut().insert(key) {
+            return None;
         }
         let (this, replica) = (Rc::clone(self), Rc::clone(replica));
         H::Runtime::spawn(async move {
@@ -118,13 +126,15 @@ impl<H: TierHost> Tiering<H> {
                 {
                     warn!(target: LOGGER, dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
                 }
-                if result != Ok(true) || !replica.has_tier_work(now) {
+                if result != Ok(true) || replica.tier_work_at(now).is_none_or(|due| due > now) {
                     break;
                 }
                 H::Runtime::yield_to_ring().await;
             }
             this.running.borrow_mut().remove(&key);
+            on_end();
         }).detach();
+        None
     }
 }
 

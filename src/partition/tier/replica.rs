@@ -207,16 +207,16 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    pub(super) fn has_tier_work(&self, now: Duration) -> bool {
-        let Some((retry_at, awaits_reset)) = self.with_tiered(|it| (it.retry_at, it.awaits_reset))
-        else {
-            return false;
+    /// When the next step is due, unless the replica [notifies](Partition::subscribe) before.
+    pub(super) fn tier_work_at(&self, now: Duration) -> Option<Duration> {
+        let (retry_at, awaits_reset) = self.with_tiered(|it| (it.retry_at, it.awaits_reset))?;
+        let has_follower_work =
+            || awaits_reset || self.restart().is_some() || self.unread_tier().is_some();
+        let due = match self.is_leader() {
+            true => self.leader_work_at(now),
+            false => has_follower_work().then_some(now),
         };
-        let has_work = match self.is_leader() {
-            true => self.has_leader_work(now),
-            false => awaits_reset || self.restart().is_some() || self.unread_tier().is_some(),
-        };
-        has_work && now >= retry_at
+        Some(due?.max(retry_at))
     }
 
     /// One step. True if it has changed something, so that another may be due. Must not be cancelled.

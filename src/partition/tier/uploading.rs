@@ -41,12 +41,12 @@ struct Step<'a, D: Disk, H> {
 }
 
 impl<D: Disk> Partition<D> {
-    pub(super) fn has_leader_work(&self, now: Duration) -> bool {
+    pub(super) fn leader_work_at(&self, now: Duration) -> Option<Duration> {
         let Some(tier) = self.tier() else {
-            return true;
+            return Some(now);
         };
         let (epoch, has_segment) = (self.leader_epoch(), self.uploadable_end(tier).is_some());
-        let has_work = self.with_tiered(|it| {
+        self.with_tiered(|it| {
             if std::mem::replace(&mut it.epoch, epoch) != epoch {
                 (it.check_at, it.sweep_at, it.lagging_since) = (now, now, None);
                 (it.knows_all_commits, it.differing_manifest) = (false, None);
@@ -54,9 +54,11 @@ impl<D: Disk> Partition<D> {
             let is_due = has_segment && !it.config.is_copy_disabled && !it.is_copy_delayed;
             it.lagging_since = is_due.then(|| it.lagging_since.unwrap_or(now));
             let is_outdated = it.manifest.as_ref().is_some_and(|it| it.start < tier.start);
-            is_due || is_outdated || it.needs_manifest || now >= it.check_at.min(it.sweep_at)
-        });
-        has_work == Some(true)
+            match is_due || is_outdated || it.needs_manifest {
+                true => now,
+                false => it.check_at.min(it.sweep_at),
+            }
+        })
     }
 
     /// The end of the next object: that of a closed segment whose transactions are decided.

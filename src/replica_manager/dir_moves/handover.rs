@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_lite::future::{or, zip};
 use tracing::warn;
 
-use super::{Job, POLL_INTERVAL, STEP_BYTES_MAX, Stop};
+use super::{Job, RETRY_PAUSE, STEP_BYTES_MAX, Stop};
 use crate::base::ShardId;
 use crate::cluster::log_dirs::DirIndex;
 use crate::cluster::log_dirs::file::is_in_doubt;
@@ -59,7 +59,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         if self.copy.missing_bytes() > 2 * STEP_BYTES_MAX {
             return Ok(Err(MoveRefusal::CopyBehind));
         }
-        let Ok(segments) = R::timeout(POLL_INTERVAL, partition.keep_segments()).await else {
+        let Ok(segments) = R::timeout(RETRY_PAUSE, partition.keep_segments()).await else {
             return Ok(Err(MoveRefusal::SegmentsInUse));
         };
 

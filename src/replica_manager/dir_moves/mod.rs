@@ -44,8 +44,8 @@ const STEP_BYTES_MAX: u64 = 4 << 20;
 /// The handover begins when no more than this is missing.
 const HANDOVER_BYTES_MAX: u64 = 1 << 20;
 
-/// A cancellation or another throttle is noticed within this.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Before a failed step is repeated. A throttled copy looks for a cancellation or a new rate as often.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Failed handovers are usual under load. They are logged every so many attempts.
 const ATTEMPTS_PER_LOG_LINE: u32 = 20;
@@ -98,7 +98,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
     /// Waits for a move of this shard that `is_due`, given its destination.
     async fn claim(&self, is_due: impl Fn(&Move, Option<DirIndex>) -> bool) -> Claim<'_> {
         loop {
-            across_threads(self.dirs.moves.any()).await;
+            let changed_here = self.shard.replicas().0.disk_moves_changed.notified();
+            let changed = or(changed_here, across_threads(self.dirs.moves.changed()));
             let (homes, version) = (self.dirs.homes(), self.shard.replicas().image().version());
             let claim = self.dirs.moves.claim(|key, it| {
                 self.shard.replicas().routes().owner_of(key) == self.shard.replicas().shard()
@@ -107,8 +108,18 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
             });
             match claim {
                 Some(claim) => return claim,
-                None => R::sleep(POLL_INTERVAL).await,
+                None => changed.await,
             }
+        }
+    }
+
+    /// Leaves what is left of a move to the tasks of the replica's core.
+    fn finish(&self, claim: Claim<'_>, current: Option<DirIndex>) {
+        let (key, replicas) = (claim.key, self.shard.replicas());
+        claim.finish(current);
+        match replicas.routes().owner_of(key) == replicas.shard() {
+            true => replicas.0.disk_moves_changed.notify_all(),
+            false => self.dirs.moves.notify_cores(),
         }
     }
 
@@ -157,7 +168,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
                 }
                 _ => {}
             }
-            claim.finish(current);
+            self.finish(claim, current);
             R::yield_if_needed().await;
         }
     }
@@ -173,12 +184,12 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
             };
             match self.carry_out(&claim, target).await {
                 Ok(()) => {}
-                Err(Stop::Superseded) => R::sleep(POLL_INTERVAL).await,
+                Err(Stop::Superseded) => R::sleep(RETRY_PAUSE).await,
                 Err(Stop::Gone) => claim.give_up(target, None),
                 Err(Stop::Failed(reason)) => self.give_up(&claim, target, reason),
             }
             let current = self.dir_of(claim.key);
-            claim.finish(current);
+            self.finish(claim, current);
         }
     }
 
@@ -295,7 +306,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                     debug!(target: LOGGER, partition, %to, obstacle, "a copied replica cannot take over yet")
                 }
             }
-            R::sleep(POLL_INTERVAL * attempts.min(10)).await;
+            R::sleep(RETRY_PAUSE * attempts.min(10)).await;
         }
     }
 
@@ -320,7 +331,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         loop {
             while !self.step().await? {}
             self.copy.flush().await?;
-            let idle = R::timeout(POLL_INTERVAL, self.partition.keep_segments());
+            let idle = R::timeout(RETRY_PAUSE, self.partition.keep_segments());
             if idle.await.is_ok() && self.copy.missing_bytes() <= STEP_BYTES_MAX {
                 return Ok(());
             }
@@ -367,7 +378,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                 R::yield_if_needed().await;
                 return Ok(());
             }
-            R::sleep(wait.clamp(Duration::from_millis(1), POLL_INTERVAL)).await;
+            R::sleep(wait.clamp(Duration::from_millis(1), RETRY_PAUSE)).await;
             self.check()?;
         }
     }
