@@ -15,7 +15,7 @@ use crate::partition::share::sessions::SessionError as ShareSessionError;
 use crate::partition::share::window::AcknowledgeError;
 use crate::protocol::records::RecordsError;
 use crate::protocol::utf8;
-use crate::shard::share::ShareError;
+use crate::replica_manager::share::ShareError;
 
 /// Text for a response.
 pub fn text(text: &str) -> StrBytes {

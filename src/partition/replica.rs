@@ -150,7 +150,7 @@ impl<S> CountedRead<S> {
     }
 }
 
-pub(super) type SharedFile<D> = <<D as Disk>::File as DiskFile>::Shared;
+pub(crate) type SharedFile<D> = <<D as Disk>::File as DiskFile>::Shared;
 
 /// One partition of this node, on the executor that owns it.
 pub struct Partition<D: Disk> {

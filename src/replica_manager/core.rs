@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use super::ReplicaManager;
 use super::core_moves::MoveStep;
-use crate::base::{PartitionKey, ShardId};
+use crate::base::{NodeId, PartitionKey, ShardId};
 use crate::cluster::MetadataImage;
 use crate::io::ring::across_threads;
 use crate::io::runtime::Runtime;
+use crate::partition::tier::{TierHost, Tiering};
 
 /// How long a core waits for the others to open their replicas, before it tells clients of them.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -17,8 +18,13 @@ const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A shard, or a simulated one.
 pub(crate) trait Core: Sized + 'static {
     type Runtime: Runtime;
+    type TierHost: TierHost;
 
     fn replicas(&self) -> &ReplicaManager<Self::Runtime>;
+    /// `None` on a node without an object store.
+    fn tier(&self) -> Option<&Tiering<Self::TierHost>>;
+    /// Whether its followers here may serve consumers.
+    fn hears_leader(&self, leader: NodeId) -> bool;
     /// The one that requests see.
     fn image(&self) -> Arc<MetadataImage>;
     /// [`ReplicaManager::apply`], and whatever else follows the settings.
@@ -42,10 +48,10 @@ pub(crate) trait Core: Sized + 'static {
     async fn call<T: Send + 'static>(
         &self,
         to: ShardId,
-        call: impl FnOnce(&ReplicaManager<Self::Runtime>) -> T + Send + 'static,
+        call: impl FnOnce(&Rc<Self>) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, reply) = flume::bounded(1);
-        self.send_job(to, move |core| drop(sender.try_send(call(core.replicas()))));
+        self.send_job(to, move |core| drop(sender.try_send(call(core))));
         across_threads(reply.recv_async()).await.ok()
     }
 

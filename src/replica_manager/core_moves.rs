@@ -198,7 +198,7 @@ pub(crate) async fn move_to_core<R: Runtime>(
 /// A core that has yet to hear of a replica would take it for a deleted one.
 pub(super) async fn check_image(core: &impl Core, to: ShardId) -> Result<(), MoveRefusal> {
     let own = core.replicas().image().version();
-    let other = core.call(to, |it| it.image().version()).await;
+    let other = core.call(to, |it| it.replicas().image().version()).await;
     (other >= Some(own) || flaw!(MoveAheadOfImage))
         .then_some(())
         .ok_or(MoveRefusal::TargetBehind)
@@ -209,8 +209,10 @@ pub(super) async fn send_departed(core: &impl Core, departed: Departed, to: Shar
     if &*departed.topic.name == TRANSACTIONS_TOPIC {
         // The coordinator keeps its epoch, so only their numbers tell its new markers from those still on their way.
         let used = core.replicas().0.marker_count.get();
-        core.call(to, move |it| it.0.marker_count.update(|own| own.max(used)))
-            .await;
+        core.call(to, move |it| {
+            it.replicas().0.marker_count.update(|own| own.max(used))
+        })
+        .await;
     }
     core.pass_on_shares(departed.key, to).await;
     ask(core, [(to, MoveStep::Adopt(Box::new(departed)))]).await;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::base::limits::{COMMIT_WAIT_MAX, OFFSETS_LOG_BYTES_MIN};
 use crate::base::{Offset, PartitionKey};
 use crate::cluster::TopicImage;
+use crate::config::share::ShareConfig;
 use crate::config::tier::TierConfig;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::protocol::marker::EndMarker;
@@ -18,6 +19,10 @@ pub(crate) trait Hooks {
 
     fn tier_config(&self, broker: &BrokerConfig, topic: &TopicImage) -> Option<TierConfig> {
         broker.tier_config(&topic.overrides)
+    }
+
+    fn share_config(&self, config: ShareConfig) -> ShareConfig {
+        config
     }
 
     /// For a coordinator's records.

@@ -10,6 +10,7 @@
 //! | `failure`, `space` | disks that stall, fail or fill up |
 //! | [`routes`], [`core_moves`], `dir_moves`, `moving` | moves between cores and between disks |
 //! | [`coordinators`] | the state machines of the internal topics |
+//! | [`reads`], [`share`] | consumers' reads, and share-partitions |
 //!
 //! Deliberately absent: threads, mailboxes and sockets. Log lines keep the logger names that operators know, below
 //! `ringmain::shard`.
@@ -32,12 +33,14 @@ mod offsets_file;
 mod opening;
 mod postponed;
 mod producers;
+pub(crate) mod reads;
 pub(crate) mod removal;
 mod repair;
 mod replication;
 mod roles;
 pub(crate) mod routes;
 mod settings;
+pub(crate) mod share;
 mod space;
 pub(crate) mod startup;
 mod store;

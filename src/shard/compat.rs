@@ -39,6 +39,7 @@ use crate::partition::{
     ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced,
 };
 use crate::protocol::marker::EndMarker;
+use crate::replica_manager::reads::ReadReplicas;
 use crate::security::listener::ListenerSecurity;
 use crate::storage::commit::LoggedEntries;
 use crate::storage::log_manager::StartupReader;

@@ -19,7 +19,6 @@ use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions, Replicas};
 use super::replication::Peers;
-use super::share::Shares;
 use super::tiering::{ShardHost, TierLink};
 use crate::base::ShardId;
 use crate::cluster::MetadataImage;
@@ -32,6 +31,7 @@ use crate::observability::ShardMetrics;
 use crate::observability::request_trace::RequestObserver;
 use crate::partition::tier::Tiering;
 use crate::replica_manager::coordinators::verification::knows_partitions;
+use crate::replica_manager::share::Shares;
 use crate::security::image::SecurityImage;
 use crate::security::node::NodeSecurity;
 
@@ -99,7 +99,7 @@ impl Shard {
             coordinators,
             transactions,
             openings: Openings::default(),
-            shares: Shares::default(),
+            shares: Shares::new(Rc::clone(&budget)),
             append_queues: AppendQueues::new(budgets.queued_batches),
             jobs: Jobs::default(),
             acceptors: Acceptors::default(),
@@ -167,10 +167,6 @@ impl Shard {
 
     pub(crate) fn shares(&self) -> &Shares {
         &self.shares
-    }
-
-    pub(super) fn coordinator_budget(&self) -> &Rc<MemoryBudget> {
-        &self.coordinator_budget
     }
 
     pub(super) fn openings(&self) -> &Openings {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::moves::Departed;
-use crate::base::{LeaderEpoch, Offset, ShardId};
+use crate::base::{LeaderEpoch, ShardId};
 use crate::cluster::MetadataImage;
 use crate::coordinator::Reply;
 use crate::io::disk::{Disk, DiskFile, Extent};
@@ -16,6 +16,7 @@ use crate::partition::state::Isolation;
 #[allow(deprecated)]
 pub use super::compat::{Call, CallReply, ReadCall};
 pub use crate::partition::Cost;
+pub use crate::replica_manager::reads::ReadItem;
 pub use crate::storage::log_manager::PartitionKey;
 
 /// The disk that shards run on.
@@ -45,16 +46,6 @@ pub struct Watcher {
 /// A parked fetch of one shard, unique there for as long as it is parked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct WatchId(pub u64);
-
-#[derive(Debug, Clone, Copy)]
-pub struct ReadItem {
-    pub key: PartitionKey,
-    pub offset: Offset,
-    pub bytes_max: usize,
-    /// The leader epoch that the client claims; -1 claims none.
-    pub leader_epoch: LeaderEpoch,
-    pub isolation: Isolation,
-}
 
 /// One partition of a ListOffsets request.
 #[derive(Debug, Clone, Copy)]

@@ -15,6 +15,7 @@ use crate::io::ring::across_threads;
 use crate::partition::PartitionError;
 use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
+use crate::replica_manager::reads::ReadReplicas;
 
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
 type ReadResult = Result<CountedRead, PartitionError>;
@@ -205,21 +206,6 @@ fn copied_bytes(found: &CountedRead) -> usize {
 }
 
 impl Shard {
-    /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
-    /// or the read has an error to report.
-    pub(super) async fn measure_replica(&self, item: &ReadItem, is_debugging: bool) -> Option<u64> {
-        let partition = self.replicas().get(item.key).ok()?;
-        let offsets = item.offset..partition.visible_end(item.isolation);
-        if let Some(bytes) = partition.log().cached_bytes(offsets) {
-            return Some(bytes).filter(|it| *it <= item.bytes_max as u64);
-        }
-        let reading =
-            Box::pin(self.read_replica(&partition, item, item.bytes_max, false, is_debugging));
-        let found = self.replicas().unless_stalled(item.key, reading).await;
-        let read = found.ok()?.ok()?.read;
-        (!read.has_more).then_some(read.bytes)
-    }
-
     /// Parks a fetch until one of its partitions has changed.
     pub(crate) async fn wait_for_changes(
         &self,

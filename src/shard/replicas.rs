@@ -7,11 +7,14 @@ use std::time::Duration;
 use super::core::Shard;
 use super::messages::Request;
 use super::partitions::Replicas;
-use crate::base::{PartitionKey, ShardId};
+use super::tiering::ShardHost;
+use crate::base::{NodeId, PartitionKey, ShardId};
 use crate::cluster::MetadataImage;
 use crate::io::runtime::RealRuntime;
+use crate::partition::tier::Tiering;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::{MoveStep, move_to_core};
+use crate::replica_manager::share::ShareHost;
 
 impl Shard {
     /// Moves a partition of this shard to another one. Returns for how long its clients waited at most; when
@@ -30,6 +33,15 @@ impl Shard {
 
 impl Core for Shard {
     type Runtime = RealRuntime;
+    type TierHost = ShardHost;
+
+    fn tier(&self) -> Option<&Tiering<ShardHost>> {
+        self.tiering().map(Rc::as_ref)
+    }
+
+    fn hears_leader(&self, leader: NodeId) -> bool {
+        self.hears_leader(leader)
+    }
 
     fn replicas(&self) -> &Replicas {
         self.replicas()
@@ -79,6 +91,6 @@ impl Core for Shard {
     }
 
     async fn pass_on_shares(&self, key: PartitionKey, to: ShardId) {
-        self.pass_on_shares(key, to).await;
+        self.send_shares(key, to).await;
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct TierLink {
 
 type Committed = OneshotSender<Result<(), String>>;
 
-pub(super) struct ShardHost {
+pub(crate) struct ShardHost {
     link: TierLink,
     partitions: Replicas,
     /// Those that come during one request share the next.

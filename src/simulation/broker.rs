@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use super::control::{Control, SESSION_TIMEOUT};
 use super::fetching::Connections;
@@ -30,6 +31,7 @@ use crate::partition::cut_off::Contacts;
 use crate::partition::replication::ReplicaId;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::routes::Routes;
+use crate::replica_manager::share::SharedSessions;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use crate::replica_manager::{ManagerParts, ReplicaManager, Store};
 use crate::storage::backlog::BacklogSetup;
@@ -56,6 +58,9 @@ pub struct Broker {
     pub early_batches: EarlyBatches,
     pub waiting: RefCell<WaitingConsumers>,
     pub tier_serial: Cell<u64>,
+    pub share_sessions: SharedSessions,
+    /// When the locks end that members have got since the share-partition was loaded.
+    pub share_locks: RefCell<BTreeMap<i64, Duration>>,
     pub follower_contacts: RefCell<Contacts>,
     shards: OnceCell<Vec<Rc<Shard>>>,
     /// From the end of the recovery to the shutdown.
@@ -130,6 +135,8 @@ impl Broker {
             early_batches: EarlyBatches::default(),
             waiting: RefCell::default(),
             tier_serial: Cell::new(0),
+            share_sessions: Arc::default(),
+            share_locks: RefCell::default(),
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
             shards: OnceCell::new(),
             is_serving: Cell::new(false),

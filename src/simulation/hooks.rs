@@ -6,6 +6,7 @@ use super::records::decode;
 use super::runtime::running_broker;
 use crate::base::PartitionKey;
 use crate::cluster::TopicImage;
+use crate::config::share::{OffsetReset, ShareConfig};
 use crate::config::tier::TierConfig;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::replica_manager::hooks::{Hooks, ReplicaEvent};
@@ -27,6 +28,16 @@ impl Hooks for SimHooks {
             skips_uploaded: number.is_multiple_of(2),
             ..TierConfig::default()
         })
+    }
+
+    fn share_config(&self, config: ShareConfig) -> ShareConfig {
+        ShareConfig {
+            locks_max: 20,
+            lock_ms: 3_000,
+            deliveries_max: i16::MAX,
+            offset_reset: OffsetReset::Earliest,
+            ..config
+        }
     }
 
     fn commit_timeout(&self) -> Duration {

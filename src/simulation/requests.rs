@@ -13,10 +13,10 @@ use crate::partition::producers::verification::Opening;
 use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::replication::MarkerStamp;
 use crate::partition::state::Isolation;
-use crate::partition::tier::remote_reads::ReadRequest;
 use crate::partition::{PartitionError, ProduceError, Produced};
 use crate::protocol::marker::EndMarker;
 use crate::replica_manager::coordinators::markers::confirm_marker;
+use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use crate::storage::log_manager::PartitionKey;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -223,27 +223,15 @@ impl Broker {
         let is_local = from >= replica.log_start();
         let is_damaged = || is_local && self.world.has_damaged_segment(self.node, replica.key());
         let was_damaged = is_damaged();
-        let (epoch, isolation) = (replica.leader_epoch(), Isolation::Committed);
-        let read_local = async |from| match replica.is_leader() {
-            true => {
-                replica
-                    .read_on_leader(from, epoch, isolation, 2_000, true)
-                    .await
-            }
-            false => {
-                replica
-                    .read_on_follower(from, epoch, isolation, 2_000, true, false)
-                    .await
-            }
-        };
-        let request = ReadRequest {
+        let item = ReadItem {
+            key: replica.key(),
             offset: from,
-            isolation,
             bytes_max: 2_000,
-            at_least_one: true,
+            leader_epoch: replica.leader_epoch(),
+            isolation: Isolation::Committed,
         };
-        let read = replica
-            .read_with(self.tiering(replica.key()), request, read_local)
+        let read = (self.owner(item.key))
+            .read_replica(replica, &item, item.bytes_max, true, false)
             .await;
         let is_remote = (replica.earliest_offset()..replica.log_start()).contains(&from);
         assert!(

@@ -9,8 +9,9 @@ use super::coordinators::Coordinators;
 use super::network::Message;
 use super::runtime::{SimRuntime, SimTask, running_broker};
 use super::tiering::SimHost;
-use crate::base::{PartitionKey, ShardId};
+use crate::base::{NodeId, PartitionKey, ShardId};
 use crate::cluster::MetadataImage;
+use crate::coordinator::MemoryBudget;
 use crate::io::runtime::Runtime;
 use crate::observability::ShardMetrics;
 use crate::partition::tier::Tiering;
@@ -19,6 +20,7 @@ use crate::replica_manager::compaction::DiskShare;
 use crate::replica_manager::coordinators::markers::send_markers;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::MoveStep;
+use crate::replica_manager::share::{ShareHost, Shares};
 
 const TICK_MS: u64 = 200;
 
@@ -28,6 +30,7 @@ type Job = Box<dyn FnOnce(&Rc<Shard>)>;
 pub struct Shard {
     pub replicas: Replicas,
     pub coordinators: Coordinators,
+    pub shares: Shares,
     pub tiering: Option<Rc<Tiering<SimHost>>>,
     pub metrics: Arc<ShardMetrics>,
     /// The most that a message waits.
@@ -40,7 +43,10 @@ pub struct Shard {
 impl Shard {
     pub fn new(broker: &Rc<Broker>, replicas: Replicas, metrics: Arc<ShardMetrics>) -> Rc<Self> {
         let (mailbox, jobs) = flume::unbounded::<Job>();
+        let shares = Shares::new(MemoryBudget::new(1 << 20));
+        (shares.sessions).get_or_init(|| Arc::clone(&broker.share_sessions));
         let shard = Rc::new(Self {
+            shares,
             coordinators: Coordinators::new(&replicas, &metrics),
             tiering: (broker.world.plan.is_tiered).then(|| SimHost::tiering(broker, &replicas)),
             metrics,
@@ -152,6 +158,16 @@ impl Shard {
 
 impl Core for Shard {
     type Runtime = SimRuntime;
+    type TierHost = SimHost;
+
+    fn tier(&self) -> Option<&Tiering<SimHost>> {
+        self.tiering.as_deref()
+    }
+
+    /// What a follower serves must be right even if it is cut off.
+    fn hears_leader(&self, _: NodeId) -> bool {
+        true
+    }
 
     fn replicas(&self) -> &Replicas {
         &self.replicas
@@ -191,6 +207,7 @@ impl Core for Shard {
     /// There are no worker threads.
     async fn validations_ended(&self, _: PartitionKey) {}
 
-    /// Share-partitions belong to the simulated node, not to a core.
-    async fn pass_on_shares(&self, _: PartitionKey, _: ShardId) {}
+    async fn pass_on_shares(&self, key: PartitionKey, to: ShardId) {
+        self.send_shares(key, to).await;
+    }
 }

@@ -1,32 +1,38 @@
-//! A share-partition whose leaders and coordinators fail, by script and at random. The leases, the stored state and the
-//! elections are real; the records are only offsets.
+//! The members of a share group, while its leaders and coordinators fail and move, by script and at random.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use futures_lite::future::or;
+use bytes::Bytes;
 
-use super::broker::Broker;
+use super::broker::{Broker, Replica};
 use super::clients::Load;
 use super::coordinators::{Call, Reply};
 use super::faults::Injector;
 use super::plan::{Cleanup, Plan};
+use super::records::Content;
+use super::runtime::running_broker;
 use super::script::plan;
 use super::seeds::run_seeds;
+use super::shard::Shard;
 use super::world::{Cluster, Stop, World, partition_in};
-use crate::base::{NodeId, Offset};
-use crate::config::share::ShareConfig;
-use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
-use crate::partition::share::lease::Leased;
-use crate::partition::share::window::{Demand, Holder, Span};
-use crate::protocol::share::{AcknowledgeType, Acknowledgement};
+use crate::base::{NodeId, Offset, PartitionKey};
+use crate::coordinator::Text;
+use crate::coordinator::share::state::{StateRequest, StateResponse};
+use crate::partition::PartitionError;
+use crate::partition::consumers::subscriptions::Subscriber;
+use crate::partition::share::sessions::SessionEnd;
+use crate::partition::share::window::{Demand, Holder};
+use crate::protocol::share::AcknowledgeType::{Accept, Release};
+use crate::protocol::share::Acknowledgement;
 use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use crate::replica_manager::share::members::{Acknowledge, Acquire};
+use crate::replica_manager::share::{Appended, ShareHost, Shares};
 
 const TOPIC: &str = "t1";
-const LOG_END: Offset = Offset(1 << 40);
-const LOCKS_MAX: i64 = 20;
+const GROUP: &str = "share";
 const SEEDS: u64 = 10;
 const FAULTS_MS: u64 = 10_000;
 
@@ -34,158 +40,125 @@ const FAULTS_MS: u64 = 10_000;
 #[derive(Default)]
 struct Seen {
     accepted: RefCell<BTreeSet<i64>>,
-    confirmed: RefCell<BTreeSet<i64>>,
+    /// With the time.
+    confirmed: RefCell<BTreeMap<i64, Duration>>,
     is_over: Cell<bool>,
 }
 
-impl Broker {
-    async fn access_share_state(&self, request: StateRequest) -> Option<StateResponse> {
-        let (world, image) = (&self.world, self.image());
-        let coordinator = partition_in(&image, world.key_of(OFFSETS_TOPIC))?.leader;
-        world.broker(coordinator)?;
-        let call = Call::ShareState(world.key_of(TOPIC), request);
-        match world
-            .call_coordinator((self.node, coordinator), call, true)
-            .await?
-        {
-            Reply::ShareState(response) => Some(response),
-            _ => None,
-        }
+impl ShareHost for Shard {
+    const DEAD_LETTER_BYTES_MAX: usize = 0;
+
+    fn shares(&self) -> &Shares {
+        &self.shares
     }
 
-    /// Loads the state, and delivers until it is fenced. It does not look at its leadership again, like a leader whose
-    /// metadata is late.
-    async fn lead_share_partition(&self, seen: &Seen) -> Option<()> {
-        let world = &self.world;
-        let fence = Fence {
-            leader_epoch: self
-                .replica(world.key_of(TOPIC))
-                .filter(|it| it.is_leader())?
-                .leader_epoch(),
-            broker_epoch: self.own_id()?.broker_epoch.0,
-            load: world.ledger.next_number(),
-        };
-        let StateResponse::Loaded(stored) = self
-            .access_share_state(StateRequest { fence, write: None })
-            .await?
-        else {
-            return None;
-        };
-        world.trace.count(self.node, "share-partition loaded");
-        let leased = Leased::new(fence, &stored, Offset::ZERO, LOG_END, world.clock.now());
-        let (leased, held) = (RefCell::new(leased), RefCell::default());
-        let member = |id| self.serve_share_member(Holder(id), &leased, &held, seen);
-        or(member(0), member(1)).await;
-        None
+    fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
+        let replica = self.replicas.get(key)?;
+        running_broker().update_cut_off(&replica);
+        replica.check_writable().map(|()| replica)
     }
 
-    /// Each member's acknowledgements have a write of their own, so writes overlap. `held` are the offsets that
-    /// members have from this leader.
-    async fn serve_share_member(
+    async fn access_state(
         &self,
-        holder: Holder,
-        leased: &RefCell<Leased>,
-        held: &RefCell<BTreeSet<i64>>,
-        seen: &Seen,
-    ) {
-        let world = &self.world;
-        let config = ShareConfig {
-            locks_max: LOCKS_MAX,
-            deliveries_max: i16::MAX,
-            ..ShareConfig::with(&[])
+        _: &Text,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> StateResponse {
+        let broker = running_broker();
+        let (world, node) = (&broker.world, broker.node);
+        let reply = async {
+            let to = partition_in(&broker.image(), world.key_of(OFFSETS_TOPIC))?.leader;
+            world.broker(to)?;
+            let call = Call::ShareState(key, request);
+            world.call_coordinator((node, to), call, true).await
         };
-        let mut unconfirmed = Vec::new();
-        while !seen.is_over.get() {
-            let offsets =
-                seen.acquire(&mut leased.borrow_mut(), holder, world.clock.now(), &config);
-            for &offset in &offsets {
-                assert!(held.borrow_mut().insert(offset), "{offset} has two holders");
-            }
-            self.process.sleep(1 + world.below(60)).await;
-            let now = world.clock.now();
-            for offset in offsets {
-                let kind = world.pick(&[
-                    AcknowledgeType::Accept,
-                    AcknowledgeType::Accept,
-                    AcknowledgeType::Release,
-                ]);
-                let range = Acknowledgement {
-                    first: Offset(offset),
-                    last: Offset(offset),
-                    kind,
-                };
-                let mut leased = leased.borrow_mut();
-                leased
-                    .window
-                    .acknowledge(holder, &[range], now, &config)
-                    .unwrap();
-                held.borrow_mut().remove(&offset);
-                let serial = leased.request_write();
-                if kind == AcknowledgeType::Accept {
-                    seen.accepted.borrow_mut().insert(offset);
-                    unconfirmed.push((serial, offset));
-                }
-            }
-            let due = leased.borrow_mut().begin_write(now);
-            if let Some((write, request)) = due {
-                match self.access_share_state(request).await {
-                    Some(StateResponse::Written) => leased.borrow_mut().end_write(write),
-                    Some(StateResponse::Fenced) => return,
-                    _ => {}
-                }
-            }
-            let confirmed =
-                unconfirmed.extract_if(.., |(serial, _)| leased.borrow().is_committed(*serial));
-            seen.confirmed
-                .borrow_mut()
-                .extend(confirmed.map(|(_, offset)| offset));
+        let Some(Reply::ShareState(response)) = reply.await else {
+            return StateResponse::Unavailable;
+        };
+        if let StateResponse::Loaded(_) = response {
+            world.trace.count(node, "share-partition loaded");
+            broker.share_locks.take();
         }
+        response
+    }
+
+    async fn send_dead_letters(&self, _: NodeId, _: PartitionKey, _: Bytes) -> Option<Appended> {
+        unreachable!("the group has no dead-letter topic")
+    }
+}
+
+impl Broker {
+    /// One fetch of a member, and its acknowledgement.
+    async fn serve_share_member(&self, holder: Holder, seen: &Seen) -> Option<()> {
+        let (world, key) = (&self.world, self.world.key_of(TOPIC));
+        self.route(key).await.filter(|it| it.is_leader())?;
+        let (asked_at, owner) = (world.clock.now(), self.owner(key));
+        let acquire = Acquire {
+            group: GROUP.into(),
+            demand: Demand {
+                has_records: false,
+                holder,
+                records_max: 4,
+                is_exact: world.percent(50),
+            },
+            bytes_min: None,
+            bytes_max: 2_000,
+            reserved_bytes: usize::MAX,
+            is_held_up: false,
+            asked_at,
+            session_grown_at: Duration::ZERO,
+            session_end: SessionEnd::default(),
+        };
+        let subscriber = Subscriber::default();
+        let (_subscription, notifier) = subscriber.subscribe(0);
+        let mut replies = acquire.run(Rc::clone(owner), vec![(key, notifier)]).await;
+        let acquired = replies.pop()?.ok()?;
+        if acquired.is_watched {
+            // Without a timeout, so that a lost wakeup stops the member.
+            subscriber.set_fetching(true);
+            subscriber.changed().await;
+            return None;
+        }
+        let lock_time = Duration::from_millis(owner.share_config(&GROUP.into()).lock_ms as u64);
+        let mut ranges = Vec::new();
+        for offset in acquired.ranges.iter().flat_map(|it| it.first.0..=it.last.0) {
+            let confirmed_at = seen.confirmed.borrow().get(&offset).copied();
+            assert!(
+                confirmed_at.is_none_or(|at| at >= asked_at),
+                "{offset} is delivered after its confirmation"
+            );
+            let former = (self.share_locks.borrow_mut()).insert(offset, asked_at + lock_time);
+            assert!(
+                former <= Some(world.clock.now()),
+                "{offset} has two holders"
+            );
+            ranges.push(Acknowledgement {
+                first: Offset(offset),
+                last: Offset(offset),
+                kind: world.pick(&[Accept, Accept, Release]),
+            });
+        }
+        ranges.first()?;
+        self.process.sleep(1 + world.below(200)).await;
+        self.route(key).await?;
+        for range in &ranges {
+            self.share_locks.borrow_mut().remove(&range.first.0);
+        }
+        let accepted = ranges.iter().filter(|it| it.kind == Accept);
+        let accepted: Vec<_> = accepted.map(|it| it.first.0).collect();
+        seen.accepted.borrow_mut().extend(&accepted);
+        let (acknowledge, successor) = (Acknowledge(GROUP.into(), holder), self.owner(key));
+        let mut replies = acknowledge.apply(&**successor, vec![(key, ranges)]).await;
+        replies.pop()?.ok()?;
+        if !Rc::ptr_eq(owner, successor) {
+            world.trace.count(self.node, "locks moved to another core");
+        }
+        (seen.confirmed.borrow_mut()).extend(accepted.iter().map(|it| (*it, world.clock.now())));
+        Some(())
     }
 }
 
 impl Seen {
-    /// Checks the start offset and what is delivered.
-    fn acquire(
-        &self,
-        leased: &mut Leased,
-        holder: Holder,
-        now: Duration,
-        config: &ShareConfig,
-    ) -> Vec<i64> {
-        let passed = 0..leased.window.start().0;
-        assert_eq!(
-            self.accepted.borrow().range(passed.clone()).count(),
-            passed.count(),
-            "a record was skipped"
-        );
-        let next = leased.window.next_offset(config);
-        let Some(from) = next.filter(|_| leased.may_deliver(now, now)) else {
-            return Vec::new();
-        };
-        let batch = Span {
-            offsets: from..from.plus(10),
-            is_deliverable: true,
-        };
-        let demand = Demand {
-            has_records: false,
-            holder,
-            records_max: 4,
-            is_exact: true,
-        };
-        let ranges = leased.window.acquire(from, &[batch], demand, now, config);
-        let offsets: Vec<i64> = ranges
-            .iter()
-            .flat_map(|it| it.first.0..=it.last.0)
-            .collect();
-        for offset in &offsets {
-            assert!(
-                !self.confirmed.borrow().contains(offset),
-                "{offset} is delivered after its confirmation"
-            );
-        }
-        offsets
-    }
-
     /// Has every broker, also after a restart, serve the share-partition when it leads.
     fn start(world: &Rc<World>) -> Rc<Self> {
         let this = Rc::new(Self::default());
@@ -197,13 +170,15 @@ impl Seen {
                     if started.iter().any(|it| it.as_ptr() == Rc::as_ptr(&broker)) {
                         continue;
                     }
-                    let seen = Rc::clone(&seen);
-                    broker.spawn(async move |broker| {
-                        while !seen.is_over.get() {
-                            broker.lead_share_partition(&seen).await;
-                            broker.process.sleep(100).await;
-                        }
-                    });
+                    for holder in [Holder(0), Holder(1)] {
+                        let seen = Rc::clone(&seen);
+                        broker.spawn(async move |broker| {
+                            while !seen.is_over.get() {
+                                broker.serve_share_member(holder, &seen).await;
+                                broker.process.sleep(50).await;
+                            }
+                        });
+                    }
                     started.push(Rc::downgrade(&broker));
                 }
                 own.clients.sleep(100).await;
@@ -212,14 +187,21 @@ impl Seen {
         this
     }
 
-    /// Runs until the window has passed all records that were accepted so far, and so all before them.
+    /// Runs until a record is confirmed that has yet to be committed, and none before it is skipped.
     fn progress(&self, world: &World) {
-        let wanted = self.accepted.borrow().last().map_or(0, |it| it + LOCKS_MAX);
+        let key = world.key_of(TOPIC);
+        let end = world.history(key).committed_end();
         world.run_until("acknowledgements are confirmed", || {
-            self.confirmed
-                .borrow()
-                .last()
-                .is_some_and(|it| *it > wanted)
+            self.confirmed.borrow().range(end.0..).next().is_some()
+        });
+        world.run_until("no record is skipped", || {
+            let (history, accepted) = (world.history(key), self.accepted.borrow());
+            let mut records = history.committed.iter().map(|(record, _)| record);
+            records.all(|it| {
+                accepted.contains(&it.offset.0)
+                    || matches!(it.content, Content::Marker(_))
+                    || !(history.log_start..end).contains(&it.offset)
+            })
         });
     }
 }
@@ -232,7 +214,7 @@ fn fail_over(seed: u64) {
     plan.topics[0].name = TOPIC.to_owned();
     plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
     let cluster = Cluster::start(plan);
-    let seen = Seen::start(&cluster);
+    let (_load, seen) = (Load::start(&cluster), Seen::start(&cluster));
     let progress = || seen.progress(&cluster);
     for _ in 0..4 {
         progress();
@@ -263,15 +245,19 @@ fn run(seed: u64) -> Cluster {
         allows_unclean_election: false,
         ..Plan::random(seed)
     };
+    // A record that compaction has removed would count as skipped.
+    if plan.topics[0].cleanup == Cleanup::Compact {
+        plan.topics[0].cleanup = Cleanup::Never;
+    }
     if !plan.has_coordinators() {
         plan.add_coordinators(|| [3, 1, 2].map(NodeId).into());
     }
     let cluster = Cluster::start(plan);
     let (load, seen) = (Load::start(&cluster), Seen::start(&cluster));
     Injector::run(&cluster, FAULTS_MS);
-    load.finish();
     seen.progress(&cluster);
     seen.is_over.set(true);
+    load.finish();
     cluster.check_convergence();
     cluster
 }

@@ -18,7 +18,7 @@ use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::share::sessions::Session;
 use crate::partition::share::window::Demand;
 use crate::protocol::share::{FetchLimits, Status};
-use crate::shard::share::calls::Acquire;
+use crate::replica_manager::share::members::Acquire;
 
 /// Members ask for 50 MiB and take a few hundred records. Reserving all of that would leave other fetches little.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

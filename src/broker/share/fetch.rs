@@ -29,11 +29,11 @@ use crate::protocol::share::{
     CLOSES_SESSION, FetchLimits, OPENS_SESSION, PartitionResponse, ShareRequest, ShareResponse,
     Status, acknowledgements,
 };
+use crate::replica_manager::share::members::Acknowledge;
+use crate::replica_manager::share::{ShareError, ShareHost};
 use crate::security::acl::Operation::Read;
 use crate::security::acl::ResourceType::{Group, Topic};
 use crate::shard::messages::PartitionKey;
-use crate::shard::share::ShareError;
-use crate::shard::share::calls::Acknowledge;
 
 /// How long a fetch waits at least for records that exist, while their state is being loaded or confirmed.
 pub(super) const PENDING_WAIT: Duration = Duration::from_secs(1);
@@ -244,7 +244,8 @@ fn begin(
     };
     let sessions_max = shard.share_config(&group).sessions_max;
     let session = shard
-        .share_sessions()
+        .shares()
+        .sessions()
         .handle(&session, sessions_max, monotonic_now());
     let session = session.map_err(|error| (share_session_code(error), error.to_string()))?;
     Ok((group, session))

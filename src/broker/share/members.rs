@@ -17,6 +17,7 @@ use crate::coordinator::consumer::Partitions;
 use crate::coordinator::share::messages::{Heartbeat, JOINS, LEAVES};
 use crate::coordinator::share::records::Member;
 use crate::coordinator::{GroupError, Text};
+use crate::replica_manager::share::ShareHost;
 
 pub(in crate::broker) async fn heartbeat(
     call: Call<'_>,

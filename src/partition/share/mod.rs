@@ -14,7 +14,7 @@
 //!
 //! **Invariant:** the start offset passes only finished or deleted records, and a full window never blocks redelivery.
 //!
-//! Deliberately absent: clocks and I/O, which are in `shard::share`.
+//! Deliberately absent: clocks and I/O, which are in `replica_manager::share`.
 
 pub(crate) mod batches;
 pub(crate) mod dead_letters;

@@ -143,8 +143,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     /// The shard, if it has its store in the target. On a disk that has just replaced another, that takes a while.
     async fn ready_owner(&self, owner: Option<ShardId>) -> Option<ShardId> {
         let (owner, target) = (owner?, self.target);
-        let has_store = self.mover.shard.call(owner, move |replicas| {
-            (replicas.stores().iter()).any(|it| it.dir == target && !it.has_failed())
+        let has_store = self.mover.shard.call(owner, move |core| {
+            (core.replicas().stores().iter()).any(|it| it.dir == target && !it.has_failed())
         });
         has_store.await?.then_some(owner)
     }

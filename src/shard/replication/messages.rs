@@ -10,9 +10,9 @@ use crate::coordinator::transaction::TransactionError;
 use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
+use crate::replica_manager::share::Appended;
 use crate::shard::messages::PartitionKey;
 use crate::shard::mirrors::{LinkedOffsets, LinkedOutcome};
-use crate::shard::share::Appended;
 
 /// A frame without batches that is larger ends its connection.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;

@@ -59,7 +59,7 @@ pub(crate) struct ClusterLink {
     pub deleted_topics: Arc<BTreeSet<TopicId>>,
     pub log_dirs: Arc<LogDirs>,
     pub tier: Option<super::tiering::TierLink>,
-    pub share_sessions: super::share::SharedSessions,
+    pub share_sessions: crate::replica_manager::share::SharedSessions,
 }
 
 /// One shard's relations to other brokers.

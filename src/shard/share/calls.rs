@@ -1,85 +1,16 @@
 //! What members ask of the cores that lead their partitions.
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use bytes::Bytes;
-
-use super::ShareError;
-use super::hosting::{HOSTED_BYTES, Hosted, isolation};
-use super::reads::Wanted;
-use crate::base::Offset;
-use crate::base::time::monotonic_now;
-use crate::config::share::ShareConfig;
 use crate::coordinator::Text;
-use crate::io::executor;
 use crate::partition::PartitionError;
 use crate::partition::consumers::subscriptions::Notifier;
-use crate::partition::share::sessions::SessionEnd;
-use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspect};
-use crate::protocol::share::{Acknowledgement, AcquiredRange};
+use crate::protocol::share::Acknowledgement;
+use crate::replica_manager::share::members::{Acknowledge, Acquire, Acquired, Release};
+use crate::replica_manager::share::{ShareError, ShareHost};
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
-
-/// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
-const READS_MAX: usize = 8;
-
-/// How long a fetch waits for the lease of the partition whose turn it is, beyond the time of a write. A slow member's
-/// acknowledgements renew only the lease of its last partition, which would get every turn.
-const TURN_PATIENCE: Duration = Duration::from_millis(250);
-
-/// Locks records of the partitions, in their order and within one budget.
-#[derive(Clone)]
-pub(crate) struct Acquire {
-    pub group: Text,
-    pub demand: Demand,
-    /// If set, nothing is locked: the call only finds out whether so many bytes are available.
-    pub bytes_min: Option<usize>,
-    /// The response's first batch may exceed it.
-    pub bytes_max: usize,
-    /// The memory that the response has. Not even a first batch may exceed it.
-    pub reserved_bytes: usize,
-    /// A partition keeps its turn, so the later ones are not asked.
-    pub is_held_up: bool,
-    /// When the request arrived, or was last woken by new records.
-    pub asked_at: Duration,
-    /// The group may have been reset just before.
-    pub session_grown_at: Duration,
-    pub session_end: SessionEnd,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Acquired {
-    pub records: Vec<Bytes>,
-    pub ranges: Vec<AcquiredRange>,
-    /// What counts towards [`Acquire::bytes_min`].
-    pub measured_bytes: usize,
-    /// There may be records as soon as the coordinator or the object store has answered.
-    pub is_pending: bool,
-    /// The size of a first batch that exceeds [`Acquire::reserved_bytes`].
-    pub needed_bytes: usize,
-    /// It has records, and only waits for its lease or for memory.
-    pub keeps_turn: bool,
-    /// How long its lease is expected to take, if it waits for that.
-    pub lease_wait: Duration,
-    /// It gave no records, and will notify the member.
-    pub is_watched: bool,
-    /// It has nothing more, and need not be asked again until it notifies the member.
-    pub is_quiet: bool,
-    /// Its next records are [suspects](is_suspect). Either they end the response, or they wait for one that is empty.
-    pub has_suspects: bool,
-}
-
-impl Acquired {
-    pub fn bytes(&self) -> usize {
-        self.records.iter().map(Bytes::len).sum()
-    }
-
-    pub fn count(&self) -> i64 {
-        self.ranges.iter().map(AcquiredRange::count).sum()
-    }
-}
 
 impl PartitionCall for Acquire {
     const LANE: Lane = Lane::Read;
@@ -90,239 +21,12 @@ impl PartitionCall for Acquire {
         item.0
     }
 
-    fn start(mut self, shard: &Rc<Shard>, keys: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let shard = Rc::clone(shard);
-        Box::pin(async move {
-            let config = shard.share_config(&self.group);
-            let mut replies = Vec::with_capacity(keys.len());
-            for (key, notifier) in keys {
-                let reply = match self.is_satisfied() || self.is_held_up {
-                    true => Ok(Acquired::default()),
-                    false => self.acquire(&shard, key, notifier, &config).await,
-                };
-                reply.iter().for_each(|it| self.deduct(it));
-                replies.push(reply);
-                executor::yield_if_needed().await;
-            }
-            replies
-        })
+    fn start(self, shard: &Rc<Shard>, keys: Vec<Self::Item>) -> Replies<Self::Reply> {
+        Box::pin(self.run(Rc::clone(shard), keys))
     }
 
     fn stopping() -> Self::Reply {
         Err(PartitionError::Stopping.into())
-    }
-}
-
-impl Acquire {
-    pub fn is_satisfied(&self) -> bool {
-        self.demand.records_max <= 0
-            || self.bytes_min == Some(0)
-            || self.session_end.has_come()
-            || (self.bytes_max == 0 && self.demand.has_records)
-    }
-
-    pub fn deduct(&mut self, acquired: &Acquired) {
-        self.demand.records_max -= acquired.count();
-        if acquired.has_suspects && !acquired.ranges.is_empty() {
-            self.demand.records_max = 0;
-        }
-        self.bytes_max = self.bytes_max.saturating_sub(acquired.bytes());
-        self.bytes_min = self
-            .bytes_min
-            .map(|it| it.saturating_sub(acquired.measured_bytes));
-        self.demand.has_records |= !acquired.records.is_empty();
-        self.is_held_up |= !self.demand.has_records && acquired.keeps_turn;
-    }
-
-    async fn acquire(
-        &self,
-        shard: &Rc<Shard>,
-        key: PartitionKey,
-        notifier: Notifier,
-        config: &ShareConfig,
-    ) -> Result<Acquired, ShareError> {
-        let leader_epoch = shard.writable(key, false)?.leader_epoch();
-        let hosted = match shard
-            .shares()
-            .get(&self.group, key)
-            .filter(|it| it.leader_epoch == leader_epoch)
-        {
-            Some(hosted) => hosted,
-            None if !shard.coordinator_budget().has_room(HOSTED_BYTES) => {
-                return Err(ShareError::NoMemory);
-            }
-            None => Hosted::start(shard, (self.group.clone(), key), leader_epoch, None),
-        };
-        hosted.used_at.set(monotonic_now());
-        let mut acquired = Acquired::default();
-        let outcome = self
-            .acquire_from(shard, &hosted, &notifier, config, &mut acquired)
-            .await;
-        acquired.is_quiet = outcome.is_ok()
-            && !acquired.is_pending
-            && !acquired.is_watched
-            && hosted.with(shard, |_| ()).is_some()
-            && !hosted.has_records(shard);
-        if acquired.is_quiet {
-            hosted.watch(shard);
-            hosted.waiting.add(notifier);
-            acquired.is_watched = acquired.ranges.is_empty();
-            return Ok(acquired);
-        }
-        // Whatever has failed since, records that are locked must be delivered.
-        if !acquired.ranges.is_empty() || acquired.is_watched {
-            hosted.wake_next(shard);
-            return Ok(acquired);
-        }
-        outcome?;
-        // A watched partition counts as empty, and would lose its turn to be first in a response.
-        if acquired.has_suspects {
-            return Ok(acquired);
-        }
-        match hosted.end.borrow().clone() {
-            // It was reset, and the next call loads it again.
-            Some(ShareError::Acknowledge(_)) => {
-                notifier.notify();
-            }
-            Some(error) => return Err(error),
-            None => hosted.waiting.add(notifier),
-        }
-        acquired.is_watched = true;
-        Ok(acquired)
-    }
-
-    async fn acquire_from(
-        &self,
-        shard: &Shard,
-        hosted: &Hosted,
-        notifier: &Notifier,
-        config: &ShareConfig,
-        acquired: &mut Acquired,
-    ) -> Result<(), ShareError> {
-        let _reading = hosted.reading.acquire(1).await;
-        // Before the log's end is looked at, so that no commit is missed.
-        hosted.watch(shard);
-        let mut demand = self.demand;
-        // Without memory the window does not grow. Its records are still redelivered.
-        let full;
-        let config = match shard.coordinator_budget().has_room(1) {
-            true => config,
-            false => {
-                demand.is_exact = true;
-                full = ShareConfig {
-                    locks_max: 1,
-                    ..config.clone()
-                };
-                &full
-            }
-        };
-        // Behind the batches that records were acquired from. The response's batches must ascend.
-        let mut sent_end: Option<Offset> = None;
-        for _ in 0..READS_MAX {
-            let replica = hosted.replica(shard)?;
-            hosted.expire(shard, &replica, config);
-            let next = hosted.with(shard, |it| {
-                let next = it.window.next_offset(config);
-                let may_follow = |next: &Offset| {
-                    sent_end.is_none_or(|end| end <= *next && it.window.delivery_count(*next) == 0)
-                };
-                let next = next.filter(may_follow);
-                it.is_current(self.session_grown_at, self.asked_at)
-                    .then_some(next)
-            });
-            let Some(next) = next.flatten() else {
-                acquired.is_pending = true;
-                return Ok(());
-            };
-            let Some(from) = next else {
-                return Ok(());
-            };
-            hosted.reads.advance(from, config);
-            if from >= replica.visible_end(isolation(config)) {
-                return Ok(());
-            }
-            let starts_with_suspect = || {
-                let count = hosted.with(shard, |it| it.window.delivery_count(from));
-                count.is_some_and(|it| is_suspect(it, config))
-            };
-            if demand.has_records && starts_with_suspect() {
-                acquired.has_suspects = true;
-                return Ok(());
-            }
-            if let Some(enough) = self.bytes_min {
-                // The queue would wake it for the records that are there, so it waits for commits.
-                replica.subscribe(notifier.clone());
-                acquired.is_watched = true;
-                acquired.measured_bytes =
-                    Box::pin(hosted.measure(shard, from, isolation(config), enough)).await;
-                return Ok(());
-            }
-            if hosted.with(shard, |it| it.may_deliver(self.asked_at, monotonic_now())) != Some(true)
-            {
-                acquired.lease_wait = hosted.write_time.get().min(config.write_timeout);
-                acquired.keeps_turn =
-                    monotonic_now() < self.asked_at + acquired.lease_wait + TURN_PATIENCE;
-                acquired.is_pending = true;
-                return Ok(());
-            }
-            let wanted = Wanted {
-                records: demand.records_max.min(config.locks_max) as usize,
-                bytes_max: self.bytes_max.saturating_sub(acquired.bytes()),
-                at_least_one: !demand.has_records,
-            };
-            // Reads are boxed, so that an idle member's call is small.
-            let found = match Box::pin(hosted.find_batches(shard, from, wanted, config)).await {
-                Err(PartitionError::OffsetOutOfRange { .. })
-                    if from < replica.earliest_offset() =>
-                {
-                    continue;
-                }
-                found => found?,
-            };
-            let spans = found
-                .batches
-                .within(from, wanted.bytes_max, wanted.at_least_one);
-            hosted.replica(shard)?;
-            if spans.is_empty() || self.session_end.has_come() {
-                acquired.is_pending = found.has_more;
-                return Ok(());
-            }
-            let first_bytes = found.batches.first_bytes(from);
-            if first_bytes > self.reserved_bytes {
-                (acquired.needed_bytes, acquired.keeps_turn) = (first_bytes, true);
-                return Ok(());
-            }
-            let ranges = hosted.with(shard, |it| {
-                let start = it.window.start();
-                let ranges = it
-                    .window
-                    .acquire(from, spans, demand, monotonic_now(), config);
-                if it.window.start() != start {
-                    it.request_write();
-                }
-                ranges
-            });
-            let ranges = ranges.unwrap_or_default();
-            let Some(&last) = ranges.last() else {
-                continue;
-            };
-            sent_end = spans.last().map(|it| it.offsets.end);
-            acquired.records.extend(found.batches.select(&ranges));
-            acquired.ranges.extend(ranges);
-            acquired.has_suspects = is_suspect(last.delivery_count - 1, config);
-            demand.has_records = true;
-            demand.records_max = self.demand.records_max - acquired.count();
-            // The window may have limited a redelivery on purpose.
-            if demand.records_max <= 0
-                || last.delivery_count > 1
-                || acquired.bytes() >= self.bytes_max
-            {
-                return Ok(());
-            }
-        }
-        notifier.clone().notify();
-        acquired.is_pending = true;
-        Ok(())
     }
 }
 
@@ -340,19 +44,11 @@ impl PartitionCall for PassOn {
     }
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<()> {
-        let hosted = keys
-            .iter()
-            .filter_map(|it| shard.shares().get(&self.0, *it));
-        hosted.for_each(|it| it.wake_next(shard));
-        replies_now(keys.iter().map(drop))
+        replies_now(keys.iter().map(|it| shard.wake_next_member(&self.0, *it)))
     }
 
     fn stopping() {}
 }
-
-/// Applies acknowledgements at once, and replies when they are committed.
-#[derive(Clone)]
-pub(crate) struct Acknowledge(pub Text, pub Holder);
 
 impl PartitionCall for Acknowledge {
     const LANE: Lane = Lane::Client;
@@ -364,67 +60,13 @@ impl PartitionCall for Acknowledge {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let (config, now) = (shard.share_config(&self.0), monotonic_now());
-        let apply = |(key, ranges): Self::Item| -> Result<_, ShareError> {
-            let replica = shard.writable(key, false)?;
-            let hosted = shard.shares().get(&self.0, key);
-            let hosted = hosted.filter(|it| it.leader_epoch == replica.leader_epoch());
-            let hosted = hosted.ok_or(AcknowledgeError::NotAcquired)?;
-            hosted.used_at.set(now);
-            hosted.expire(shard, &replica, &config);
-            let serial = hosted.with(shard, |it| {
-                let applied = it.window.acknowledge(self.1, &ranges, now, &config);
-                applied.map(|()| it.request_write())
-            });
-            hosted.wake_next(shard);
-            Ok((hosted, serial.ok_or(AcknowledgeError::NotAcquired)??))
-        };
-        let applied: Vec<_> = items.into_iter().map(apply).collect();
-        let deadline = now + config.write_timeout;
-        Box::pin(async move {
-            let mut replies = Vec::with_capacity(applied.len());
-            for applied in applied {
-                replies.push(match applied {
-                    Ok((hosted, serial)) => {
-                        let left = deadline.saturating_sub(monotonic_now());
-                        let committed = executor::timeout(left, hosted.wait_committed(serial));
-                        committed.await.unwrap_or(Err(ShareError::TimedOut))
-                    }
-                    Err(error) => Err(error),
-                });
-            }
-            replies
-        })
+        Box::pin(self.apply(&**shard, items))
     }
 
     fn stopping() -> Self::Reply {
         Err(PartitionError::Stopping.into())
     }
 }
-
-impl Hosted {
-    pub async fn wait_committed(&self, serial: u64) -> Result<(), ShareError> {
-        loop {
-            let committed = self.committed.notified();
-            if self
-                .state
-                .borrow()
-                .as_ref()
-                .is_some_and(|it| it.is_committed(serial))
-            {
-                return Ok(());
-            }
-            if let Some(error) = self.end.borrow().clone() {
-                return Err(error);
-            }
-            committed.await;
-        }
-    }
-}
-
-/// Releases the locks of a session that has ended. It shares the lane of [`Acknowledge`], so it cannot overtake one.
-#[derive(Clone)]
-pub(crate) struct Release(pub Text, pub Holder);
 
 impl PartitionCall for Release {
     const LANE: Lane = Lane::Client;
@@ -436,17 +78,7 @@ impl PartitionCall for Release {
     }
 
     fn start(self, shard: &Rc<Shard>, keys: Vec<PartitionKey>) -> Replies<()> {
-        let config = shard.share_config(&self.0);
-        replies_now(keys.into_iter().map(|key| {
-            if let Some(hosted) = shard.shares().get(&self.0, key) {
-                hosted.with(shard, |it| {
-                    it.window
-                        .release_all(self.1, &config)
-                        .then(|| it.request_write())
-                });
-                hosted.wake_next(shard);
-            }
-        }))
+        replies_now(keys.iter().map(|it| self.apply(&**shard, *it)))
     }
 
     fn stopping() {}

@@ -1,115 +1,83 @@
-//! The share-partitions that this shard leads: `partition::share` with a clock, the log and the coordinators.
-//!
-//! Reading order: [`calls`] (what members ask), `hosting` (one share-partition's task), `reads`, `coordinator` (the way
-//! to its stored state), `dead_letters`, [`sessions`].
-//!
-//! A share-partition is loaded by its first fetch in a leader epoch, and follows its partition to another core.
+//! The shard as the host of `replica_manager::share`: [`calls`] from other cores, the way to the `coordinator` and to
+//! dead-letter topics, and [`sessions`].
 
 pub(crate) mod calls;
 mod coordinator;
-mod dead_letters;
-mod hosting;
-mod reads;
 pub(crate) mod sessions;
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::HashMap;
-use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use bytes::Bytes;
 
-use super::calls::{Lane, Pending};
+use super::commits::{Produce, deadline_after};
 use super::core::Shard;
-use super::messages::PartitionKey;
-use crate::base::ShardId;
-use crate::cluster::ControlHandle;
-use crate::config::share::ShareConfig;
+use super::messages::{PartitionKey, ProduceItem};
+use super::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
+use crate::base::NodeId;
 use crate::coordinator::Text;
+use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::partition::PartitionError;
-use crate::partition::share::sessions::Sessions;
-use crate::partition::share::window::AcknowledgeError;
-use hosting::Hosted;
+use crate::partition::replica::commit::CommitError;
+use crate::replica_manager::Replica;
+use crate::replica_manager::share::{Appended, ShareHost, Shares};
 
-pub(super) use dead_letters::Appended;
+const APPEND_TIMEOUT_MS: i32 = 5_000;
 
-/// All shards of a node have the same.
-pub(crate) type SharedSessions = Arc<Mutex<Sessions>>;
+impl ShareHost for Shard {
+    const DEAD_LETTER_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 1024;
 
-#[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum ShareError {
-    #[error(transparent)]
-    Partition(#[from] PartitionError),
-    #[error(transparent)]
-    Acknowledge(#[from] AcknowledgeError),
-    #[error("There is no share group with this id.")]
-    UnknownGroup,
-    #[error("ringmain.coordinator.bytes has no room for another share-partition")]
-    NoMemory,
-    #[error(
-        "The group's coordinator has not stored the acknowledgement in time. It may still take effect."
-    )]
-    TimedOut,
-}
+    fn shares(&self) -> &Shares {
+        self.shares()
+    }
 
-/// `None` stands for all groups without configs of their own.
-type ConfigsByGroup = HashMap<Option<Text>, Rc<ShareConfig>>;
+    fn leading(&self, key: PartitionKey) -> Result<Replica<Self::Runtime>, PartitionError> {
+        self.writable(key, false)
+    }
 
-#[derive(Default)]
-pub(crate) struct Shares {
-    hosted: RefCell<HashMap<(Text, PartitionKey), Rc<Hosted>>>,
-    /// For one version of the image.
-    configs: RefCell<(i64, ConfigsByGroup)>,
-    kept_budget: reads::KeptBudget,
-    pub(super) sessions: OnceCell<SharedSessions>,
-    /// For creating dead-letter topics.
-    pub control: OnceCell<ControlHandle>,
-}
+    async fn access_state(
+        &self,
+        group: &Text,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> StateResponse {
+        self.strong().access_share_state(group, key, request).await
+    }
 
-impl Shares {
-    fn get(&self, group: &Text, key: PartitionKey) -> Option<Rc<Hosted>> {
-        self.hosted.borrow().get(&(group.clone(), key)).cloned()
+    async fn send_dead_letters(
+        &self,
+        leader: NodeId,
+        key: PartitionKey,
+        batch: Bytes,
+    ) -> Option<Appended> {
+        if leader == self.replicas().config().node_id {
+            return Some(self.append_dead_letters(key, &batch).await);
+        }
+        let request = PeerRequest::DeadLetters(key, batch.into());
+        match self.strong().request_peer(leader, request).await? {
+            PeerResponse::DeadLetters(appended) => Some(appended),
+            _ => None,
+        }
     }
 }
 
 impl Shard {
-    pub(crate) fn share_config(&self, group: &Text) -> Rc<ShareConfig> {
-        let (image, mut cache) = (self.image(), self.shares().configs.borrow_mut());
-        if cache.0 != image.version() {
-            *cache = (image.version(), HashMap::new());
+    /// On the node that leads the dead-letter topic's partition.
+    pub(super) async fn append_dead_letters(&self, key: PartitionKey, batch: &[u8]) -> Appended {
+        let call = Produce {
+            transactional_id: None,
+            deadline: deadline_after(APPEND_TIMEOUT_MS),
+            refused: Vec::new(),
+        };
+        let item = ProduceItem {
+            key,
+            records: batch.into(),
+            produce_version: 13,
+            requires_all: true,
+        };
+        match self.call_one(call, item).await.result {
+            Ok(_) => Appended::Committed,
+            Err(CommitError::Partition(
+                error @ (PartitionError::Records(_) | PartitionError::LargerThanSegment { .. }),
+            )) => Appended::Refused(error.to_string()),
+            Err(error) => Appended::Retry(error.to_string()),
         }
-        let overrides = image.group_overrides(group);
-        let key = (!overrides.is_empty()).then(|| group.clone());
-        let read = || {
-            let mut config = ShareConfig::new(&self.replicas().config().settings, overrides);
-            config
-                .dead_letters
-                .take_if(|_| image.feature_level("share.version") < 2);
-            Rc::new(config)
-        };
-        Rc::clone(cache.1.entry(key).or_insert_with(read))
-    }
-
-    /// Sends a departing partition's share-partitions ahead of it, with their locks.
-    pub(super) async fn pass_on_shares(&self, key: PartitionKey, to: ShardId) {
-        let leaving: Vec<_> = {
-            let mut hosted = self.shares().hosted.borrow_mut();
-            hosted
-                .extract_if(|id, _| id.1 == key)
-                .map(|(_, it)| it)
-                .collect()
-        };
-        let states: Vec<_> = leaving.iter().filter_map(|it| it.depart(self)).collect();
-        if states.is_empty() {
-            return;
-        }
-        let adopt = move |shard: &Rc<Shard>| -> Pending<()> {
-            for (group, leader_epoch, leased) in states {
-                Hosted::start(shard, (group, key), leader_epoch, Some(leased));
-            }
-            Box::pin(std::future::ready(()))
-        };
-        self.callee(to, Lane::Replication)
-            .await
-            .call(adopt, || ())
-            .await;
     }
 }

@@ -1,14 +1,12 @@
 //! Ties the node's share sessions to the connections that opened them.
 
 use std::rc::{Rc, Weak};
-use std::sync::MutexGuard;
 
-use super::calls::Release;
-use crate::base::sync::lock;
 use crate::coordinator::Text;
 use crate::io::executor;
 use crate::net::usage::ConnectionUsage;
-use crate::partition::share::sessions::{Session, Sessions};
+use crate::partition::share::sessions::Session;
+use crate::replica_manager::share::members::Release;
 use crate::shard::core::Shard;
 
 /// Is dropped with its connection, and ends its sessions then.
@@ -18,16 +16,11 @@ struct Connection {
 }
 
 impl Shard {
-    /// Must not be held across a wait.
-    pub(crate) fn share_sessions(&self) -> MutexGuard<'_, Sessions> {
-        lock(self.shares().sessions.get_or_init(Default::default))
-    }
-
     /// The id of a connection that opens a share session.
     pub(crate) fn share_connection(&self, usage: &ConnectionUsage) -> u64 {
         let new = || {
             Box::new(Connection {
-                id: self.share_sessions().next_id(),
+                id: self.shares().sessions().next_id(),
                 shard: self.weak(),
             }) as _
         };
@@ -50,7 +43,7 @@ impl Drop for Connection {
         let Some(shard) = self.shard.upgrade() else {
             return;
         };
-        let ended = shard.share_sessions().disconnect(self.id);
+        let ended = shard.shares().sessions().disconnect(self.id);
         // As a job, because the executor itself may be ending. Its locks end with it then.
         let _ = shard.run_on(shard.id(), move |shard| {
             let shard = Rc::clone(shard);

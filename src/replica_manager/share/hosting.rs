@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 
-use super::ShareError;
 use super::reads::Reads;
-use crate::base::time::monotonic_now;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use super::{ShareError, ShareHost};
+use crate::base::{LeaderEpoch, Offset, PartitionKey};
 use crate::config::share::{OffsetReset, ShareConfig};
 use crate::coordinator::Text;
 use crate::coordinator::memory::Charge;
 use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
-use crate::io::executor;
+use crate::io::disk::Disk;
 use crate::io::local::{Notify, Semaphore};
+use crate::io::runtime::{Runtime, Task};
 use crate::observability::share::{Counts, GroupCounters};
 use crate::partition::consumers::subscriptions::{Subscriber, Subscription, Subscriptions};
 use crate::partition::share::lease::Leased;
@@ -24,8 +24,7 @@ use crate::partition::share::window::AcknowledgeError;
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{Partition, PartitionError};
-use crate::shard::core::Shard;
-use crate::shard::messages::{PartitionKey, ShardDisk};
+use crate::replica_manager::Replica;
 
 /// What a share-partition and its task are charged to the coordinators' budget, beside their runs.
 pub(super) const HOSTED_BYTES: usize = 4 << 10;
@@ -35,8 +34,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const TICK: Duration = Duration::from_secs(1);
 /// One that no member waits for is unloaded so long after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-
-pub(super) type Replica = Rc<Partition<ShardDisk>>;
 
 pub(super) struct Hosted {
     pub group: Text,
@@ -74,31 +71,31 @@ pub(super) fn isolation(config: &ShareConfig) -> Isolation {
 }
 
 /// `None` while a new leader is not sure of its high watermark.
-fn known_end(replica: &Replica, isolation: Isolation) -> Option<Offset> {
+fn known_end(replica: &Partition<impl Disk>, isolation: Isolation) -> Option<Offset> {
     replica.confirmed_high_watermark()?;
     Some(replica.visible_end(isolation))
 }
 
 /// Resolves when the shard has all metadata changes that any node has confirmed. That needs the quorum.
-async fn await_current_image(shard: &Shard) {
+async fn await_current_image<C: ShareHost>(shard: &C) {
     if shard.replicas().config().cluster().is_clustered()
         && let Some(control) = shard.shares().control.get()
     {
         while Box::pin(control.await_current_image()).await.is_err() {
-            executor::sleep(RETRY_PAUSE).await;
+            C::Runtime::sleep(RETRY_PAUSE).await;
         }
     }
 }
 
 impl Hosted {
     /// `state` is that of another core; without one it is loaded.
-    pub fn start(
-        shard: &Rc<Shard>,
+    pub fn start<C: ShareHost>(
+        shard: &Rc<C>,
         (group, key): (Text, PartitionKey),
         leader_epoch: LeaderEpoch,
         state: Option<Leased>,
     ) -> Rc<Self> {
-        let mut charge = Charge::new(shard.coordinator_budget());
+        let mut charge = Charge::new(&shard.shares().budget);
         charge.set(HOSTED_BYTES);
         let this = Rc::new(Self {
             group: group.clone(),
@@ -109,7 +106,7 @@ impl Hosted {
             has_departed: Cell::new(false),
             reading: Semaphore::new(1),
             reads: Reads::default(),
-            used_at: Cell::new(monotonic_now()),
+            used_at: Cell::new(C::Runtime::now()),
             write_time: Cell::default(),
             waiting: Subscriptions::default(),
             committed: Notify::new(),
@@ -117,20 +114,26 @@ impl Hosted {
             subscriber: Subscriber::default(),
             subscription: RefCell::default(),
             charge: RefCell::new(charge),
-            counters: shard.metrics().node().shares().counters_of(&group),
+            counters: shard
+                .replicas()
+                .0
+                .metrics
+                .node()
+                .shares()
+                .counters_of(&group),
         });
         shard
             .shares()
             .hosted
             .borrow_mut()
             .insert((group, key), Rc::clone(&this));
-        executor::spawn_local(Rc::clone(&this).run(Rc::clone(shard))).detach();
+        C::Runtime::spawn(Rc::clone(&this).run(Rc::clone(shard))).detach();
         this
     }
 
     /// The partition, as long as this core leads it in this share-partition's epoch.
-    pub fn replica(&self, shard: &Shard) -> Result<Replica, PartitionError> {
-        let replica = shard.writable(self.key, false)?;
+    pub fn replica<C: ShareHost>(&self, shard: &C) -> Result<Replica<C::Runtime>, PartitionError> {
+        let replica = shard.leading(self.key)?;
         let is_current = replica.leader_epoch() == self.leader_epoch && !self.has_departed.get();
         is_current
             .then_some(replica)
@@ -138,7 +141,11 @@ impl Hosted {
     }
 
     /// Works on the loaded state, and starts what that has made due. `None` before the load and after the end.
-    pub fn with<T>(&self, shard: &Shard, work: impl FnOnce(&mut Leased) -> T) -> Option<T> {
+    pub fn with<C: ShareHost, T>(
+        &self,
+        shard: &C,
+        work: impl FnOnce(&mut Leased) -> T,
+    ) -> Option<T> {
         if self.has_departed.get() || self.end.borrow().is_some() {
             return None;
         }
@@ -151,7 +158,7 @@ impl Hosted {
             .set(HOSTED_BYTES + leased.window.bytes());
         drop(state);
         if counts != Counts::default() {
-            shard.metrics().count_share_records(&counts);
+            shard.replicas().0.metrics.count_share_records(&counts);
             self.counters.add(&counts);
         }
         if has_unsent {
@@ -161,11 +168,16 @@ impl Hosted {
     }
 
     /// Releases expired locks and passes deleted records.
-    pub fn expire(&self, shard: &Shard, replica: &Replica, config: &ShareConfig) {
+    pub fn expire<C: ShareHost>(
+        &self,
+        shard: &C,
+        replica: &Replica<C::Runtime>,
+        config: &ShareConfig,
+    ) {
         self.with(shard, |it| {
             if it
                 .window
-                .expire(monotonic_now(), replica.earliest_offset(), config)
+                .expire(C::Runtime::now(), replica.earliest_offset(), config)
             {
                 it.request_write();
             }
@@ -173,7 +185,7 @@ impl Hosted {
     }
 
     /// Has the next commit to the partition wake a member.
-    pub fn watch(&self, shard: &Shard) {
+    pub fn watch<C: ShareHost>(&self, shard: &C) {
         if self.subscription.borrow().is_none()
             && let Ok(replica) = shard.replicas().get(self.key)
         {
@@ -184,7 +196,7 @@ impl Hosted {
     }
 
     /// Wakes one member if there are records for it. That one wakes the next when it has acquired, or leaves.
-    pub fn wake_next(&self, shard: &Shard) {
+    pub fn wake_next<C: ShareHost>(&self, shard: &C) {
         if !self.waiting.is_empty() {
             self.watch(shard);
             if self.has_records(shard) {
@@ -193,7 +205,7 @@ impl Hosted {
         }
     }
 
-    pub fn has_records(&self, shard: &Shard) -> bool {
+    pub fn has_records<C: ShareHost>(&self, shard: &C) -> bool {
         let config = shard.share_config(&self.group);
         let next = self
             .state
@@ -205,7 +217,7 @@ impl Hosted {
             .is_some_and(|(next, it)| next < it.visible_end(isolation(&config)))
     }
 
-    pub fn depart(&self, shard: &Shard) -> Option<(Text, LeaderEpoch, Leased)> {
+    pub fn depart<C: ShareHost>(&self, shard: &C) -> Option<(Text, LeaderEpoch, Leased)> {
         let state = self.with(shard, |it| it.hand_over());
         self.has_departed.set(true);
         self.write_requested.notify_all();
@@ -213,23 +225,23 @@ impl Hosted {
         Some((self.group.clone(), self.leader_epoch, state?))
     }
 
-    async fn run(self: Rc<Self>, shard: Rc<Shard>) {
+    async fn run<C: ShareHost>(self: Rc<Self>, shard: Rc<C>) {
         let store = async {
-            if let Err(error) = self.load(&shard).await {
+            if let Err(error) = self.load(&*shard).await {
                 return error;
             }
             self.waiting.notify_all();
             self.subscriber.interrupt();
-            or(self.keep_stored(&shard), self.keep_archiving(&shard)).await
+            or(self.keep_stored(&*shard), self.keep_archiving(&*shard)).await
         };
-        let error = or(store, self.keep_up(&shard)).await;
+        let error = or(store, self.keep_up(&*shard)).await;
         let is_refusal = self.state.borrow().is_none();
         *self.end.borrow_mut() = Some(error);
         self.committed.notify_all();
         self.waiting.notify_all();
         if is_refusal {
             // The members that were woken find the reason here, and do not load it again at once.
-            executor::sleep(RETRY_PAUSE).await;
+            C::Runtime::sleep(RETRY_PAUSE).await;
         }
         let (id, mut hosted) = (
             (self.group.clone(), self.key),
@@ -240,7 +252,7 @@ impl Hosted {
         }
     }
 
-    async fn load(&self, shard: &Rc<Shard>) -> Result<(), ShareError> {
+    async fn load<C: ShareHost>(&self, shard: &C) -> Result<(), ShareError> {
         if self.state.borrow().is_some() {
             return Ok(());
         }
@@ -248,7 +260,7 @@ impl Hosted {
         let next_fence = || Fence {
             leader_epoch: self.leader_epoch,
             broker_epoch: shard.replicas().own_id().map_or(0, |it| it.broker_epoch.0),
-            load: shard.share_sessions().next_id(),
+            load: shard.shares().sessions().next_id(),
         };
         // Before the load, so that `latest` misses nothing that is produced meanwhile.
         let [stable_end, high_watermark] = {
@@ -258,15 +270,12 @@ impl Hosted {
         let (fence, stored) = loop {
             let fence = next_fence();
             let request = StateRequest { fence, write: None };
-            match shard
-                .access_share_state(&self.group, self.key, request)
-                .await
-            {
+            match shard.access_state(&self.group, self.key, request).await {
                 StateResponse::Loaded(stored) => break (fence, stored),
                 StateResponse::Fenced => return Err(PartitionError::NotLeader.into()),
                 StateResponse::UnknownGroup => return Err(ShareError::UnknownGroup),
                 StateResponse::Written | StateResponse::Unavailable => {
-                    executor::sleep(RETRY_PAUSE).await
+                    C::Runtime::sleep(RETRY_PAUSE).await
                 }
             }
         };
@@ -286,7 +295,7 @@ impl Hosted {
             };
             match found {
                 Some(offset) => break offset,
-                None => executor::sleep(RETRY_PAUSE).await,
+                None => C::Runtime::sleep(RETRY_PAUSE).await,
             }
         };
         let log_end = self.replica(shard)?.log_end();
@@ -295,15 +304,15 @@ impl Hosted {
             &stored,
             first_start,
             log_end,
-            monotonic_now(),
+            C::Runtime::now(),
         ));
         Ok(())
     }
 
     /// By `share.auto.offset.reset`. `None` while a new leader's high watermark, or the object store, is behind.
-    async fn first_start(
+    async fn first_start<C: ShareHost>(
         &self,
-        shard: &Shard,
+        shard: &C,
         config: &ShareConfig,
         latest: Option<Offset>,
     ) -> Result<Option<Offset>, PartitionError> {
@@ -317,12 +326,12 @@ impl Hosted {
             OffsetReset::ByDurationMs(age_ms) => age_ms,
         };
         let request = OffsetRequest {
-            timestamp: TimestampMs::now().0.saturating_sub(age_ms).max(0),
+            timestamp: C::Runtime::timestamp().0.saturating_sub(age_ms).max(0),
             version: VERSION,
             leader_epoch: self.leader_epoch,
             isolation: isolation(config),
         };
-        let (tiering, deadline) = (shard.tiering().map(Rc::as_ref), monotonic_now() + 10 * TICK);
+        let (tiering, deadline) = (shard.tier(), C::Runtime::now() + 10 * TICK);
         match replica.search_tiers(tiering, request, deadline).await {
             Ok(Some(found)) if found.offset >= Offset::ZERO => Ok(Some(found.offset)),
             Ok(Some(_)) => Ok(known_end),
@@ -333,12 +342,12 @@ impl Hosted {
 
     /// Up to four writes at a time. One that waited for its predecessor would miss the coordinator's next flush, which
     /// begins at that moment.
-    async fn keep_stored(&self, shard: &Rc<Shard>) -> ShareError {
+    async fn keep_stored<C: ShareHost>(&self, shard: &C) -> ShareError {
         let pair = || or(self.keep_writing(shard), self.keep_writing(shard));
         or(pair(), pair()).await
     }
 
-    async fn keep_writing(&self, shard: &Rc<Shard>) -> ShareError {
+    async fn keep_writing<C: ShareHost>(&self, shard: &C) -> ShareError {
         let mut has_failed = false;
         loop {
             let requested = self.write_requested.notified();
@@ -348,7 +357,7 @@ impl Hosted {
                 .borrow_mut()
                 .as_mut()
                 .filter(|it| is_retry || it.has_unsent())
-                .and_then(|it| it.begin_write(monotonic_now()));
+                .and_then(|it| it.begin_write(C::Runtime::now()));
             let Some((write, request)) = due else {
                 let is_clean = self.state.borrow().as_ref().is_none_or(Leased::is_clean);
                 if self.has_departed.get() && is_clean {
@@ -357,11 +366,12 @@ impl Hosted {
                 requested.await;
                 continue;
             };
-            let sent_at = monotonic_now();
+            let sent_at = C::Runtime::now();
             // Boxed, so that an idle share-partition keeps no room for it.
-            match Box::pin(shard.access_share_state(&self.group, self.key, request)).await {
+            match Box::pin(shard.access_state(&self.group, self.key, request)).await {
                 StateResponse::Written => {
-                    self.write_time.set(monotonic_now().saturating_sub(sent_at));
+                    self.write_time
+                        .set(C::Runtime::now().saturating_sub(sent_at));
                     self.state
                         .borrow_mut()
                         .iter_mut()
@@ -374,19 +384,19 @@ impl Hosted {
                 }
                 StateResponse::Loaded(_) | StateResponse::Unavailable => {
                     has_failed = true;
-                    executor::sleep(RETRY_PAUSE).await
+                    C::Runtime::sleep(RETRY_PAUSE).await
                 }
             }
         }
     }
 
     /// Ends with the leadership, or when nobody uses the share-partition.
-    async fn keep_up(&self, shard: &Shard) -> ShareError {
+    async fn keep_up<C: ShareHost>(&self, shard: &C) -> ShareError {
         loop {
             let mut has_changed = false;
             self.subscriber.take_changes(|_| has_changed = true);
             self.subscription.borrow_mut().take_if(|_| has_changed);
-            let now = monotonic_now();
+            let now = C::Runtime::now();
             match self.replica(shard) {
                 Ok(replica) => self.expire(shard, &replica, &shard.share_config(&self.group)),
                 Err(_) if self.has_departed.get() || shard.replicas().is_moving(self.key) => {
@@ -420,7 +430,7 @@ impl Hosted {
                 .min();
             let pause = due.map_or(TICK, |due| (due - now + Duration::from_millis(1)).min(TICK));
             // Either way there is something to look at.
-            let _ = executor::timeout(pause, self.subscriber.changed()).await;
+            let _ = C::Runtime::timeout(pause, self.subscriber.changed()).await;
         }
     }
 }

@@ -6,16 +6,17 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::ShareHost;
 use super::hosting::{Hosted, isolation};
 use crate::base::Offset;
 use crate::config::share::ShareConfig;
 use crate::coordinator::memory::{Charge, MemoryBudget};
 use crate::io::disk::{Disk, Extent};
+use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 use crate::partition::share::batches::Batches;
 use crate::partition::state::Isolation;
-use crate::shard::core::Shard;
-use crate::shard::messages::{ReadItem, ShardDisk};
+use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use crate::storage::AbortedTransaction;
 
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
@@ -81,9 +82,9 @@ impl Reads {
 
 impl Hosted {
     /// Batches that begin at `from` or before it. They may exceed what is wanted.
-    pub async fn find_batches(
+    pub async fn find_batches<C: ShareHost>(
         &self,
-        shard: &Shard,
+        shard: &C,
         from: Offset,
         wanted: Wanted,
         config: &ShareConfig,
@@ -129,9 +130,9 @@ impl Hosted {
     }
 
     /// The bytes from `offset` on, up to `enough`. An error counts as enough, so that the acquisition reports it.
-    pub async fn measure(
+    pub async fn measure<C: ShareHost>(
         &self,
-        shard: &Shard,
+        shard: &C,
         offset: Offset,
         isolation: Isolation,
         enough: usize,
@@ -142,9 +143,9 @@ impl Hosted {
     }
 
     /// Whole batches in memory, from either tier.
-    pub async fn read(
+    pub async fn read<C: ShareHost>(
         &self,
-        shard: &Shard,
+        shard: &C,
         offset: Offset,
         isolation: Isolation,
         bytes_max: usize,
@@ -163,7 +164,9 @@ impl Hosted {
                 .any(|it| matches!(it, Extent::File { .. }));
             let mut parts = Vec::with_capacity(read.extents.len());
             for extent in read.extents {
-                let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
+                let bytes = extent
+                    .bytes::<<<C::Runtime as Runtime>::Disk as Disk>::File>()
+                    .await;
                 parts.push(bytes.map_err(|error| PartitionError::Storage(error.to_string()))?);
             }
             Ok(ReadBatches {

@@ -2,36 +2,27 @@
 //!
 //! They are committed as archiving first, so a new leader repeats an append that may have succeeded.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::ShareError;
 use super::hosting::Hosted;
-use crate::base::{Offset, TimestampMs};
+use super::{ShareError, ShareHost};
+use crate::base::Offset;
 use crate::cluster::controller::NewTopic;
 use crate::cluster::{Command, Reply};
 use crate::config::TopicConfig;
 use crate::config::share::DeadLetterConfig;
-use crate::io::executor;
+use crate::io::runtime::Runtime;
 use crate::observability::rate_limit::RateLimit;
-use crate::partition::PartitionError;
-use crate::partition::replica::commit::CommitError;
 use crate::partition::share::dead_letters::{ENABLE, Letters, check_topic};
 use crate::partition::share::window::Archiving;
 use crate::partition::state::Isolation;
-use crate::shard::commits::{Produce, deadline_after};
-use crate::shard::core::Shard;
-use crate::shard::messages::{PartitionKey, ProduceItem};
-use crate::shard::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
 
+const LOGGER: &str = "ringmain::shard::share::dead_letters";
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const APPEND_TIMEOUT_MS: i32 = 5_000;
-/// A batch of letters has to fit a message between nodes.
-const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 1024;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,7 +34,7 @@ pub(crate) enum Appended {
 }
 
 impl Hosted {
-    pub async fn keep_archiving(&self, shard: &Rc<Shard>) -> ShareError {
+    pub async fn keep_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
         let log_limit = RateLimit::<1, 10>::default();
         loop {
             let committed = self.committed.notified();
@@ -70,16 +61,16 @@ impl Hosted {
             match appended {
                 Appended::Retry(reason) => {
                     if log_limit.allows() {
-                        warn!(
+                        warn!(target: LOGGER,
                             group,
                             partition, reason, "cannot write to the dead-letter topic; retrying"
                         );
                     }
-                    executor::sleep(RETRY_PAUSE).await;
+                    C::Runtime::sleep(RETRY_PAUSE).await;
                     continue;
                 }
                 Appended::Refused(reason) if log_limit.allows() => {
-                    warn!(
+                    warn!(target: LOGGER,
                         group,
                         partition,
                         reason,
@@ -102,9 +93,9 @@ impl Hosted {
     }
 
     /// Sends one batch. Returns the offset behind its last record, if it has come so far.
-    async fn send_letters(
+    async fn send_letters<C: ShareHost>(
         &self,
-        shard: &Rc<Shard>,
+        shard: &C,
         config: &DeadLetterConfig,
         ranges: Vec<Archiving>,
         first: Offset,
@@ -146,29 +137,28 @@ impl Hosted {
         let broker = shard.replicas().config();
         let bytes_max =
             TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides).max_message_bytes;
-        let build = move || {
-            letters.build(
-                (bytes_max as usize).min(BATCH_BYTES_MAX),
-                TimestampMs::now(),
-            )
-        };
-        let (batch, end) = executor::run_blocking(build).await;
+        let now = C::Runtime::timestamp();
+        let build = move || letters.build((bytes_max as usize).min(C::DEAD_LETTER_BYTES_MAX), now);
+        let (batch, end) = C::Runtime::run_blocking(build).await;
         let index = self.key.partition % topic.partitions.len().max(1) as i32;
-        let appended = match topic.partition(index).map(|it| it.leader) {
-            Some(leader) if leader != broker.node_id => {
-                let request = PeerRequest::DeadLetters(topic.key(index), batch.into());
-                match shard.request_peer(leader, request).await {
-                    Some(PeerResponse::DeadLetters(appended)) => appended,
-                    _ => return retry("its leader is not available"),
-                }
-            }
-            _ => shard.append_dead_letters(topic.key(index), &batch).await,
+        let leader = topic
+            .partition(index)
+            .map_or(broker.node_id, |it| it.leader);
+        let Some(appended) = shard
+            .send_dead_letters(leader, topic.key(index), batch)
+            .await
+        else {
+            return retry("its leader is not available");
         };
         (appended, Some(end))
     }
 
     /// Empty only if compaction has removed them. Records that retention has removed soon leave the window.
-    async fn read_originals(&self, shard: &Shard, first: Offset) -> Result<Bytes, String> {
+    async fn read_originals<C: ShareHost>(
+        &self,
+        shard: &C,
+        first: Offset,
+    ) -> Result<Bytes, String> {
         let replica = self.replica(shard).map_err(|it| it.to_string())?;
         if first >= replica.visible_end(Isolation::HighWatermark) {
             return Err("the new leader's high watermark is below them".to_owned());
@@ -183,7 +173,7 @@ impl Hosted {
 }
 
 /// Returns why it has failed.
-async fn create_topic(shard: &Shard, name: &str) -> Option<String> {
+async fn create_topic<C: ShareHost>(shard: &C, name: &str) -> Option<String> {
     let topic = NewTopic {
         configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
         ..NewTopic::with_defaults(name)
@@ -197,32 +187,4 @@ async fn create_topic(shard: &Shard, name: &str) -> Option<String> {
         answer => answer.err(),
     };
     failure.map(|it| it.message)
-}
-
-impl Shard {
-    /// On the node that leads the dead-letter topic's partition.
-    pub(in crate::shard) async fn append_dead_letters(
-        &self,
-        key: PartitionKey,
-        batch: &[u8],
-    ) -> Appended {
-        let call = Produce {
-            transactional_id: None,
-            deadline: deadline_after(APPEND_TIMEOUT_MS),
-            refused: Vec::new(),
-        };
-        let item = ProduceItem {
-            key,
-            records: batch.into(),
-            produce_version: 13,
-            requires_all: true,
-        };
-        match self.call_one(call, item).await.result {
-            Ok(_) => Appended::Committed,
-            Err(CommitError::Partition(
-                error @ (PartitionError::Records(_) | PartitionError::LargerThanSegment { .. }),
-            )) => Appended::Refused(error.to_string()),
-            Err(error) => Appended::Retry(error.to_string()),
-        }
-    }
 }

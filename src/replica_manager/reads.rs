@@ -1,0 +1,78 @@
+//! A consumer's read of one replica, from either tier.
+
+use super::Replica;
+use super::core::Core;
+use crate::base::{LeaderEpoch, Offset, PartitionKey};
+use crate::io::runtime::Runtime;
+use crate::partition::PartitionError;
+use crate::partition::replica::{CountedRead, SharedFile};
+use crate::partition::state::Isolation;
+use crate::partition::tier::remote_reads::ReadRequest;
+
+#[derive(Debug, Clone, Copy)]
+pub struct ReadItem {
+    pub key: PartitionKey,
+    pub offset: Offset,
+    pub bytes_max: usize,
+    /// The leader epoch that the client claims; -1 claims none.
+    pub leader_epoch: LeaderEpoch,
+    pub isolation: Isolation,
+}
+
+impl<C: Core> ReadReplicas for C {}
+
+pub(crate) trait ReadReplicas: Core {
+    /// Reads from this node's replica, whether it leads or follows.
+    async fn read_replica(
+        &self,
+        partition: &Replica<Self::Runtime>,
+        item: &ReadItem,
+        bytes_max: usize,
+        at_least_one: bool,
+        is_debugging: bool,
+    ) -> Result<CountedRead<SharedFile<<Self::Runtime as Runtime>::Disk>>, PartitionError> {
+        let is_heard = |leader| self.hears_leader(leader);
+        let (epoch, isolation) = (item.leader_epoch, item.isolation);
+        let read_local = async |offset| {
+            if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))
+            {
+                partition
+                    .read_on_follower(
+                        offset,
+                        epoch,
+                        isolation,
+                        bytes_max,
+                        at_least_one,
+                        is_debugging,
+                    )
+                    .await
+            } else {
+                partition
+                    .read_on_leader(offset, epoch, isolation, bytes_max, at_least_one)
+                    .await
+            }
+        };
+        let request = ReadRequest {
+            offset: item.offset,
+            isolation,
+            bytes_max,
+            at_least_one,
+        };
+        partition.read_with(self.tier(), request, read_local).await
+    }
+
+    /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
+    /// or the read has an error to report.
+    async fn measure_replica(&self, item: &ReadItem, is_debugging: bool) -> Option<u64> {
+        let partition = self.replicas().get(item.key).ok()?;
+        let offsets = item.offset..partition.visible_end(item.isolation);
+        if let Some(bytes) = partition.log().cached_bytes(offsets) {
+            return Some(bytes).filter(|it| *it <= item.bytes_max as u64);
+        }
+        let reading =
+            Box::pin(self.read_replica(&partition, item, item.bytes_max, false, is_debugging));
+        let found = self.replicas().unless_stalled(item.key, reading).await;
+        let read = found.ok()?.ok()?.read;
+        (!read.has_more).then_some(read.bytes)
+    }
+}

@@ -1,0 +1,156 @@
+//! The share-partitions that this shard leads: `partition::share` with a clock, the log and the coordinators.
+//!
+//! Reading order: [`members`] (what they ask), `hosting` (one share-partition's task), `reads`, `dead_letters`.
+//!
+//! A share-partition is loaded by its first fetch in a leader epoch, and follows its partition to another core.
+
+mod dead_letters;
+mod hosting;
+pub(crate) mod members;
+mod reads;
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+
+use super::Replica;
+use super::core::Core;
+use crate::base::sync::lock;
+use crate::base::{NodeId, PartitionKey, ShardId};
+use crate::cluster::ControlHandle;
+use crate::config::share::ShareConfig;
+use crate::coordinator::share::state::{StateRequest, StateResponse};
+use crate::coordinator::{MemoryBudget, Text};
+use crate::partition::PartitionError;
+use crate::partition::share::sessions::Sessions;
+use crate::partition::share::window::AcknowledgeError;
+use hosting::Hosted;
+
+pub(crate) use dead_letters::Appended;
+
+/// All shards of a node have the same.
+pub(crate) type SharedSessions = Arc<Mutex<Sessions>>;
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum ShareError {
+    #[error(transparent)]
+    Partition(#[from] PartitionError),
+    #[error(transparent)]
+    Acknowledge(#[from] AcknowledgeError),
+    #[error("There is no share group with this id.")]
+    UnknownGroup,
+    #[error("ringmain.coordinator.bytes has no room for another share-partition")]
+    NoMemory,
+    #[error(
+        "The group's coordinator has not stored the acknowledgement in time. It may still take effect."
+    )]
+    TimedOut,
+}
+
+/// `None` stands for all groups without configs of their own.
+type ConfigsByGroup = HashMap<Option<Text>, Rc<ShareConfig>>;
+
+pub(crate) struct Shares {
+    /// That of the core's coordinators.
+    budget: Rc<MemoryBudget>,
+    hosted: RefCell<BTreeMap<(Text, PartitionKey), Rc<Hosted>>>,
+    /// For one version of the image.
+    configs: RefCell<(i64, ConfigsByGroup)>,
+    kept_budget: reads::KeptBudget,
+    pub sessions: OnceCell<SharedSessions>,
+    /// For creating dead-letter topics.
+    pub control: OnceCell<ControlHandle>,
+}
+
+impl Shares {
+    pub fn new(budget: Rc<MemoryBudget>) -> Self {
+        Self {
+            budget,
+            hosted: RefCell::default(),
+            configs: RefCell::default(),
+            kept_budget: reads::KeptBudget::default(),
+            sessions: OnceCell::new(),
+            control: OnceCell::new(),
+        }
+    }
+
+    /// Must not be held across a wait.
+    pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        lock(self.sessions.get_or_init(Default::default))
+    }
+
+    fn get(&self, group: &Text, key: PartitionKey) -> Option<Rc<Hosted>> {
+        self.hosted.borrow().get(&(group.clone(), key)).cloned()
+    }
+}
+
+/// What share-partitions need of their core, and its ways to other nodes.
+pub(crate) trait ShareHost: Core {
+    /// A batch of dead letters has to fit a message between nodes.
+    const DEAD_LETTER_BYTES_MAX: usize;
+
+    fn shares(&self) -> &Shares;
+    /// The replica, if it leads and is not cut off.
+    fn leading(&self, key: PartitionKey) -> Result<Replica<Self::Runtime>, PartitionError>;
+    /// Asks the group's coordinator.
+    async fn access_state(
+        &self,
+        group: &Text,
+        key: PartitionKey,
+        request: StateRequest,
+    ) -> StateResponse;
+    /// `None` if the leader does not respond.
+    async fn send_dead_letters(
+        &self,
+        leader: NodeId,
+        key: PartitionKey,
+        batch: Bytes,
+    ) -> Option<Appended>;
+
+    fn wake_next_member(&self, group: &Text, key: PartitionKey) {
+        if let Some(hosted) = self.shares().get(group, key) {
+            hosted.wake_next(self);
+        }
+    }
+
+    fn share_config(&self, group: &Text) -> Rc<ShareConfig> {
+        let (image, mut cache) = (self.image(), self.shares().configs.borrow_mut());
+        if cache.0 != image.version() {
+            *cache = (image.version(), HashMap::new());
+        }
+        let overrides = image.group_overrides(group);
+        let key = (!overrides.is_empty()).then(|| group.clone());
+        let read = || {
+            let mut config = ShareConfig::new(&self.replicas().config().settings, overrides);
+            config
+                .dead_letters
+                .take_if(|_| image.feature_level("share.version") < 2);
+            Rc::new(self.replicas().0.hooks.share_config(config))
+        };
+        Rc::clone(cache.1.entry(key).or_insert_with(read))
+    }
+
+    /// Sends a departing partition's share-partitions ahead of it, with their locks.
+    async fn send_shares(&self, key: PartitionKey, to: ShardId) {
+        let leaving: Vec<_> = {
+            let mut hosted = self.shares().hosted.borrow_mut();
+            hosted
+                .extract_if(.., |id, _| id.1 == key)
+                .map(|(_, it)| it)
+                .collect()
+        };
+        let states: Vec<_> = leaving.iter().filter_map(|it| it.depart(self)).collect();
+        if states.is_empty() {
+            return;
+        }
+        let adopt = move |shard: &Rc<Self>| {
+            for (group, leader_epoch, leased) in states {
+                Hosted::start(shard, (group, key), leader_epoch, Some(leased));
+            }
+        };
+        self.call(to, adopt).await;
+    }
+}
