@@ -96,20 +96,9 @@ fn start_without_a_file(seed: u64) -> Cluster {
     cluster.start_node(node);
     cluster.run_for(cluster.pick(&[50, 500, 4_000]));
     stop();
-    let is_needed = match block_on(cluster.disk(node, FIRST).list_dir(path.parent().unwrap())) {
-        // A start with fewer cores removes the folders of the others.
-        Err(_) => false,
-        // Recovery has made it anew from the commit log. It is replaced only if that was not enough.
-        Ok(names) if names.iter().any(|name| path.ends_with(name)) => {
-            cluster.heal();
-            let broker = cluster.broker(node).unwrap();
-            let is_offline = broker.stores().any(|it| !it.logs.offline().is_empty());
-            stop();
-            is_offline
-        }
-        Ok(_) => true,
-    };
-    if is_needed {
+    // A start with fewer cores removes the folders of the others, and recovery makes a segment anew if the commit log has all of it.
+    let names = block_on(cluster.disk(node, FIRST).list_dir(path.parent().unwrap()));
+    if names.is_ok_and(|names| !names.iter().any(|name| path.ends_with(name))) {
         rename(&cluster.disk(node, FIRST), &hidden, path);
     }
     cluster.machine(node).lacks_file.set(false);

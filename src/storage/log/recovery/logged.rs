@@ -221,6 +221,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let known = self.folder.logs.get(&patch.segment_base).copied();
         if known.is_none() {
             self.secure_last_size().await?;
+            self.created.push(path.clone());
         }
         let file = self.io(disk.open(&path, OpenMode::Create).await)?;
         let size_bytes = known.unwrap_or(0);

@@ -184,6 +184,30 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
+    /// Damage in a segment that was made from the commit log means that the original, which had more, is missing. Its
+    /// name must stay free for that. The entries are kept while the log is offline.
+    pub(super) async fn remove_incomplete_segment(&self, mut error: OpenError) -> OpenError {
+        let disk = &self.core.disk;
+        if let OpenError::Corrupt {
+            file,
+            position,
+            reason,
+            ..
+        } = &mut error
+            && self.created.contains(file)
+        {
+            (*position, *reason) = (
+                0,
+                format!("the file is missing{}", self.missing_files_hint()),
+            );
+            // If it stays, the original can still replace it.
+            if disk.remove_file(file).await.is_ok() {
+                let _ = disk.sync_dir(self.dir).await;
+            }
+        }
+        error
+    }
+
     /// The end of a message about damage.
     pub(super) fn missing_files_hint(&self) -> String {
         let named = self.missing.iter().take(NAMED_FILES_MAX);
