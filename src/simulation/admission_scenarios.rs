@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use futures_lite::future::{block_on, poll_once};
+
 use super::plan::Cleanup::Never;
 use super::plan::Plan;
 use super::records::Batch;
@@ -136,4 +138,26 @@ fn a_batch_does_not_overtake_one_that_went_to_the_former_leader() {
         REORDERED,
         lose_the_first_batch_with_the_leader,
     );
+}
+
+#[test]
+fn back_pressure_ends_when_the_disk_has_caught_up() {
+    let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));
+    let broker = script.broker(node).unwrap();
+    let store = broker.owner(script.key).replicas.store_with(script.key);
+    let storage = &store.unwrap().storage;
+    script.stall_disk(node, true);
+    for _ in 0..3 {
+        script
+            .ask(Request::Produce(script.record(), Acks::Leader))
+            .unwrap_err();
+    }
+    let bytes_max = storage.unwritten_bytes() - 1;
+    let mut changed = Box::pin(storage.capacity_change(bytes_max));
+    script.stall_disk(node, false);
+    script.run_until("the wakeup", || {
+        let is_woken = block_on(poll_once(&mut changed)).is_some();
+        assert_eq!(is_woken, storage.unwritten_bytes() <= bytes_max);
+        is_woken
+    });
 }

@@ -50,6 +50,10 @@ fn run(seed: u64) -> Cluster {
     }
     load.finish();
     cluster.run_for(1_000);
+    let broker = cluster.broker(node).unwrap();
+    cluster.run_until("the disk moves end", || {
+        broker.dirs().moves.all().is_empty()
+    });
     cluster.check_convergence();
     cluster
 }
