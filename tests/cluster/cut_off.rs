@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::FindCoordinatorRequest;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, BaseRecord};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
@@ -114,12 +114,26 @@ fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
     assert!(took < MOVE_TIME_MAX, "{took:?}");
     let error = groups::commit(&mut cluster[1].wire(), &group, (-1, ""), "t", (0, 1));
     assert_eq!(error, groups::code::NOT_COORDINATOR);
-    // Not timed: while this commit and an automatic one are both retried, each closes the other's connection.
-    wait_for("a commit", || {
-        match consumer.commit_consumer_state(CommitMode::Sync) {
-            Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::NoOffset)) => Ok(()),
-            result => result,
+    let position = wait_for("a position behind the cut", || {
+        exchange("after", &producers, &consumer);
+        let offset = consumer
+            .position()
+            .unwrap()
+            .find_partition("t", 0)
+            .map(|it| it.offset());
+        match offset {
+            Some(Offset::Offset(offset)) => Ok(offset),
+            other => Err(other),
         }
+    });
+    wait_for("the member's commit at the new coordinator", || {
+        // A rebalance would leave it nothing to commit.
+        exchange("after", &producers, &consumer);
+        let found = [2, 3].map(|id| groups::committed(&mut cluster[id].wire(), &group, "t", 0));
+        found
+            .into_iter()
+            .find(|(error, offset)| *error == 0 && *offset >= position)
+            .ok_or(found)
     });
     for acks in [1, -1] {
         let error = cluster[1].produce("t", acks, 10_000, "refused");
