@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::Instant;
 
 use serde_json::Value;
 
@@ -100,6 +101,14 @@ impl SecondHost {
         })
     }
 
+    /// To the host and from it, with headers.
+    fn carried_megabytes(&self) -> [f64; 2] {
+        [("", "node1"), (&*self.wrapper, "eth0")].map(|(wrapper, device)| {
+            let shown = run(&format!("{wrapper} tc -s -j qdisc show dev {device}"));
+            number(&json_of(&shown)[0]["bytes"]) / 1e6
+        })
+    }
+
     /// MB/s.
     fn iperf3(&self, seconds: u64) -> f64 {
         let mut server = command(&format!("{} iperf3 --server", self.wrapper));
@@ -128,17 +137,15 @@ fn assert_reaches(what: &str, wanted: f64, mut measure: impl FnMut() -> f64) -> 
     panic!("{what}: {rates:.1?} MB/s, and {wanted:.1} are wanted");
 }
 
-fn check_shaped_link(megabits: u64, seconds: u64, is_benchmark: bool) {
+fn check_shaped_link(megabits: u64, seconds: u64, checks_verdicts: bool) {
     let Some(host) = SecondHost::start(megabits, megabits) else {
         return;
     };
     let shaped = megabits as f64 / 8.0;
-    // The quick test runs on a busy machine, which fills no link.
-    let reach = if is_benchmark { 0.9 } else { 0.4 };
-    let iperf3 = assert_reaches("iperf3", (reach + 0.02) * shaped, || host.iperf3(seconds));
+    let iperf3 = assert_reaches("iperf3", 0.92 * shaped, || host.iperf3(seconds));
     let server = format!("{}:5210", host.address);
     let _server = Server::of_bench(&host.wrapper, &server);
-    let limit = assert_reaches("bench net", reach * iperf3, || {
+    let limit = assert_reaches("bench net", 0.9 * iperf3, || {
         let seconds = seconds as f64 / 2.0;
         let found = ringmain(&format!("bench net --connect {server} --seconds {seconds}"));
         assert_eq!(found["loopback"], false);
@@ -146,8 +153,7 @@ fn check_shaped_link(megabits: u64, seconds: u64, is_benchmark: bool) {
         assert_eq!(found["links"][0]["megabits_per_second"], Value::Null);
         let [send, receive] = ["send", "receive"]
             .map(|it| number(&found["limit"][format!("{it}_megabytes_per_second")]));
-        let full = if is_benchmark { iperf3 } else { shaped };
-        assert!(send.max(receive) <= 1.1 * full, "{found}");
+        assert!(send.max(receive) <= 1.1 * iperf3, "{found}");
         send.min(receive)
     });
 
@@ -163,12 +169,12 @@ fn check_shaped_link(megabits: u64, seconds: u64, is_benchmark: bool) {
         ("produce", "--partitions 4 --batch-bytes 128KiB"),
         ("consume", ""),
     ] {
-        let rate = assert_reaches(name, reach * limit, || {
+        let rate = assert_reaches(name, 0.9 * limit, || {
             number(&ringmain(&format!("bench {name} {load} {words}"))["megabytes_per_second"])
         });
         assert!(rate <= 1.05 * shaped, "{name}: {rate}");
     }
-    if is_benchmark {
+    if checks_verdicts {
         let loads = "--loads large,tail --seconds 5";
         let found = ringmain(&format!(
             "bench all --bootstrap {listen} --net {server} {loads}"
@@ -183,7 +189,66 @@ fn check_shaped_link(megabits: u64, seconds: u64, is_benchmark: bool) {
     }
 }
 
+/// Holds on a busy machine too: a rate is no more than the link allows, and no less than what crossed it while the
+/// command ran.
 #[test]
+fn the_rates_over_a_slow_link_agree_with_its_counters() {
+    let Some(host) = SecondHost::start(40, 40) else {
+        return;
+    };
+    let (server, listen) = (
+        format!("{}:5210", host.address),
+        format!("{}:9092", host.address),
+    );
+    let _server = Server::of_bench(&host.wrapper, &server);
+    let wrapper: Vec<&str> = host.wrapper.split(' ').collect();
+    let _broker = Settings::default()
+        .wrapper(&wrapper)
+        .listen(&listen)
+        .start();
+    let check = |words: &str, rates: &[(&str, usize)]| {
+        let (before, started) = (host.carried_megabytes(), Instant::now());
+        let found = ringmain(words);
+        let (seconds, after) = (started.elapsed().as_secs_f64(), host.carried_megabytes());
+        for &(pointer, way) in rates {
+            let rate = number(found.pointer(pointer).expect("a rate"));
+            let carried = (after[way] - before[way]) / seconds;
+            assert!(
+                (0.85 * carried..=1.1 * 5.0).contains(&rate),
+                "{pointer}, {carried}: {found}"
+            );
+        }
+        found
+    };
+    let limits = [
+        ("/limit/send_megabytes_per_second", 0),
+        ("/limit/receive_megabytes_per_second", 1),
+    ];
+    let found = check(
+        &format!("bench net --connect {server} --seconds 0.5"),
+        &limits,
+    );
+    assert_eq!(found["loopback"], false);
+    assert_eq!(found["limit"]["source"], "second_host");
+    assert_eq!(found["links"][0]["megabits_per_second"], Value::Null);
+    let load = format!("--bootstrap {listen} --connections 4 --bytes 10000000");
+    for (way, words) in [
+        (0, "produce --partitions 4 --batch-bytes 128KiB"),
+        (1, "consume"),
+    ] {
+        let found = check(
+            &format!("bench {words} {load}"),
+            &[("/megabytes_per_second", way)],
+        );
+        assert!(
+            number(&found["megabytes_per_second"]) <= 1.05 * 5.0,
+            "{found}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
 fn a_slow_link_is_measured_and_filled() {
     check_shaped_link(40, 1, false);
 }
