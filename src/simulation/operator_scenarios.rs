@@ -1,4 +1,4 @@
-//! Random runs with an operator who takes a file away for one start, or restores a backup. Nothing may be lost.
+//! Random runs with an operator who takes a file away for one or two starts, or restores a backup. Nothing may be lost.
 
 use std::path::{Path, PathBuf};
 
@@ -93,9 +93,11 @@ fn start_without_a_file(seed: u64) -> Cluster {
     cluster.trace.log(node, format_args!("{}", path.display()));
     rename(&cluster.disk(node, FIRST), path, &hidden);
     cluster.machine(node).lacks_file.set(true);
-    cluster.start_node(node);
-    cluster.run_for(cluster.pick(&[50, 500, 4_000]));
-    stop();
+    for _ in 0..=seed % 2 {
+        cluster.start_node(node);
+        cluster.run_for(cluster.pick(&[50, 500, 4_000]));
+        stop();
+    }
     // A start with fewer cores removes the folders of the others, and recovery makes a segment anew if the commit log has all of it.
     let names = block_on(cluster.disk(node, FIRST).list_dir(path.parent().unwrap()));
     if names.is_ok_and(|names| !names.iter().any(|name| path.ends_with(name))) {

@@ -274,6 +274,8 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         .await;
     let recovered = match recovered {
         Ok(it) => it,
+        // Without a checkpoint, the next startup would take the following segment for the first.
+        Err(error) if checkpoint.is_none() => return Err(error),
         Err(error) => return Err(Box::pin(recovery.remove_incomplete_segment(error)).await),
     };
     let dropped_below = recovery.dropped_below(recovered.log_end).await?;
@@ -348,6 +350,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         spans: &Spans,
     ) -> Result<Recovered<D::File>, OpenError> {
         self.finish_compaction().await?;
+        if checkpoint.is_none() && self.truncation.is_none() {
+            self.check_first_segment(&logged)?;
+        }
         let first_base = self.folder.logs.keys().next().copied();
         let log_start = checkpoint.map_or(first_base.unwrap_or(Offset::ZERO), |checkpoint| {
             checkpoint.log_start

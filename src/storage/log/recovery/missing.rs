@@ -13,6 +13,7 @@ use crate::storage::backlog::Backlog;
 use crate::storage::backlog::missing::{LogOutline, gaps, has_hole};
 use crate::storage::backlog::segment::parse_marker_name;
 use crate::storage::checkpoint::PartitionCheckpoint;
+use crate::storage::commit::format::Entry;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
 use crate::storage::log_manager::salvage::INCOMPLETE;
@@ -119,6 +120,21 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         ))))
     }
 
+    /// For a log without a checkpoint, which starts with its first file. Segments are deleted only after a checkpoint, so
+    /// an earlier one that has an index and recent writes is missing.
+    pub(super) fn check_first_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
+        let first = self.folder.logs.keys().next();
+        let is_missing = |base: &Offset| {
+            Some(base) < first
+                && (logged.iter().any(|it| it.place.segment_base == *base)
+                    || self.folder.markers.iter().any(|it| it.0 == *base))
+        };
+        let missing = self.folder.orphan_indexes().into_iter().find(is_missing);
+        missing.map_or(Ok(()), |base| {
+            Err(self.corrupt(base, 0, "the file is missing"))
+        })
+    }
+
     /// Due before runs and commit log entries are applied, which would create or lengthen the segment.
     pub(super) fn check_checkpoint_segment(
         &self,
@@ -188,18 +204,11 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// name must stay free for that. The entries are kept while the log is offline.
     pub(super) async fn remove_incomplete_segment(&self, mut error: OpenError) -> OpenError {
         let disk = &self.core.disk;
-        if let OpenError::Corrupt {
-            file,
-            position,
-            reason,
-            ..
-        } = &mut error
+        if let OpenError::Corrupt { file, reason, .. } = &mut error
             && self.created.contains(file)
         {
-            (*position, *reason) = (
-                0,
-                format!("the file is missing{}", self.missing_files_hint()),
-            );
+            *reason =
+                format!("the file is missing, and the commit log does not restore it: {reason}");
             // If it stays, the original can still replace it.
             if disk.remove_file(file).await.is_ok() {
                 let _ = disk.sync_dir(self.dir).await;

@@ -290,3 +290,24 @@ fn a_folder_can_be_put_back_in_place_of_the_empty_replica_that_replaced_it() {
         assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
     }
 }
+
+#[test]
+fn a_first_segment_is_missed_without_a_checkpoint() {
+    let (disk, expected) = written(Ending::Stopped);
+    for core in ["/data/core-000", "/data/core-001"] {
+        let files = entries(&disk, Path::new(core)).unwrap();
+        for path in files
+            .iter()
+            .filter(|it| it.to_string_lossy().contains("checkpoint"))
+        {
+            take(&disk, path);
+        }
+    }
+    let path = Path::new("/data/t-0/00000000000000000000.log");
+    let files = take(&disk, path);
+    for _ in 0..2 {
+        assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    }
+    put_back(&disk, path, &files);
+    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+}
