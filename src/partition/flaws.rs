@@ -66,6 +66,10 @@ pub(crate) enum Flaw {
     MoveWithoutCheckpoint,
     /// A replica moves to a core that has yet to hear of it.
     MoveAheadOfImage,
+    /// A share-partition's locks stay behind when its replica moves to another core.
+    MoveWithoutLocks,
+    /// A share-partition delivers without a lease.
+    NoShareLease,
     /// A replica takes appends on its new disk before its folder has its name there.
     HandoverWithoutInstall,
 }

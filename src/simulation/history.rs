@@ -34,6 +34,8 @@ pub struct History {
     expired: BTreeSet<ProducerId>,
     /// The transaction of each producer that has records and no marker yet.
     pub open: BTreeMap<ProducerId, u64>,
+    /// The offsets that members of the share group have accepted.
+    pub accepted: BTreeSet<i64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +68,7 @@ impl History {
             producers: BTreeMap::new(),
             expired: BTreeSet::new(),
             open: BTreeMap::new(),
+            accepted: BTreeSet::new(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The members of a share group, while its leaders and coordinators fail and move, by script and at random.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -11,18 +12,21 @@ use super::broker::{Broker, Replica};
 use super::clients::Load;
 use super::coordinators::{Call, Reply};
 use super::faults::Injector;
+use super::network::Kind;
 use super::plan::{Cleanup, Plan};
-use super::records::Content;
+use super::records::{Batch, Content};
+use super::requests::{Acks, Request};
 use super::runtime::running_broker;
-use super::script::plan;
+use super::script::{assert_caught, plan};
 use super::seeds::run_seeds;
 use super::shard::Shard;
-use super::world::{Cluster, Stop, World, partition_in};
-use crate::base::{NodeId, Offset, PartitionKey};
+use super::world::{CLIENTS, Cluster, Stop, World, partition_in};
+use crate::base::{LeaderEpoch, NodeId, Offset, PartitionKey};
 use crate::coordinator::Text;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::partition::PartitionError;
 use crate::partition::consumers::subscriptions::Subscriber;
+use crate::partition::flaws::Flaw;
 use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{Demand, Holder};
 use crate::protocol::share::AcknowledgeType::{Accept, Release};
@@ -39,7 +43,6 @@ const FAULTS_MS: u64 = 10_000;
 /// What the members know.
 #[derive(Default)]
 struct Seen {
-    accepted: RefCell<BTreeSet<i64>>,
     /// With the time.
     confirmed: RefCell<BTreeMap<i64, Duration>>,
     is_over: Cell<bool>,
@@ -52,10 +55,12 @@ impl ShareHost for Shard {
         &self.shares
     }
 
+    /// Even one that is cut off goes on, so that the lease alone must stop it.
     fn leading(&self, key: PartitionKey) -> Result<Replica, PartitionError> {
         let replica = self.replicas.get(key)?;
-        running_broker().update_cut_off(&replica);
-        replica.check_writable().map(|()| replica)
+        replica
+            .check_leadership(LeaderEpoch::UNKNOWN)
+            .map(|()| replica)
     }
 
     async fn access_state(
@@ -66,6 +71,14 @@ impl ShareHost for Shard {
     ) -> StateResponse {
         let broker = running_broker();
         let (world, node) = (&broker.world, broker.node);
+        if let Some((_, snapshot)) = &request.write {
+            let log_start = self.replicas.get(key).map(|it| it.earliest_offset());
+            assert!(
+                log_start.is_err()
+                    || world.has_accepted(log_start.unwrap_or_default()..snapshot.start),
+                "a record was skipped"
+            );
+        }
         let reply = async {
             let to = partition_in(&broker.image(), world.key_of(OFFSETS_TOPIC))?.leader;
             world.broker(to)?;
@@ -146,7 +159,7 @@ impl Broker {
         }
         let accepted = ranges.iter().filter(|it| it.kind == Accept);
         let accepted: Vec<_> = accepted.map(|it| it.first.0).collect();
-        seen.accepted.borrow_mut().extend(&accepted);
+        world.history(key).accepted.extend(&accepted);
         let (acknowledge, successor) = (Acknowledge(GROUP.into(), holder), self.owner(key));
         let mut replies = acknowledge.apply(&**successor, vec![(key, ranges)]).await;
         replies.pop()?.ok()?;
@@ -194,26 +207,109 @@ impl Seen {
         world.run_until("acknowledgements are confirmed", || {
             self.confirmed.borrow().range(end.0..).next().is_some()
         });
-        world.run_until("no record is skipped", || {
-            let (history, accepted) = (world.history(key), self.accepted.borrow());
-            let mut records = history.committed.iter().map(|(record, _)| record);
-            records.all(|it| {
-                accepted.contains(&it.offset.0)
-                    || matches!(it.content, Content::Marker(_))
-                    || !(history.log_start..end).contains(&it.offset)
-            })
+        world.run_until("no record is left", || {
+            world.has_accepted(Offset::ZERO..end)
         });
     }
 }
 
-fn fail_over(seed: u64) {
+impl World {
+    /// Whether a member has accepted each of these records that is not deleted.
+    fn has_accepted(&self, offsets: Range<Offset>) -> bool {
+        let history = self.history(self.key_of(TOPIC));
+        let offsets = offsets.start.max(history.log_start).0..offsets.end.0;
+        let others = offsets.filter(|it| !history.accepted.contains(it));
+        others
+            .filter_map(|it| history.committed_at(Offset(it)))
+            .all(|it| matches!(it.content, Content::Marker(_)))
+    }
+}
+
+fn start(seed: u64) -> Cluster {
     let mut plan = Plan {
         seed,
         ..plan(3, 2, Cleanup::Never)
     };
     plan.topics[0].name = TOPIC.to_owned();
     plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
-    let cluster = Cluster::start(plan);
+    Cluster::start(plan)
+}
+
+fn move_while_members_hold_records() {
+    let node = NodeId(1);
+    let has_cores = |it: &Cluster| it.broker(node).unwrap().shards().len() > 1;
+    let cluster = (0..).map(start).find(has_cores).unwrap();
+    let (_load, seen) = (Load::start(&cluster), Seen::start(&cluster));
+    while cluster.trace.count_of("locks moved to another core") < 3 {
+        let (broker, key) = (cluster.broker(node).unwrap(), cluster.key_of(TOPIC));
+        cluster.run_until("a record is locked", || {
+            !broker.share_locks.borrow().is_empty()
+        });
+        cluster.block_on(node, async move { broker.move_replica(key).await });
+        seen.progress(&cluster);
+        assert_eq!(
+            cluster.trace.count_of("share-partition loaded"),
+            1,
+            "the locks are lost"
+        );
+        assert!(cluster.clock.now_ms() < 300_000, "no lock is moved");
+    }
+}
+
+#[test]
+fn locks_follow_their_partition_to_another_core() {
+    let scenario = move_while_members_hold_records;
+    scenario();
+    assert_caught(Flaw::MoveWithoutLocks, "the locks are lost", scenario);
+}
+
+/// The leader is paused with records left to deliver, and does not hear of its successor.
+fn resume_a_deposed_leader() {
+    let (cluster, node) = (start(0), NodeId(1));
+    let (key, broker) = (cluster.key_of(TOPIC), cluster.broker(node).unwrap());
+    let seen = Seen::start(&cluster);
+    let produce = |count| {
+        let (world, batch) = (Rc::clone(&cluster), Batch::plain(vec![(0, Some(0)); count]));
+        cluster
+            .block_on(CLIENTS, async move {
+                world
+                    .call_leader(key, Request::Produce(batch, Acks::All))
+                    .await
+            })
+            .unwrap()
+    };
+    cluster.run_for(2_000);
+    let end = [(); 8].map(|()| produce(5))[7];
+    cluster.delay_images(node, true);
+    broker.process.pause();
+    cluster.run_until("the successor has delivered all", || {
+        seen.confirmed.borrow().contains_key(&(end.0 - 1))
+    });
+    cluster.hold((node, NodeId(4), Kind::Request));
+    broker.process.resume();
+    for _ in 0..40 {
+        cluster.run_for(50);
+        let seen = Rc::clone(&seen);
+        broker.spawn(async move |it| {
+            it.serve_share_member(Holder(2), &seen)
+                .await
+                .unwrap_or_default()
+        });
+    }
+}
+
+#[test]
+fn a_deposed_leader_delivers_nothing() {
+    resume_a_deposed_leader();
+    assert_caught(
+        Flaw::NoShareLease,
+        "after its confirmation",
+        resume_a_deposed_leader,
+    );
+}
+
+fn fail_over(seed: u64) {
+    let cluster = start(seed);
     let (_load, seen) = (Load::start(&cluster), Seen::start(&cluster));
     let progress = || seen.progress(&cluster);
     for _ in 0..4 {

@@ -140,7 +140,8 @@ impl Leased {
 
     /// Whether a request that has arrived at `asked_at` may acquire records.
     pub fn may_deliver(&mut self, asked_at: Duration, now: Duration) -> bool {
-        self.confirm_since(asked_at.saturating_sub(LEASE)) && now > self.usable_at
+        (self.confirm_since(asked_at.saturating_sub(LEASE)) && now > self.usable_at)
+            || flaw!(NoShareLease)
     }
 
     pub fn usable_at(&self) -> Duration {

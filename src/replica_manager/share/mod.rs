@@ -24,9 +24,9 @@ use crate::cluster::ControlHandle;
 use crate::config::share::ShareConfig;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::{MemoryBudget, Text};
-use crate::partition::PartitionError;
 use crate::partition::share::sessions::Sessions;
 use crate::partition::share::window::AcknowledgeError;
+use crate::partition::{PartitionError, flaw};
 use hosting::Hosted;
 
 pub(crate) use dead_letters::Appended;
@@ -143,7 +143,7 @@ pub(crate) trait ShareHost: Core {
                 .collect()
         };
         let states: Vec<_> = leaving.iter().filter_map(|it| it.depart(self)).collect();
-        if states.is_empty() {
+        if states.is_empty() || flaw!(MoveWithoutLocks) {
             return;
         }
         let adopt = move |shard: &Rc<Self>| {
