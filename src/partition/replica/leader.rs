@@ -234,6 +234,10 @@ impl<D: Disk> Partition<D> {
         self.log.append(batch, now).map_err(append_error)?;
         self.state.borrow_mut().appended(last_offset.next());
         self.replication.wake_watchers();
+        // The segment before can be uploaded even if this batch is never committed.
+        if self.is_tiered() && self.log.closed_segment_end(base_offset.plus(-1)).is_some() {
+            self.notify_consumers();
+        }
         Ok(base_offset)
     }
 

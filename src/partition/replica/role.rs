@@ -343,7 +343,8 @@ impl<D: Disk> Partition<D> {
         self.replication.consumers.add(notifier);
     }
 
-    /// Must follow every change to the offsets that consumers see, or to whether this replica serves them.
+    /// Must follow every change to the offsets that consumers see, or to whether this replica serves them. Tiering
+    /// waits for it too.
     pub(crate) fn notify_consumers(&self) {
         self.replication.consumers.notify_all();
     }
