@@ -8,6 +8,8 @@
 //!                        `-- appended to the partition of __consumer_offsets, then: replay
 //! ```
 //!
+//! The broker gets the decision within `machine::input::Effects`, beside share records and rebalances.
+//!
 //! Reading order: [`messages`] (events and decisions), [`records`] (what is stored, in Kafka's own
 //! formats), [`machine`] (all groups of one partition), [`group`] (the classic protocol),
 //! [`consumer`] (the newer protocol), `share` (share groups), [`embedded`] (what consumers say inside the

@@ -107,7 +107,11 @@ pub trait Kind: Sized + 'static {
         now: TimestampMs,
         event: Self::Event,
     ) -> (Decided<Self>, Vec<Encoded>) {
-        (Self::handle(machine, now, event), Vec::new())
+        #[allow(deprecated)]
+        (
+            Self::handle(machine, now, event),
+            Self::take_encoded(machine),
+        )
     }
     /// Those that [`Kind::handle`] has left out.
     #[deprecated(note = "use `decide`")]
