@@ -157,7 +157,10 @@ fn back_pressure_ends_when_the_disk_has_caught_up() {
     script.stall_disk(node, false);
     script.run_until("the wakeup", || {
         let is_woken = block_on(poll_once(&mut changed)).is_some();
-        assert_eq!(is_woken, storage.unwritten_bytes() <= bytes_max);
-        is_woken
+        let has_room = storage.unwritten_bytes() <= bytes_max;
+        assert!(is_woken || !has_room, "the wakeup is lost");
+        // A check of the free space wakes it too.
+        changed = Box::pin(storage.capacity_change(bytes_max));
+        has_room
     });
 }
