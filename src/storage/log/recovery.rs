@@ -274,8 +274,6 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         .await;
     let recovered = match recovered {
         Ok(it) => it,
-        // Without a checkpoint, the next startup would take the following segment for the first.
-        Err(error) if checkpoint.is_none() => return Err(error),
         Err(error) => return Err(Box::pin(recovery.remove_incomplete_segment(error)).await),
     };
     let dropped_below = recovery.dropped_below(recovered.log_end).await?;

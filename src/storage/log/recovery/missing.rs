@@ -209,9 +209,11 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         {
             *reason =
                 format!("the file is missing, and the commit log does not restore it: {reason}");
-            // If it stays, the original can still replace it.
-            if disk.remove_file(file).await.is_ok() {
-                let _ = disk.sync_dir(self.dir).await;
+            // The later ones go first, or a startup without a checkpoint would begin the log with them.
+            for path in self.created.iter().rev().filter(|it| **it >= *file) {
+                if disk.remove_file(path).await.is_err() || disk.sync_dir(self.dir).await.is_err() {
+                    break;
+                }
             }
         }
         error
