@@ -147,12 +147,11 @@ fn back_pressure_ends_when_the_disk_has_caught_up() {
     let store = broker.owner(script.key).replicas.store_with(script.key);
     let storage = &store.unwrap().storage;
     script.stall_disk(node, true);
-    for _ in 0..3 {
-        script
-            .ask(Request::Produce(script.record(), Acks::Leader))
-            .unwrap_err();
-    }
-    let bytes_max = storage.unwritten_bytes() - 1;
+    // Several segments, since a few batches would stay in the commit log.
+    let batches = vec![Batch::plain(vec![(0, Some(0)); 30]); 20];
+    script.ask(Request::Pipeline(batches, 0)).unwrap_err();
+    let bytes_max = storage.unwritten_bytes() / 2;
+    assert!(bytes_max > 0);
     let mut changed = Box::pin(storage.capacity_change(bytes_max));
     script.stall_disk(node, false);
     script.run_until("the wakeup", || {
