@@ -140,6 +140,8 @@ pub struct CoreStorage<D: Disk> {
     /// Notified when the unwritten bytes are down to `awaited_bytes`, when a log leaves, and
     /// when appends may have begun to be refused.
     pub(crate) capacity_changed: Notify,
+    /// At startup, each core of the last run had a whole one.
+    pub(crate) found_all_checkpoints: Cell<bool>,
     segment_writes: RefCell<DiskWrites>,
     /// What stored batches decompressed to on the executor since that last yielded for it.
     expanded_bytes: Cell<usize>,
@@ -210,6 +212,7 @@ impl<D: Disk> CoreStorage<D> {
             unwritten_bytes: Cell::new(0),
             awaited_bytes: Cell::new(0),
             capacity_changed: Notify::new(),
+            found_all_checkpoints: Cell::new(false),
             segment_writes: RefCell::default(),
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),

@@ -195,8 +195,6 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     fencing: Fencing,
     /// Files whose absence would explain damage.
     missing: Vec<PathBuf>,
-    /// Segments that had no file until the commit log was applied.
-    created: Vec<PathBuf>,
     truncation: Option<Truncation>,
     /// Damage below it is not cut.
     durable_offset: Offset,
@@ -248,7 +246,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         truncation,
         fencing,
         missing: Vec::new(),
-        created: Vec::new(),
+
         core: &core,
         dir: &dir,
         config: &config,
@@ -271,11 +269,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     };
     let recovered = recovery
         .recover(identity.key(), checkpoint.as_ref(), logged, &spans)
-        .await;
-    let recovered = match recovered {
-        Ok(it) => it,
-        Err(error) => return Err(Box::pin(recovery.remove_incomplete_segment(error)).await),
-    };
+        .await?;
     let dropped_below = recovery.dropped_below(recovered.log_end).await?;
     recovery.claim_runs(spans);
     let report = recovery.report.clone();

@@ -119,6 +119,18 @@ impl StartupReader {
             &shard_of,
         )
         .await;
+        let names = disk.list_dir(&self.data_dir).await.unwrap_or_default();
+        for shard in (0..=u16::MAX).map(ShardId) {
+            let dir = checkpoint::core_dir(&self.data_dir, shard);
+            if !names.iter().any(|name| dir.ends_with(name)) {
+                break;
+            }
+            if !checkpoints.released_groups.contains_key(&dir) {
+                checkpoints
+                    .damaged
+                    .push((dir, "it has no checkpoint".to_owned()));
+            }
+        }
         let partitions = std::mem::take(&mut checkpoints.partitions);
         Ok(Overview {
             checkpoints,

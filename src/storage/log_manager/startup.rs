@@ -51,6 +51,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     ) where
         Open: AsyncFnOnce(Option<PartitionCheckpoint>, Vec<Entry>) -> Result<L, String> + 'static,
     {
+        let has_all = found.checkpoints.generation > 0 && found.checkpoints.damaged.is_empty();
+        self.storage.found_all_checkpoints.set(has_all);
         let openings = logs.map(|(key, folder, open)| {
             let id = (key.topic_id, key.partition);
             let checkpoint = found.checkpoints.partitions.get(&id).cloned();

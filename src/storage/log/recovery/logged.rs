@@ -1,6 +1,6 @@
 //! What the commit log holds of a log is put into its segments, before these are scanned, or carried over.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -100,6 +100,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .filter(|base| *base <= log_start)
             .max()
             .unwrap_or(Offset::ZERO);
+        self.check_restorable(&logged, first_base, from)?;
         let mut patch: Option<Patch> = None;
         let mut durable_end = Offset::ZERO;
         for entry in logged {
@@ -156,6 +157,59 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             patch => self.put(patch).await?,
         }
         self.durable_offset = self.durable_offset.max(durable_end);
+        Ok(())
+    }
+
+    /// A segment without a file is made from the commit log only if that has all of it. Otherwise the original is missing,
+    /// and its name must stay free.
+    fn check_restorable(
+        &self,
+        logged: &[Entry],
+        first_base: Offset,
+        from: Offset,
+    ) -> Result<(), OpenError> {
+        let lacks_file = |base| base >= first_base && !self.folder.logs.contains_key(&base);
+        if !logged.iter().any(|it| lacks_file(it.place.segment_base)) {
+            return Ok(());
+        }
+        // The positions that entries cover, and the offset at which each ends.
+        let mut pieces = BTreeMap::<Offset, BTreeSet<(u64, u64, Offset)>>::new();
+        let mut bases: BTreeSet<Offset> = self.folder.logs.keys().copied().collect();
+        let mut log_end = self.durable_offset;
+        for entry in logged {
+            let (base, start) = (entry.place.segment_base, u64::from(entry.place.position));
+            match &entry.kind {
+                EntryKind::Inline(batches) => {
+                    if let Some(end) = end_offset(batches).filter(|end| *end > from) {
+                        log_end = log_end.max(end);
+                        bases.insert(base);
+                        if lacks_file(base) {
+                            pieces.entry(base).or_default().insert((
+                                start,
+                                start + batches.len() as u64,
+                                end,
+                            ));
+                        }
+                    }
+                }
+                EntryKind::Reference(reference) => log_end = log_end.max(reference.end),
+                // Only the scan can tell what is left.
+                EntryKind::Truncation { .. } => return Ok(()),
+                EntryKind::Deletion => {}
+            }
+        }
+        for (base, pieces) in pieces {
+            let mut covered = (0, base);
+            for (start, position, offset) in pieces {
+                if start <= covered.0 {
+                    covered = covered.max((position, offset));
+                }
+            }
+            if covered.1 < *bases.range(base..).nth(1).unwrap_or(&log_end) {
+                let reason = "the file is missing, and the commit log does not restore it";
+                return Err(self.corrupt(base, covered.0, reason));
+            }
+        }
         Ok(())
     }
 
@@ -221,7 +275,6 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let known = self.folder.logs.get(&patch.segment_base).copied();
         if known.is_none() {
             self.secure_last_size().await?;
-            self.created.push(path.clone());
         }
         let file = self.io(disk.open(&path, OpenMode::Create).await)?;
         let size_bytes = known.unwrap_or(0);

@@ -121,7 +121,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// For a log without a checkpoint, which starts with its first file. Segments are deleted only after a checkpoint, so
-    /// an earlier one that has an index and recent writes is missing.
+    /// an earlier one with recent writes is missing. Where a checkpoint may have been lost, its index has to confirm that.
     pub(super) fn check_first_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
         let first = self.folder.logs.keys().next();
         let is_missing = |base: &Offset| {
@@ -129,8 +129,13 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 && (logged.iter().any(|it| it.place.segment_base == *base)
                     || self.folder.markers.iter().any(|it| it.0 == *base))
         };
-        let missing = self.folder.orphan_indexes().into_iter().find(is_missing);
-        missing.map_or(Ok(()), |base| {
+        let is_new =
+            self.core.found_all_checkpoints.get() && self.compaction.gaps_below == Offset::ZERO;
+        let mut bases = is_new
+            .then_some(Offset::ZERO)
+            .into_iter()
+            .chain(self.folder.orphan_indexes());
+        bases.find(is_missing).map_or(Ok(()), |base| {
             Err(self.corrupt(base, 0, "the file is missing"))
         })
     }
@@ -198,25 +203,6 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
         suspects.into_iter().for_each(|base| self.suspect(base));
         Ok(())
-    }
-
-    /// Damage in a segment that was made from the commit log means that the original, which had more, is missing. Its
-    /// name must stay free for that. The entries are kept while the log is offline.
-    pub(super) async fn remove_incomplete_segment(&self, mut error: OpenError) -> OpenError {
-        let disk = &self.core.disk;
-        if let OpenError::Corrupt { file, reason, .. } = &mut error
-            && self.created.contains(file)
-        {
-            *reason =
-                format!("the file is missing, and the commit log does not restore it: {reason}");
-            // The later ones go first, or a startup without a checkpoint would begin the log with them.
-            for path in self.created.iter().rev().filter(|it| **it >= *file) {
-                if disk.remove_file(path).await.is_err() || disk.sync_dir(self.dir).await.is_err() {
-                    break;
-                }
-            }
-        }
-        error
     }
 
     /// The end of a message about damage.
