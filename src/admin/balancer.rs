@@ -4,23 +4,26 @@
 //! The first follows every change of the metadata. For the second, every interval the time that each core was busy is
 //! shared out among its partitions by what they did. A partition that moved rests for a while, whatever it costs.
 
+mod moving;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
+use self::moving::{MOVES_AT_A_TIME, Move};
 use super::placement;
-use super::state::{AdminState, MovedPartition};
-use crate::base::ShardId;
+use super::state::AdminState;
+use crate::base::{ShardId, TopicId};
 use crate::cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
 use crate::cluster::pools::warnings::Warning;
 use crate::cluster::pools::{CoreLayout, ShardSet};
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::{BrokerConfig, format_cores};
-use crate::observability::ShardActivity;
+use crate::observability::{ShardActivity, ShardMetrics};
 use crate::shard::coordinators::OFFSETS_TOPIC;
 use crate::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::shard::messages::{Cost, PartitionKey, ShardCosts};
@@ -42,7 +45,7 @@ const REST_INTERVALS: u32 = 30;
 const CALL_PICOSECONDS: u64 = 12_000_000;
 const BYTE_PICOSECONDS: u64 = 600;
 
-/// Held while a partition moves. Whoever stops the shards takes it for good.
+/// Held while partitions move. Whoever stops the shards takes it for good.
 pub type MoveTurn = Arc<Mutex<()>>;
 
 pub struct Balancer {
@@ -179,27 +182,40 @@ impl Balancer {
         // A move that fails can take seconds.
         chosen.sort_by_key(|(placed, _)| memory.obstacles.contains_key(&placed.partition.1));
         let (planned_at, mut are_all_there) = (Instant::now(), true);
-        for (placed, to) in chosen {
+        for chosen in chosen.chunks(MOVES_AT_A_TIME) {
             if planned_at.elapsed() > STALE_PLAN_MAX && !Arc::ptr_eq(image, &self.state.image()) {
                 return false;
             }
-            let (topic, key) = placed.partition;
-            let origin = (placed.displaced.as_ref()).map_or(placed.owner, |it| it.origin);
-            let is_pinned = layout.pin_of(topic, key.partition).is_some();
-            let pool_of = |shard| layout.pool_name(layout.pool_of_shard(shard));
-            let reason = match (pool_of(placed.owner), pool_of(to)) {
-                _ if is_pinned => "it is pinned".to_owned(),
-                (_, Some(pool)) => format!("its topic is in pool `{pool}`"),
-                (Some(pool), None) => format!("its core is reserved for pool `{pool}`"),
-                (None, None) => "the pools have changed".to_owned(),
-            };
-            if to != placed.owner && !self.move_partition(image, key, to, &reason, memory).await {
-                are_all_there = false;
-            } else if is_pinned || to == origin {
-                memory.displaced.remove(&key);
-            } else {
-                let among = Arc::clone(&placed.allowed);
-                memory.displaced.insert(key, Displaced { origin, among });
+            let mut moves = Vec::new();
+            for &(placed, to) in chosen {
+                let (topic, key) = placed.partition;
+                let is_pinned = layout.pin_of(topic, key.partition).is_some();
+                let pool_of = |shard| layout.pool_name(layout.pool_of_shard(shard));
+                let reason = match (pool_of(placed.owner), pool_of(to)) {
+                    _ if is_pinned => "it is pinned".to_owned(),
+                    (_, Some(pool)) => format!("its topic is in pool `{pool}`"),
+                    (Some(pool), None) => format!("its core is reserved for pool `{pool}`"),
+                    (None, None) => "the pools have changed".to_owned(),
+                };
+                moves.push(Move {
+                    key,
+                    to,
+                    reason: reason.into(),
+                    is_routine: false,
+                });
+            }
+            let stayed = self.carry_out(&moves, memory).await;
+            for &(placed, to) in chosen {
+                let (topic, key) = placed.partition;
+                let origin = (placed.displaced.as_ref()).map_or(placed.owner, |it| it.origin);
+                if stayed.contains(&key) {
+                    are_all_there = false;
+                } else if layout.pin_of(topic, key.partition).is_some() || to == origin {
+                    memory.displaced.remove(&key);
+                } else {
+                    let among = Arc::clone(&placed.allowed);
+                    memory.displaced.insert(key, Displaced { origin, among });
+                }
             }
         }
         are_all_there
@@ -233,6 +249,7 @@ impl Balancer {
             .map(|((former, now), costs)| load(former, now, costs, may_move))
             .collect();
         let busy: Vec<f64> = loads.iter().map(|core| 100.0 * core.busy).collect();
+        let mut moves = Vec::new();
         for advice in even_out(loads, may_run) {
             let reason = format!(
                 "core {} was busy for {:.0} % of the time and core {} for {:.0} %; it took {:.0} %",
@@ -243,63 +260,14 @@ impl Balancer {
                 100.0 * advice.share,
             );
             let to = ShardId(shards[advice.to].shard());
-            self.move_partition(image, advice.partition, to, &reason, memory)
-                .await;
+            moves.push(Move {
+                key: advice.partition,
+                to,
+                reason: reason.into(),
+                is_routine: false,
+            });
         }
-    }
-
-    /// True where the partition is there.
-    async fn move_partition(
-        &self,
-        image: &MetadataImage,
-        key: PartitionKey,
-        to: ShardId,
-        reason: &str,
-        memory: &mut Memory,
-    ) -> bool {
-        let _turn = self.turn.lock().await;
-        let from = self.state.owner_of(key);
-        let topic = image.topic_by_id(key.topic_id);
-        let topic = topic.map_or_else(Default::default, |topic| topic.name.to_string());
-        let partition = format!("{topic}-{}", key.partition);
-        let shards = self.state.metrics().shards();
-        let core_of = |shard: ShardId| shards.get(usize::from(shard.0)).map_or(0, |it| it.core());
-        let (from_core, to_core) = (core_of(from), core_of(to));
-        match self.shards.move_partition(key, from, to).await {
-            Ok(pause) => {
-                info!(
-                    partition,
-                    from_core,
-                    to_core,
-                    ?pause,
-                    reason,
-                    "a partition moved to another core"
-                );
-                let moved = MovedPartition::new(partition, from_core, to_core, reason, pause);
-                self.state.note_move(key, to, moved);
-                memory.moved_at.insert(key, Instant::now());
-                memory.obstacles.remove(&key);
-                true
-            }
-            Err(problem) if self.state.image().topic_by_id(key.topic_id).is_none() => {
-                debug!(problem, "a partition that is gone does not move");
-                true
-            }
-            Err(problem) => {
-                if memory.obstacles.get(&key) != Some(&problem) {
-                    warn!(
-                        partition,
-                        from_core,
-                        to_core,
-                        reason,
-                        problem,
-                        "a partition stays on its core for now"
-                    );
-                    memory.obstacles.insert(key, problem);
-                }
-                false
-            }
-        }
+        self.carry_out(&moves, memory).await;
     }
 }
 

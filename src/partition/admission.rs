@@ -109,6 +109,11 @@ impl Admission {
         self.is_exhausted &= !is_any_evictable;
     }
 
+    /// Of a partition that has moved to another core.
+    pub fn departed(&mut self, count: usize) {
+        self.count = self.count.saturating_sub(count);
+    }
+
     pub fn should_evict_recovered(&self) -> bool {
         self.was_exceeded && self.is_full() && !self.is_exhausted
     }

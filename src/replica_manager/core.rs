@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ReplicaManager;
-use super::core_moves::MoveStep;
 use crate::base::{NodeId, PartitionKey, ShardId};
 use crate::cluster::MetadataImage;
 use crate::io::ring::across_threads;
@@ -33,10 +32,10 @@ pub(crate) trait Core: Sized + 'static {
     fn show_image(&self, image: &Arc<MetadataImage>);
     /// Starts and ends coordinators, as the partitions that this core can write to have changed.
     fn host_coordinators(&self);
-    /// Queues a job on any core. One that is stopping drops it.
+    /// Queues a job on any core, behind the calls in its mailbox. One that is stopping drops it.
     fn send_job(&self, to: ShardId, job: impl FnOnce(&Rc<Self>) + Send + 'static);
-    /// Has any core [run](MoveStep::run) a step of a move, behind the calls that are in its mailbox.
-    async fn send_step(&self, to: ShardId, step: MoveStep, done: flume::Sender<ShardId>);
+    /// Has the followers that have come to this core fetch now.
+    fn wake_followers(&self);
     /// Resolves when no batch for the partition waits for its transaction coordinator.
     async fn verifications_ended(&self, key: PartitionKey);
     /// Resolves when no batch for the partition waits for a worker thread.

@@ -1,9 +1,10 @@
-//! A partition moves to another core while it is written and read.
+//! A set of partitions leaves a core while it is written and read, with one hold, concurrent flushes, one adoption for
+//! each new owner and one release.
 //!
 //! ```text
 //!   old owner             new owner              other shards
 //!      |---- expect ---------->|  its checkpoint says whose partitions its commit log may hold
-//!      |---- hold ----------------------------------->|  calls for the partition wait where they
+//!      |---- hold ----------------------------------->|  calls for the set wait where they
 //!      |<----------------------------------- held ----|  come from; those before are in the mailbox
 //!      | held behind them: nobody appends
 //!      | pending -> segment, flushed; closed
@@ -12,28 +13,33 @@
 //! ```
 //! So no call is forwarded, none is refused, and each connection's batches keep their order. Reads that
 //! were under way are asked again where they came too late; parked fetches are woken
-//! and look again. What cannot be done in time is given up, and the partition stays.
+//! and look again. What cannot be done in time is given up, and that partition stays.
 //!
 //! A coordinator ends when the calls of its partition are held, and is loaded again by whoever owns the partition
 //! afterwards. Its clients retry, as after an election.
 //!
-//! One partition moves at a time, and no image is applied by the old owner meanwhile: a deletion finds the
-//! partition on one of the two. Whoever stops the shards lets a move end first.
+//! Several cores may give up sets at the same time. An old owner applies no image meanwhile, so a deletion finds each
+//! partition on one of the two. Whoever stops the shards lets the moves end first.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use tracing::warn;
 
+use super::ReplicaManager;
 use super::coordinators::groups::OFFSETS_TOPIC;
 use super::coordinators::transactions::TRANSACTIONS_TOPIC;
 use super::core::Core;
 use crate::base::{PartitionKey, ShardId};
 use crate::cluster::TopicImage;
+use crate::io::local::{Gate, Permit, join_all};
 use crate::io::ring::across_threads;
 use crate::io::runtime::{Runtime, Task};
 use crate::partition::{PartitionError, PartitionParts, flaw};
+use crate::storage::log_manager::moves_of;
 
 const LOGGER: &str = "ringmain::shard::runtime";
 
@@ -46,6 +52,8 @@ const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
 /// The same for a batch whose transaction its coordinator has to confirm: it may itself wait for a marker in this
 /// partition.
 const OPENING_PATIENCE: Duration = Duration::from_millis(20);
+/// How long the partitions of a set that are ready wait for the maintenance of the others.
+const SET_PATIENCE: Duration = Duration::from_millis(20);
 
 /// A partition between two shards.
 #[derive(Debug)]
@@ -58,7 +66,7 @@ pub struct Departed {
 }
 
 /// Why a replica stays where it is, for now.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MoveRefusal {
     #[error(transparent)]
     Partition(#[from] PartitionError),
@@ -104,14 +112,40 @@ pub(crate) enum MoveRefusal {
     AwaitsRetry,
 }
 
+/// Partitions, each with a shard.
+pub(crate) type Owners = BTreeMap<PartitionKey, ShardId>;
+type Refusals = BTreeMap<PartitionKey, MoveRefusal>;
+
+/// What became of a set. The partitions that are not `refused` have moved.
+#[derive(Debug, Default)]
+pub(crate) struct Handover {
+    /// For how long its clients waited at most.
+    pub pause: Duration,
+    pub refused: Refusals,
+}
+
+impl Handover {
+    /// Takes partitions out of `moves`.
+    fn refuse(
+        &mut self,
+        moves: &mut Owners,
+        mut refusal: impl FnMut(PartitionKey, ShardId) -> Option<MoveRefusal>,
+    ) {
+        moves.retain(|key, to| {
+            refusal(*key, *to)
+                .map(|it| self.refused.insert(*key, it))
+                .is_none()
+        });
+    }
+}
+
 /// What the old owner asks of a core. The diagram above has their order.
 pub(crate) enum MoveStep {
-    /// With the shard on which the partition started.
-    Expect(ShardId),
-    Hold(PartitionKey),
-    Adopt(Box<Departed>),
-    /// With the owner.
-    Release(PartitionKey, ShardId),
+    /// With the shards on which the partitions started.
+    Expect(Vec<ShardId>),
+    Hold(Arc<[PartitionKey]>),
+    Adopt(Vec<Departed>),
+    Release(Arc<Owners>),
 }
 
 impl MoveStep {
@@ -123,25 +157,28 @@ impl MoveStep {
             match self {
                 Self::Expect(_) if flaw!(MoveWithoutCheckpoint) => {}
                 Self::Expect(from) => {
-                    if let Err(error) = replicas.expect_guests(from).await {
+                    if let Err(error) = replicas.expect_guests(&from).await {
                         return warn!(target: LOGGER, %error, "cannot write the checkpoint");
                     }
                 }
-                Self::Hold(key) => {
-                    let held = routes.hold(key);
-                    rehost_coordinator(&*core, key);
+                Self::Hold(keys) => {
+                    let held = routes.hold_all(&keys);
+                    rehost_coordinators(&*core, keys.iter());
                     held.await;
                 }
                 Self::Adopt(departed) => {
-                    let key = departed.key;
-                    replicas.adopt(*departed).await;
-                    rehost_coordinator(&*core, key);
+                    let keys: Vec<_> = departed.iter().map(|it| it.key).collect();
+                    replicas.adopt(departed).await;
+                    rehost_coordinators(&*core, keys.iter());
+                    core.wake_followers();
                 }
-                Self::Release(key, owner) => {
+                Self::Release(owners) => {
                     routes.follow_dirs(replicas.log_dirs());
-                    routes.release(key, owner);
+                    owners
+                        .iter()
+                        .for_each(|(key, owner)| routes.release(*key, *owner));
                     replicas.0.disk_moves_changed.notify_all();
-                    rehost_coordinator(&*core, key);
+                    rehost_coordinators(&*core, owners.keys());
                 }
             }
             let _ = done.send_async(replicas.shard()).await;
@@ -150,49 +187,130 @@ impl MoveStep {
     }
 }
 
-/// Returns for how long the partition's clients waited at most. When it resolves, all cores know the owner. The caller
-/// holds the image lock.
-pub(crate) async fn move_to_core<R: Runtime>(
+/// Moves partitions of this core. When it resolves, all cores know their owners. The caller holds the image lock.
+pub(crate) async fn move_to_cores<R: Runtime>(
     core: &impl Core<Runtime = R>,
+    mut moves: Owners,
+) -> Handover {
+    let (replicas, mut outcome) = (core.replicas(), Handover::default());
+    outcome.refuse(&mut moves, |key, to| check_movable(replicas, key, to).err());
+    let targets: BTreeSet<ShardId> = moves.values().copied().collect();
+    let prepared = targets
+        .into_iter()
+        .map(async |to| Some((to, prepare_target(core, to, &moves).await.err()?)));
+    let unprepared: BTreeMap<_, _> = join_all(prepared).await.into_iter().flatten().collect();
+    outcome.refuse(&mut moves, |_, to| unprepared.get(&to).cloned());
+    let kept = keep_segments(replicas, &moves).await;
+    outcome.refuse(&mut moves, |key, _| {
+        (!kept.contains_key(&key)).then_some(MoveRefusal::Compacting)
+    });
+    if moves.is_empty() {
+        return outcome;
+    }
+
+    let begun = R::now();
+    let mut owners: Owners = moves.keys().map(|key| (*key, replicas.shard())).collect();
+    let mut busy = hold_calls(core, moves.keys().copied().collect()).await;
+    outcome.refuse(&mut moves, |key, _| busy.remove(&key));
+    let detached = moves
+        .keys()
+        .map(|key| R::timeout(PATIENCE, replicas.detach(*key)));
+    let mut by_target = BTreeMap::<ShardId, Vec<Departed>>::new();
+    for ((key, to), detached) in moves.iter().zip(join_all(detached).await) {
+        match detached.unwrap_or(Err(MoveRefusal::SlowDisk)) {
+            Ok(departed) => {
+                owners.insert(*key, *to);
+                by_target.entry(*to).or_default().push(departed);
+            }
+            Err(refusal) => _ = outcome.refused.insert(*key, refusal),
+        }
+    }
+    join_all(
+        by_target
+            .into_iter()
+            .map(|(to, departed)| send_departed(core, departed, to)),
+    )
+    .await;
+    release_calls(core, owners).await;
+    outcome.pause = R::now() - begun;
+    outcome
+}
+
+fn check_movable<R: Runtime>(
+    replicas: &ReplicaManager<R>,
     key: PartitionKey,
     to: ShardId,
-) -> Result<Duration, MoveRefusal> {
-    let replicas = core.replicas();
+) -> Result<(), MoveRefusal> {
     let partition = replicas.get(key)?;
-    if partition.log().refuses_appends() || replicas.lost().contains(&key) {
+    let log = partition.log();
+    if log.refuses_appends() || replicas.lost().contains(&key) {
         return Err(MoveRefusal::Unwritable);
     }
-    if partition.log().is_damaged() {
+    if log.is_damaged() {
         return Err(MoveRefusal::Damaged);
     }
-    if partition.log().is_being_copied() {
+    if log.is_being_copied() {
         return Err(MoveRefusal::BeingCopied);
     }
     if !replicas.log_dirs().homes().shards_of(key).contains(&to) {
         return Err(MoveRefusal::OtherDisk);
     }
-    check_image(core, to).await?;
-    let expect = ask(
-        core,
-        [(to, MoveStep::Expect(replicas.routes().home_of(key)))],
-    );
-    // Images wait for the move, and must not wait for a stalled disk.
-    if replicas.unless_stalled(key, expect).await != Ok(true) {
-        return Err(MoveRefusal::NoCheckpoint);
+    // The last move is kept for the way back.
+    if moves_of(log) >= u16::MAX - 1 && to != replicas.routes().home_of(key) {
+        return Err(MoveRefusal::TooManyMoves);
     }
-    let kept = R::timeout(MAINTENANCE_PATIENCE, partition.keep_segments()).await;
-    let _kept = kept.map_err(|_| MoveRefusal::Compacting)?;
+    // It would be refused under the hold too, at the cost of a pause.
+    if replicas.admission().awaits_retry(key) {
+        return Err(MoveRefusal::AwaitsRetry);
+    }
+    Ok(())
+}
 
-    let begun = R::now();
-    let moved = async {
-        hold_calls(core, key).await?;
-        let departed = R::timeout(PATIENCE, replicas.detach(key)).await;
-        send_departed(core, departed.map_err(|_| MoveRefusal::SlowDisk)??, to).await;
-        Ok(())
+/// Resolves when a startup would look for those of `moves` that go to `to` in its commit log.
+async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result<(), MoveRefusal> {
+    check_image(core, to).await?;
+    let (replicas, routes) = (core.replicas(), core.replicas().routes());
+    let mut by_disk = BTreeMap::new();
+    for (key, _) in moves.iter().filter(|it| *it.1 == to) {
+        let (_, homes) = by_disk
+            .entry(routes.dir_of(*key))
+            .or_insert((*key, Vec::new()));
+        homes.push(routes.home_of(*key));
+    }
+    for (key, homes) in by_disk.into_values() {
+        // Images wait for the move, and must not wait for a stalled disk.
+        let expect = ask(core, [(to, MoveStep::Expect(homes))]);
+        if replicas.unless_stalled(key, expect).await != Ok(true) {
+            return Err(MoveRefusal::NoCheckpoint);
+        }
+    }
+    Ok(())
+}
+
+/// Keeps compaction and retention from as many of the partitions as it can in time.
+async fn keep_segments<R: Runtime>(
+    replicas: &ReplicaManager<R>,
+    moves: &Owners,
+) -> BTreeMap<PartitionKey, [Permit; 2]> {
+    let is_any_ready = Gate::closed();
+    let keep = async |key: &PartitionKey| {
+        let kept = async {
+            let permits = replicas.get(*key).ok()?.keep_segments().await;
+            is_any_ready.open();
+            Some((*key, permits))
+        };
+        let given_up = async {
+            let _ = R::timeout(MAINTENANCE_PATIENCE, is_any_ready.pass()).await;
+            R::sleep(SET_PATIENCE).await;
+            None
+        };
+        or(kept, given_up).await
     };
-    let moved = moved.await;
-    release_calls(core, key, if moved.is_ok() { to } else { replicas.shard() }).await;
-    moved.map(|()| R::now() - begun)
+    join_all(moves.keys().map(keep))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// A core that has yet to hear of a replica would take it for a deleted one.
@@ -204,9 +322,12 @@ pub(super) async fn check_image(core: &impl Core, to: ShardId) -> Result<(), Mov
         .ok_or(MoveRefusal::TargetBehind)
 }
 
-/// Resolves when `to` has opened the partition.
-pub(super) async fn send_departed(core: &impl Core, departed: Departed, to: ShardId) {
-    if &*departed.topic.name == TRANSACTIONS_TOPIC {
+/// Resolves when `to` has opened the partitions.
+pub(super) async fn send_departed(core: &impl Core, departed: Vec<Departed>, to: ShardId) {
+    if departed
+        .iter()
+        .any(|it| &*it.topic.name == TRANSACTIONS_TOPIC)
+    {
         // The coordinator keeps its epoch, so only their numbers tell its new markers from those still on their way.
         let used = core.replicas().0.marker_count.get();
         core.call(to, move |it| {
@@ -214,43 +335,68 @@ pub(super) async fn send_departed(core: &impl Core, departed: Departed, to: Shar
         })
         .await;
     }
-    core.pass_on_shares(departed.key, to).await;
-    ask(core, [(to, MoveStep::Adopt(Box::new(departed)))]).await;
+    join_all(departed.iter().map(|it| core.pass_on_shares(it.key, to))).await;
+    ask(core, [(to, MoveStep::Adopt(departed))]).await;
 }
 
-/// Resolves when nobody appends to the partition. Calls must be released after an error too.
+/// Resolves when nobody appends to the partitions, apart from those that it returns. All must be released.
 pub(super) async fn hold_calls<R: Runtime>(
     core: &impl Core<Runtime = R>,
-    key: PartitionKey,
-) -> Result<(), MoveRefusal> {
+    keys: Arc<[PartitionKey]>,
+) -> Refusals {
     // The own one comes last: its message is behind all calls of the others.
     for is_own in [false, true] {
         let shards = all_shards(core).filter(|it| (*it == core.replicas().shard()) == is_own);
-        let held = ask(core, shards.map(|it| (it, MoveStep::Hold(key))));
+        let held = ask(
+            core,
+            shards.map(|it| (it, MoveStep::Hold(Arc::clone(&keys)))),
+        );
         if R::timeout(PATIENCE, held).await != Ok(true) {
-            return Err(MoveRefusal::SlowCalls);
+            return keys
+                .iter()
+                .map(|key| (*key, MoveRefusal::SlowCalls))
+                .collect();
         }
     }
-    (R::timeout(OPENING_PATIENCE, core.verifications_ended(key)).await)
-        .map_err(|_| MoveRefusal::Verifying)?;
-    (R::timeout(PATIENCE, core.validations_ended(key)).await)
-        .map_err(|_| MoveRefusal::Validating)?;
-    if core.replicas().admission().awaits_retry(key) {
-        return Err(MoveRefusal::AwaitsRetry);
-    }
-    Ok(())
+    let refusal = async |&key: &PartitionKey| {
+        if R::timeout(OPENING_PATIENCE, core.verifications_ended(key))
+            .await
+            .is_err()
+        {
+            return Some((key, MoveRefusal::Verifying));
+        }
+        if R::timeout(PATIENCE, core.validations_ended(key))
+            .await
+            .is_err()
+        {
+            return Some((key, MoveRefusal::Validating));
+        }
+        core.replicas()
+            .admission()
+            .awaits_retry(key)
+            .then_some((key, MoveRefusal::AwaitsRetry))
+    };
+    join_all(keys.iter().map(refusal))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
-pub(super) async fn release_calls(core: &impl Core, key: PartitionKey, owner: ShardId) {
-    let steps = all_shards(core).map(|it| (it, MoveStep::Release(key, owner)));
-    ask(core, steps).await;
+pub(super) async fn release_calls(core: &impl Core, owners: impl Into<Owners>) {
+    let owners = Arc::new(owners.into());
+    ask(
+        core,
+        all_shards(core).map(|it| (it, MoveStep::Release(Arc::clone(&owners)))),
+    )
+    .await;
 }
 
-/// Ends or loads the partition's coordinator, if it has one, after its calls were held or released.
-fn rehost_coordinator(core: &impl Core, key: PartitionKey) {
+/// Ends or loads the partitions' coordinators, if they have any, after their calls were held or released.
+fn rehost_coordinators<'a>(core: &impl Core, keys: impl Iterator<Item = &'a PartitionKey>) {
     let image = core.image();
-    let topic = image.topic_by_id(key.topic_id);
-    if topic.is_some_and(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {
+    let mut topics = keys.filter_map(|key| image.topic_by_id(key.topic_id));
+    if topics.any(|topic| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)) {
         core.host_coordinators();
     }
 }
@@ -263,7 +409,8 @@ pub(super) fn all_shards(core: &impl Core) -> impl Iterator<Item = ShardId> {
 async fn ask(core: &impl Core, steps: impl IntoIterator<Item = (ShardId, MoveStep)>) -> bool {
     let ((done, replies), mut missing) = (flume::unbounded(), 0);
     for (to, step) in steps {
-        core.send_step(to, step, done.clone()).await;
+        let done = done.clone();
+        core.send_job(to, |core| step.run(core, done));
         missing += 1;
     }
     drop(done);

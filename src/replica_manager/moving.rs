@@ -2,24 +2,29 @@
 
 use std::rc::Rc;
 
+use futures_lite::future::zip;
+
 use super::core_moves::{Departed, MoveRefusal};
 use super::{ReplicaManager, Store};
 use crate::base::{PartitionKey, ShardId};
+use crate::io::local::join_all;
 use crate::io::runtime::Runtime;
 use crate::partition::{Partition, PartitionError};
 use crate::storage::log_manager::{FormerLog, Slot, moves_of};
 
 impl<R: Runtime> ReplicaManager<R> {
-    /// Has the checkpoint say that the commit log may hold partitions that started on that shard. Resolves
+    /// Has the checkpoint say that the commit log may hold partitions that started on those shards. Resolves
     /// when a start would find them.
     ///
     /// # Errors
     /// The checkpoint could not be written.
-    pub async fn expect_guests(&self, from: ShardId) -> std::io::Result<()> {
+    pub async fn expect_guests(&self, from: &[ShardId]) -> std::io::Result<()> {
         for store in self.stores().iter().filter(|it| !it.has_failed()) {
-            if let Some(position) = self.0.dirs.get(store.dir).position_of(from) {
-                store.logs.expect_guests(position).await?;
-            }
+            let dir = self.0.dirs.get(store.dir);
+            store
+                .logs
+                .expect_guests(from.iter().filter_map(|it| dir.position_of(*it)))
+                .await?;
         }
         Ok(())
     }
@@ -37,9 +42,11 @@ impl<R: Runtime> ReplicaManager<R> {
         let next = moves_of(partition.log())
             .checked_add(1)
             .ok_or(MoveRefusal::TooManyMoves)?;
+        let producers = partition.producer_count();
         let parts = partition.take_apart().await;
         let parts = parts.map_err(|error| MoveRefusal::Log(error.to_string()))?;
         store.logs.depart(key);
+        self.admission().departed(producers);
         Ok(Departed {
             key,
             topic,
@@ -63,33 +70,37 @@ impl<R: Runtime> ReplicaManager<R> {
         self.find_failed_replicas();
     }
 
-    /// Opens a partition that another shard has taken out; calls of this shard go to it from now on. One that
+    /// Opens partitions that another shard has taken out; calls of this shard go to them from now on. One that
     /// was deleted or reassigned meanwhile is dropped.
-    pub async fn adopt(&self, departed: Departed) {
-        let Departed {
+    pub async fn adopt(&self, departed: Vec<Departed>) {
+        self.0.routes.follow_dirs(&self.0.dirs);
+        let (mut adopted, mut gone) = (Vec::new(), Vec::new());
+        for Departed {
             key,
             topic,
             moves,
             parts,
-        } = departed;
-        let known = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
-        let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
-        let topic = known.unwrap_or(topic);
-        let config = self.topic_config(&topic);
-        self.0.routes.follow_dirs(&self.0.dirs);
-        let store = self.store_for(key).unwrap_or(&self.stores()[0]);
-        let setup = self.setup(store, key, &topic, config, moves);
-        let partition = Rc::new(Partition::of_parts(&store.storage, setup, parts));
-        if is_gone {
-            self.drop_slot(store, key, Slot::Online(partition)).await;
-            return;
+        } in departed
+        {
+            let known = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
+            let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
+            let topic = known.unwrap_or(topic);
+            let config = self.topic_config(&topic);
+            let store = self.store_for(key).unwrap_or(&self.stores()[0]);
+            let setup = self.setup(store, key, &topic, config, moves);
+            let partition = Rc::new(Partition::of_parts(&store.storage, setup, parts));
+            if is_gone {
+                gone.push(self.drop_slot(store, key, Slot::Online(partition)));
+                continue;
+            }
+            store.logs.adopt(key, Rc::clone(&partition));
+            self.producers_added(&partition, partition.producer_count());
+            self.0.routes.release(key, self.0.shard);
+            self.recheck_failure(store);
+            adopted.push(key);
         }
-        store.logs.adopt(key, Rc::clone(&partition));
-        self.producers_added(&partition, partition.producer_count());
-        self.0.routes.release(key, self.0.shard);
-        self.recheck_failure(store);
-        // This shard may have a newer image than the one that it came from.
-        self.assign_roles([key]).await;
+        // This shard may have a newer image than the one that they came from.
+        zip(self.assign_roles(adopted), join_all(gone.into_iter())).await;
     }
 
     pub(crate) fn is_moving(&self, key: PartitionKey) -> bool {

@@ -1,7 +1,7 @@
-//! Where each partition is, as this shard knows it, and how its calls wait while one moves.
+//! Where each partition is, as this shard knows it, and how its calls wait while it moves.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ pub struct Routes {
     /// `None` with one data directory.
     homes: RefCell<Option<Homes>>,
     moved: RefCell<HashMap<PartitionKey, ShardId>>,
-    /// The partition that moves now; there is one at a time.
-    held: Cell<Option<PartitionKey>>,
+    /// The partitions that move now.
+    held: RefCell<BTreeSet<PartitionKey>>,
     holds: Cell<u64>,
     released: Notify,
     sending: RefCell<Rc<Sending>>,
@@ -46,7 +46,7 @@ impl Routes {
             shard_count,
             homes: RefCell::default(),
             moved: RefCell::default(),
-            held: Cell::new(None),
+            held: RefCell::default(),
             holds: Cell::new(0),
             released: Notify::new(),
             sending: RefCell::new(Sending::begin()),
@@ -94,7 +94,7 @@ impl Routes {
     /// Resolves when none of the partitions that `names` says yes to is moving. Their owners stay the same
     /// until the answer is dropped, which is to be when all of them are called.
     pub async fn send(&self, names: impl Fn(PartitionKey) -> bool) -> Rc<Sending> {
-        while self.held.get().is_some_and(&names) {
+        while self.held.borrow().iter().any(|key| names(*key)) {
             self.released.notified().await;
         }
         Rc::clone(&self.sending.borrow())
@@ -103,7 +103,14 @@ impl Routes {
     /// Lets no calls for the partition out from now on. The future resolves when all that were let out before
     /// are in their mailboxes.
     pub fn hold(self: &Rc<Self>, key: PartitionKey) -> impl Future<Output = ()> + use<> {
-        self.held.set(Some(key));
+        self.hold_all(&[key])
+    }
+
+    pub(crate) fn hold_all(
+        self: &Rc<Self>,
+        keys: &[PartitionKey],
+    ) -> impl Future<Output = ()> + use<> {
+        self.held.borrow_mut().extend(keys);
         self.holds.set(self.holds.get() + 1);
         let this = Rc::clone(self);
         async move {
@@ -116,7 +123,7 @@ impl Routes {
     }
 
     pub(crate) fn is_held(&self, key: PartitionKey) -> bool {
-        self.held.get() == Some(key)
+        self.held.borrow().contains(&key)
     }
 
     /// How often calls were held. A call that failed while that grew may have come too late.
@@ -131,8 +138,7 @@ impl Routes {
         } else {
             self.moved.borrow_mut().insert(key, owner);
         }
-        if self.held.get() == Some(key) {
-            self.held.set(None);
+        if self.held.borrow_mut().remove(&key) {
             self.released.notify_all();
         }
     }

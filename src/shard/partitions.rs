@@ -171,7 +171,7 @@ impl Partitions {
 
     /// Has the checkpoint say that the commit log may hold partitions that started on that shard.
     pub async fn expect_guests(&self, from: ShardId) -> io::Result<()> {
-        self.replicas.expect_guests(from).await
+        self.replicas.expect_guests(&[from]).await
     }
 
     /// Takes a partition out for another shard. Nobody may append to it any more. The error says why it stays.
@@ -181,7 +181,7 @@ impl Partitions {
 
     /// Opens a partition that another shard has taken out, unless it was deleted or reassigned meanwhile.
     pub async fn adopt(&self, departed: Departed) {
-        self.replicas.adopt(departed).await;
+        self.replicas.adopt(vec![departed]).await;
     }
 
     /// What the partitions cost since this was asked last.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::core::Shard;
-use super::messages::Request;
 use super::partitions::Replicas;
 use super::tiering::ShardHost;
 use crate::base::{NodeId, PartitionKey, ShardId};
@@ -13,7 +12,7 @@ use crate::cluster::MetadataImage;
 use crate::io::runtime::RealRuntime;
 use crate::partition::tier::Tiering;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::{MoveStep, move_to_core};
+use crate::replica_manager::core_moves::move_to_cores;
 use crate::replica_manager::share::ShareHost;
 
 impl Shard {
@@ -27,7 +26,11 @@ impl Shard {
         key: PartitionKey,
         to: ShardId,
     ) -> Result<Duration, String> {
-        (move_to_core(&*self, key, to).await).map_err(|it| it.to_string())
+        let handover = move_to_cores(&*self, [(key, to)].into()).await;
+        handover
+            .refused
+            .get(&key)
+            .map_or(Ok(handover.pause), |it| Err(it.to_string()))
     }
 }
 
@@ -67,15 +70,8 @@ impl Core for Shard {
         let _ = self.run_on(to, job);
     }
 
-    async fn send_step(&self, to: ShardId, step: MoveStep, done: flume::Sender<ShardId>) {
-        let request = match step {
-            MoveStep::Expect(from) => Request::Expect { from, done },
-            MoveStep::Hold(key) => Request::Hold { key, done },
-            MoveStep::Adopt(departed) => Request::Adopt { departed, done },
-            MoveStep::Release(key, owner) => Request::Release { key, owner, done },
-        };
-        // One that is gone does not reply.
-        let _ = self.router().address(to).send_control(request).await;
+    fn wake_followers(&self) {
+        self.peers().image_changed.notify_all();
     }
 
     async fn verifications_ended(&self, key: PartitionKey) {

@@ -37,7 +37,7 @@ use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{CoreTime, ShardMetrics};
 use crate::replica_manager::ManagerParts;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::MoveStep;
+use crate::replica_manager::core_moves::{Handover, MoveStep, Owners, move_to_cores};
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use crate::security::node::NodeSecurity;
@@ -138,6 +138,17 @@ impl ShardsHandle {
         answer.recv_async().await.map_err(gone)?
     }
 
+    /// Moves a set of one shard's partitions. None may be under way when the shards are stopped.
+    pub(crate) async fn move_partitions(&self, from: ShardId, moves: Owners) -> Option<Handover> {
+        let handover = self.spawn_on(from, |shard| {
+            Box::pin(async move {
+                let _lock = shard.replicas().image_lock().acquire(1).await;
+                move_to_cores(&*shard, moves).await
+            })
+        });
+        handover.recv_async().await.ok()
+    }
+
     /// What the partitions cost since this was asked last, by shard.
     pub async fn take_costs(&self) -> Vec<ShardCosts> {
         let (costs, answers) = flume::bounded(self.0.len());
@@ -195,12 +206,20 @@ impl ShardsHandle {
         &self,
         task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,
     ) -> flume::Receiver<T> {
+        self.spawn_on(ShardId(0), task)
+    }
+
+    pub(super) fn spawn_on<T: Send + 'static>(
+        &self,
+        shard: ShardId,
+        task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,
+    ) -> flume::Receiver<T> {
         let (sender, result) = flume::bounded(1);
         let start = move |shard: &Rc<Shard>| {
             let task = task(Rc::clone(shard));
             executor::spawn_local(async move { drop(sender.try_send(task.await)) }).detach();
         };
-        if let Some(address) = self.0.first() {
+        if let Some(address) = self.0.get(usize::from(shard.0)) {
             let _ = address.send_job(Job::Run(Box::new(start)));
         }
         result
@@ -529,16 +548,18 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                         let _ = moved.send_async(shard.move_partition(key, to).await).await;
                     }));
                 }
-                Request::Expect { from, done } => MoveStep::Expect(from).run(&self.shard, done),
+                Request::Expect { from, done } => {
+                    MoveStep::Expect(vec![from]).run(&self.shard, done)
+                }
                 Request::Hold { key, done } => {
                     self.shard.drain_jobs();
-                    MoveStep::Hold(key).run(&self.shard, done);
+                    MoveStep::Hold([key].into()).run(&self.shard, done);
                 }
                 Request::Adopt { departed, done } => {
-                    MoveStep::Adopt(departed).run(&self.shard, done)
+                    MoveStep::Adopt(vec![*departed]).run(&self.shard, done)
                 }
                 Request::Release { key, owner, done } => {
-                    MoveStep::Release(key, owner).run(&self.shard, done)
+                    MoveStep::Release(Arc::new([(key, owner)].into())).run(&self.shard, done)
                 }
                 Request::Costs { costs } => {
                     let _ = costs.send_async(self.shard.partitions().take_costs()).await;

@@ -62,6 +62,7 @@ fn run(seed: u64) -> Cluster {
 fn move_seeds_keep_the_invariants() {
     let expected = [
         "core move",
+        "core move of a set",
         "core move of a coordinator",
         "disk move",
         "interrupted disk move",

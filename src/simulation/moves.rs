@@ -1,29 +1,57 @@
 //! An operator's requests to move replicas between the cores and the disks of a node.
 
+use std::collections::BTreeMap;
+
 use super::broker::Broker;
 use super::disks::{FIRST, SECOND};
-use crate::base::PartitionKey;
-use crate::replica_manager::core_moves::{MoveRefusal, move_to_core};
+use crate::base::{PartitionKey, ShardId};
+use crate::io::local::join_all;
+use crate::replica_manager::core_moves::{MoveRefusal, Owners, move_to_cores};
 
 impl Broker {
-    /// To any other core of its disk. `None` if it stays.
+    /// To any other core of its disk, along with some other replicas of any core. `None` if it stays.
     pub async fn move_replica(&self, key: PartitionKey) -> Option<()> {
         self.own_id()?;
         let _turn = self.dirs().moves.turn.lock().await;
-        let (world, owner) = (&self.world, self.owner(key));
-        let mut others = self.dirs().homes().shards_of(key).to_vec();
-        others.retain(|it| *it != owner.replicas.shard());
-        let to = (!others.is_empty()).then(|| world.pick(&others))?;
+        let (world, mut sets) = (&self.world, BTreeMap::<ShardId, Owners>::new());
+        let percent = world.pick(&[0, 50, 100]);
+        let others = self.replicas().into_iter().map(|it| it.key());
+        for key in others.filter(|_| world.percent(percent)).chain([key]) {
+            let from = self.owner(key).replicas.shard();
+            let mut targets = self.dirs().homes().shards_of(key).to_vec();
+            targets.retain(|it| *it != from);
+            if !targets.is_empty() {
+                sets.entry(from)
+                    .or_default()
+                    .insert(key, world.pick(&targets));
+            }
+        }
+        let moved = join_all(sets.into_iter().map(|(from, set)| self.move_set(from, set))).await;
+        moved.iter().any(|it| it.contains_key(&key)).then_some(())
+    }
+
+    /// Returns those that have moved.
+    async fn move_set(&self, from: ShardId, mut set: Owners) -> Owners {
+        let (world, owner) = (&self.world, self.shard(from));
         let _lock = owner.replicas.image_lock().acquire(1).await;
-        let moved = move_to_core(&**owner, key, to).await;
-        let event = match moved {
-            Ok(_) if world.is_internal(key) => "core move of a coordinator",
-            Ok(_) => "core move",
-            Err(MoveRefusal::SlowCalls | MoveRefusal::SlowDisk) => "core move given up",
-            Err(_) => "core move refused",
-        };
-        world.trace.count(self.node, event);
-        moved.ok().map(drop)
+        let refused = move_to_cores(&**owner, set.clone()).await.refused;
+        set.retain(|key, _| {
+            let event = match refused.get(key) {
+                None if world.is_internal(*key) => "core move of a coordinator",
+                None => "core move",
+                Some(MoveRefusal::SlowCalls | MoveRefusal::SlowDisk) => "core move given up",
+                Some(_) => "core move refused",
+            };
+            world.trace.count(self.node, event);
+            !refused.contains_key(key)
+        });
+        if set.len() > 1 {
+            world.trace.count(self.node, "core move of a set");
+        }
+        if !set.is_empty() && !refused.is_empty() {
+            world.trace.count(self.node, "core move of part of a set");
+        }
+        set
     }
 
     /// As AlterReplicaLogDirs. Now and then it names the present disk, which cancels a move.

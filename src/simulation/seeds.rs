@@ -67,6 +67,8 @@ const EXPECTED_EVENTS: &[&str] = &[
     "power loss of all nodes",
     "controlled shutdown",
     "core move",
+    "core move of a set",
+    "core move of part of a set",
     "core move of a coordinator",
     "core move given up",
     "disk move of a coordinator",

@@ -19,7 +19,6 @@ use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::compaction::DiskShare;
 use crate::replica_manager::coordinators::markers::send_markers;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::MoveStep;
 use crate::replica_manager::share::{ShareHost, Shares};
 
 const TICK_MS: u64 = 200;
@@ -197,8 +196,8 @@ impl Core for Shard {
         let _ = running_broker().shard(to).mailbox.send(Box::new(job));
     }
 
-    async fn send_step(&self, to: ShardId, step: MoveStep, done: flume::Sender<ShardId>) {
-        self.send_job(to, |shard| step.run(shard, done));
+    fn wake_followers(&self) {
+        running_broker().image_changed.notify_all();
     }
 
     /// A simulated request looks for the owner again after its verification.

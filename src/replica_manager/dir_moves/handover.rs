@@ -66,7 +66,9 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let (begun, patience) = (R::now(), PATIENCE_MIN * (1 << attempts.min(8)));
         let patience = patience.min(PATIENCE_MAX);
         let frozen = async {
-            hold_calls(shard, key).await?;
+            if let Some(refusal) = hold_calls(shard, [key].into()).await.remove(&key) {
+                return Err(refusal);
+            }
             let frozen = R::timeout(patience, partition.freeze(segments)).await;
             let frozen = frozen.map_err(|_| MoveRefusal::SlowSource)?;
             frozen.map_err(|error| MoveRefusal::Log(error.to_string()))
@@ -74,7 +76,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         let (frozen, seal) = match frozen.await {
             Ok(frozen) => frozen,
             Err(obstacle) => {
-                release_calls(shard, key, shard.replicas().shard()).await;
+                release_calls(shard, [(key, shard.replicas().shard())]).await;
                 return Ok(Err(obstacle));
             }
         };
@@ -86,7 +88,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                 Err(_) => {
                     drop(frozen);
                     let release = async {
-                        release_calls(shard, key, shard.replicas().shard()).await;
+                        release_calls(shard, [(key, shard.replicas().shard())]).await;
                         drop((turn, image_turn));
                     };
                     // Its writes must end before those of the next attempt begin.
@@ -107,7 +109,7 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
         };
         if let Err(stop) = committed {
             drop(frozen);
-            release_calls(shard, key, shard.replicas().shard()).await;
+            release_calls(shard, [(key, shard.replicas().shard())]).await;
             self.tell_shards(None);
             return Err(stop);
         }
@@ -122,8 +124,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
             moves,
             parts,
         };
-        send_departed(shard, departed, owner).await;
-        release_calls(shard, key, owner).await;
+        send_departed(shard, vec![departed], owner).await;
+        release_calls(shard, [(key, owner)]).await;
         let pause = R::now() - begun;
         drop(turn);
         self.tell_shards(Some(former));
@@ -144,7 +146,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
     async fn ready_owner(&self, owner: Option<ShardId>) -> Option<ShardId> {
         let (owner, target) = (owner?, self.target);
         let has_store = self.mover.shard.call(owner, move |core| {
-            (core.replicas().stores().iter()).any(|it| it.dir == target && !it.has_failed())
+            (core.replicas().stores().iter())
+                .any(|it| it.dir == target && it.has_started() && !it.has_failed())
         });
         has_store.await?.then_some(owner)
     }

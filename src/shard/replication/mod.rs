@@ -76,7 +76,8 @@ pub(super) struct Peers {
     pub has_cut_off_changed: Cell<bool>,
     /// Opens when the shard stops, which ends the connections.
     stopping: Gate,
-    image_changed: Notify,
+    /// Also rings when replicas have come from another core.
+    pub image_changed: Notify,
     places: Semaphore,
     clients: RefCell<BTreeMap<NodeId, Rc<requests::Client>>>,
     refusals: LogLimit,

@@ -79,22 +79,23 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         checkpoint::write_first(disk, &setup.data_dir, setup.shard, &checkpoint).await
     }
 
-    /// Records that the commit log may hold partitions whose startup shard is `from`. Resolves when a startup
+    /// Records that the commit log may hold partitions whose startup shard is among `from`. Resolves when a startup
     /// would look for them here.
     ///
     /// # Errors
     /// The checkpoint could not be written.
-    pub async fn expect_guests(&self, from: ShardId) -> io::Result<()> {
+    pub async fn expect_guests(&self, from: impl IntoIterator<Item = ShardId>) -> io::Result<()> {
         // An earlier caller's checkpoint may not be durable yet.
         let _turn = self.checkpoints.expecting.acquire(1).await;
         let guests_from = &self.checkpoints.guests_from;
-        let is_new = guests_from.borrow_mut().insert(from);
-        if !is_new || from == self.setup.shard {
+        let is_new = |it: &ShardId| guests_from.borrow_mut().insert(*it) && *it != self.setup.shard;
+        let new: Vec<ShardId> = from.into_iter().filter(is_new).collect();
+        if new.is_empty() {
             return Ok(());
         }
         let written = self.write_checkpoint().await;
         if written.is_err() {
-            guests_from.borrow_mut().remove(&from);
+            guests_from.borrow_mut().retain(|it| !new.contains(it));
         }
         written
     }

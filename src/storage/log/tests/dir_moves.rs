@@ -232,7 +232,8 @@ impl<'a> Machine<'a> {
             self.work(random, promised).await;
         }
         // One that cannot migrate stays where it is.
-        let _ = (self.patiently(self.nodes[from].move_partition(&self.moved, core))).await;
+        self.patiently(self.nodes[from].move_partitions(&[&self.moved], core))
+            .await;
         let data_dir = Path::new(DATA_DIR);
         let paths = MovePaths::new("t", key(MOVED), data_dir, data_dir);
         paths.prepare_target(target).await.unwrap();

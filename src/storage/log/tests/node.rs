@@ -9,7 +9,7 @@ use futures_lite::future::yield_now;
 use super::simulated::{DATA_DIR, expected_trace_of, small_segments};
 use super::*;
 use crate::base::{ShardId, TopicId};
-use crate::io::local::oneshot;
+use crate::io::local::{join_all, oneshot};
 use crate::io::sim_disk::{SimDisk, SimRandom};
 use crate::storage::backlog::BacklogSetup;
 use crate::storage::log_manager::{
@@ -284,27 +284,33 @@ impl Node {
         ));
     }
 
-    /// As the shards do it, without their messages.
-    pub async fn move_partition(&self, held: &Held, to: usize) -> io::Result<()> {
-        let from = held.core.get();
-        if from == to {
-            return Ok(());
+    /// As the shards do it, without their messages. A partition that cannot move stays where it is.
+    pub async fn move_partitions(&self, set: &[&Held], to: usize) {
+        let set = || set.iter().filter(|held| held.core.get() != to);
+        let host = &self.cores[to];
+        let homes = set().map(|it| placement(topic_id(it.partition), 0, self.cores.len() as u16));
+        if host.storage.flaw.get() != Flaw::UnannouncedGuest
+            && host.manager.expect_guests(homes).await.is_err()
+        {
+            return;
         }
-        let (key, host) = (key(held.partition), &self.cores[to]);
-        if host.storage.flaw.get() != Flaw::UnannouncedGuest {
-            self.expect(held.partition, to).await?;
+        let departures = set().map(async |held| {
+            let log = held.log();
+            let _kept = log.keep_segments().await;
+            let parts = log.take_apart().await.ok()?;
+            self.cores[held.core.get()]
+                .manager
+                .depart(key(held.partition));
+            Some((held, parts))
+        });
+        for (held, parts) in join_all(departures).await.into_iter().flatten() {
+            self.adopt(held, to, parts);
         }
-        let log = held.log();
-        let _kept = log.keep_segments().await;
-        let parts = log.take_apart().await?;
-        self.cores[from].manager.depart(key);
-        self.adopt(held, to, parts);
-        Ok(())
     }
 
     pub async fn expect(&self, partition: usize, core: usize) -> io::Result<()> {
         let home = placement(topic_id(partition), 0, self.cores.len() as u16);
-        self.cores[core].manager.expect_guests(home).await
+        self.cores[core].manager.expect_guests([home]).await
     }
 
     pub fn adopt(&self, held: &Held, to: usize, parts: LogParts) {
@@ -403,7 +409,9 @@ impl Core {
     ) -> Result<Self, String> {
         let data_dir = PathBuf::from(DATA_DIR);
         let mut found = reader.read(&storage.disk, shard, None).await?;
-        if !found.checkpoints.damaged.is_empty() {
+        // A crash during a startup may leave a core's folder without any.
+        let is_file = |path: &PathBuf| path.parent() != Some(&data_dir);
+        if found.checkpoints.damaged.iter().any(|it| is_file(&it.0)) {
             return Err(format!(
                 "damaged checkpoints: {:?}",
                 found.checkpoints.damaged

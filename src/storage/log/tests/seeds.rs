@@ -96,8 +96,9 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
             }
             35..37 => {
                 let core = random.below(node.cores.len() as u64) as usize;
-                // A partition that cannot move stays where it is.
-                let _ = patiently(node, disk, node.move_partition(held, core)).await;
+                let is_in_set = |it: &&Held| it.partition == held.partition || random.percent(50);
+                let set: Vec<_> = node.partitions.iter().filter(is_in_set).collect();
+                patiently(node, disk, node.move_partitions(&set, core)).await;
             }
             37..38 => {
                 held.set_flush_messages(if random.percent(60) { 1 } else { 20 });

@@ -1,0 +1,115 @@
+//! Carries out the balancer's moves, as one set for each core that gives partitions up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use super::{Balancer, Memory};
+use crate::admin::state::MovedPartition;
+use crate::base::{PartitionKey, ShardId};
+use crate::partition::PartitionError;
+
+const LOGGER: &str = "ringmain::admin::balancer";
+
+/// Partitions that move at the same time. Each takes an fsync while the clients of all of them wait.
+pub(super) const MOVES_AT_A_TIME: usize = 128;
+
+pub(super) struct Move {
+    pub key: PartitionKey,
+    pub to: ShardId,
+    pub reason: Arc<str>,
+    /// Its decision is logged, and the move only at debug level.
+    pub is_routine: bool,
+}
+
+impl Balancer {
+    /// Returns the partitions that had to stay.
+    pub(super) async fn carry_out(
+        &self,
+        moves: &[Move],
+        memory: &mut Memory,
+    ) -> BTreeSet<PartitionKey> {
+        let mut stayed = BTreeSet::new();
+        if moves.is_empty() {
+            return stayed;
+        }
+        let _turn = self.turn.lock().await;
+        let mut sets = BTreeMap::<ShardId, Vec<&Move>>::new();
+        for planned in moves {
+            let from = self.state.owner_of(planned.key);
+            if from != planned.to {
+                sets.entry(from).or_default().push(planned);
+            }
+        }
+        let mut handovers = Vec::new();
+        for (from, set) in &sets {
+            handovers.push(
+                self.shards
+                    .move_partitions(*from, set.iter().map(|it| (it.key, it.to)).collect()),
+            );
+        }
+        let handovers = join_all(handovers).await;
+        for ((from, set), handover) in sets.into_iter().zip(handovers) {
+            for planned in set {
+                let outcome = match &handover {
+                    Some(it) => it
+                        .refused
+                        .get(&planned.key)
+                        .map_or(Ok(it.pause), |it| Err(it.to_string())),
+                    None => Err(PartitionError::Stopping.to_string()),
+                };
+                if !self.record(from, planned, outcome, memory) {
+                    stayed.insert(planned.key);
+                }
+            }
+        }
+        stayed
+    }
+
+    /// True if the partition has moved or is gone.
+    fn record(
+        &self,
+        from: ShardId,
+        planned: &Move,
+        outcome: Result<Duration, String>,
+        memory: &mut Memory,
+    ) -> bool {
+        let (image, key, reason) = (self.state.image(), planned.key, &*planned.reason);
+        let Some(topic) = image.topic_by_id(key.topic_id) else {
+            return true;
+        };
+        let partition = format!("{}-{}", topic.name, key.partition);
+        let (from_core, to_core) = (self.core_of(from), self.core_of(planned.to));
+        match &outcome {
+            _ if planned.is_routine => {
+                debug!(target: LOGGER, partition, from_core, to_core, reason, ?outcome, "a move between cores has ended")
+            }
+            Ok(pause) => {
+                info!(target: LOGGER, partition, from_core, to_core, ?pause, reason, "a partition moved to another core");
+                memory.moved_at.insert(key, Instant::now());
+            }
+            Err(problem) if memory.obstacles.get(&key) != Some(problem) => {
+                warn!(target: LOGGER, partition, from_core, to_core, reason, problem, "a partition stays on its core for now");
+                memory.obstacles.insert(key, problem.clone());
+            }
+            Err(_) => {}
+        }
+        let Ok(pause) = outcome else { return false };
+        let moved = MovedPartition::new(partition, from_core, to_core, reason, pause);
+        self.state.note_move(key, planned.to, moved);
+        memory.obstacles.remove(&key);
+        true
+    }
+
+    pub(super) fn core_of(&self, shard: ShardId) -> usize {
+        self.state
+            .metrics()
+            .shards()
+            .get(usize::from(shard.0))
+            .map_or(0, |it| it.core())
+    }
+}
