@@ -3,27 +3,32 @@
 //!
 //! The first follows every change of the metadata. For the second, every interval the time that each core was busy is
 //! shared out among its partitions by what they did. A partition that moved rests for a while, whatever it costs.
+//!
+//! Under a light load, [`packing`] then runs the partitions of several cores on one.
 
 mod moving;
+mod packing;
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
 use self::moving::{MOVES_AT_A_TIME, Move};
+use self::packing::Packer;
 use super::placement;
 use super::state::AdminState;
-use crate::base::{ShardId, TopicId};
+use crate::base::ShardId;
 use crate::cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
 use crate::cluster::pools::warnings::Warning;
 use crate::cluster::pools::{CoreLayout, ShardSet};
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::config::{BrokerConfig, format_cores};
-use crate::observability::{ShardActivity, ShardMetrics};
+use crate::observability::ShardActivity;
 use crate::shard::coordinators::OFFSETS_TOPIC;
 use crate::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
 use crate::shard::messages::{Cost, PartitionKey, ShardCosts};
@@ -65,6 +70,7 @@ struct Memory {
     displaced: HashMap<PartitionKey, Displaced>,
     layout: Arc<CoreLayout>,
     warnings: Vec<Warning>,
+    packer: Packer,
 }
 
 impl Balancer {
@@ -88,6 +94,7 @@ impl Balancer {
                 config = Arc::new(in_force);
             }
             self.follow_settings(&image, &config, &mut memory);
+            self.limit_packing(&config, &mut memory);
             let are_all_there = self.enforce(&image, &mut memory).await;
             let next_look = config
                 .placement_interval
@@ -99,23 +106,16 @@ impl Balancer {
                 self.even_out(&image, interval, &mut memory).await;
                 continue;
             }
-            let look = async {
-                match next_look {
-                    Some(at) => sleep_until(at).await,
-                    None => std::future::pending().await,
+            let retry_at = (!are_all_there).then(|| Instant::now() + retry_pause);
+            let mut changed = pin!(changed);
+            retry_pause = loop {
+                tokio::select! {
+                    () = &mut changed => break RETRY_PAUSE_MIN,
+                    () = reached(next_look) => break retry_pause,
+                    () = reached(retry_at) => break RETRY_PAUSE_MAX.min(2 * retry_pause),
+                    () = reached(memory.packer.next_at()) => self.pack(&mut memory).await,
                 }
             };
-            let retry = async move {
-                match are_all_there {
-                    true => std::future::pending().await,
-                    false => sleep(retry_pause).await,
-                }
-            };
-            tokio::select! {
-                () = changed => retry_pause = RETRY_PAUSE_MIN,
-                () = look => {}
-                () = retry => retry_pause = RETRY_PAUSE_MAX.min(2 * retry_pause),
-            }
         }
     }
 
@@ -172,7 +172,7 @@ impl Balancer {
             let own = partitions.filter(|(_, it)| it.replicas.contains(&node));
             let placed = own.map(|(key, _)| Placed {
                 partition: (&**topic, key),
-                owner: self.state.owner_of(key),
+                owner: memory.packer.origin_of(key, self.state.owner_of(key)),
                 allowed: self.allowed_shards(&layout, topic, key),
                 displaced: memory.displaced.get(&key).cloned(),
             });
@@ -210,7 +210,10 @@ impl Balancer {
                 let origin = (placed.displaced.as_ref()).map_or(placed.owner, |it| it.origin);
                 if stayed.contains(&key) {
                     are_all_there = false;
-                } else if layout.pin_of(topic, key.partition).is_some() || to == origin {
+                    continue;
+                }
+                memory.packer.forget(key);
+                if layout.pin_of(topic, key.partition).is_some() || to == origin {
                     memory.displaced.remove(&key);
                 } else {
                     let among = Arc::clone(&placed.allowed);
@@ -232,10 +235,14 @@ impl Balancer {
         let rest = interval * REST_INTERVALS;
         memory.moved_at.retain(|_, at| at.elapsed() < rest);
         let mut movable = HashMap::new();
-        for (key, _) in costs.iter().flat_map(|it| &it.partitions) {
-            // A coordinator that moves is loaded again, which its clients notice.
+        // A host that is too busy gives up its guests first.
+        for (key, _) in costs
+            .iter()
+            .filter(|it| !memory.packer.is_host(it.shard))
+            .flat_map(|it| &it.partitions)
+        {
             if let Some(topic) = image.topic_by_id(key.topic_id)
-                && ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)
+                && !has_coordinators(topic)
                 && !memory.moved_at.contains_key(key)
             {
                 movable.insert(*key, self.allowed_shards(&memory.layout, topic, *key));
@@ -269,6 +276,19 @@ impl Balancer {
         }
         self.carry_out(&moves, memory).await;
     }
+}
+
+async fn reached(at: Option<Instant>) {
+    match at {
+        Some(at) if at <= Instant::now() => {}
+        Some(at) => sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// A coordinator that moves is loaded again, which its clients notice. So only pools and pins move those.
+fn has_coordinators(topic: &TopicImage) -> bool {
+    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&&*topic.name)
 }
 
 /// What a core did between two looks.

@@ -19,6 +19,15 @@ pub(crate) struct PoolStatus {
     pub listeners: Vec<String>,
 }
 
+/// The cores that run the partitions which are being written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CoresInUse {
+    pub cores: Vec<usize>,
+    /// Of the last change.
+    pub reason: String,
+}
+
 /// A topic's partitions on one core, whether it leads or follows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

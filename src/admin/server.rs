@@ -19,7 +19,7 @@ use super::disk_problems::{self, DiskProblem};
 use super::disks::{self, DiskStatus};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
-use super::placement::{self, PoolStatus};
+use super::placement::{self, CoresInUse, PoolStatus};
 use super::remote_problems::RemoteProblem;
 use super::state::AdminState;
 use super::status::Status;
@@ -166,6 +166,8 @@ struct StatusBody {
     pools: Vec<PoolStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     placement_warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cores_in_use: Option<CoresInUse>,
 }
 
 async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> Json<StatusBody> {
@@ -182,6 +184,7 @@ async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> J
         brokers: is_dedicated_controller.then(|| BrokerRow::all(&state.image())),
         pools,
         placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
+        cores_in_use: state.cores_in_use(),
         node: Status::of(&state),
         disk_problems: DiskProblem::all(&state),
         remote_problems: RemoteProblem::all(&state),

@@ -9,6 +9,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::cluster::{ClusterStatus, QuorumSummary};
 use super::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
+use super::placement::CoresInUse;
 use super::stats::History;
 use crate::base::sync::lock;
 use crate::base::{NodeId, ShardId, TimestampMs};
@@ -62,6 +63,7 @@ struct Moves {
     owners: HashMap<PartitionKey, (ShardId, u64)>,
     /// Newest first.
     last: VecDeque<MovedPartition>,
+    cores_in_use: Option<CoresInUse>,
 }
 
 /// A partition that moved to another core.
@@ -254,6 +256,15 @@ impl AdminState {
         moves.owners.insert(key, owner);
         moves.last.push_front(moved);
         moves.last.truncate(MOVES_KEPT);
+    }
+
+    pub(super) fn set_cores_in_use(&self, cores: CoresInUse) {
+        lock(&self.0.moves).cores_in_use = Some(cores);
+    }
+
+    /// `None` until clients are served.
+    pub(super) fn cores_in_use(&self) -> Option<CoresInUse> {
+        lock(&self.0.moves).cores_in_use.clone()
     }
 
     /// The shard that has the partition.

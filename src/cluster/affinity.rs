@@ -4,6 +4,9 @@
 //! each request. Many connections of one partition can overload its owner with their sockets and TLS, so a connection
 //! avoids a busy core, and returns from a saturated one to the core that accepted it.
 //!
+//! On a [packed](super::packing) node, one with several owners goes to the host of the core that accepted it, and back when
+//! the node spreads.
+//!
 //! All of that happens within a core pool, or among the ordinary cores. A pooled listener's connections never leave their
 //! pool. Any other connection is a *guest* of a pool for as long as all of its bytes are that pool's.
 
@@ -79,6 +82,10 @@ pub(crate) struct Affinity {
     attempts: u32,
     attempted_at: Duration,
     is_guest: bool,
+    /// Where packing has put it.
+    packed_on: Option<ShardId>,
+    /// In the last window.
+    packed_cores: usize,
     evicted_at: Option<Duration>,
 }
 
@@ -91,6 +98,8 @@ impl Affinity {
             attempts: 0,
             attempted_at: now,
             is_guest: false,
+            packed_on: None,
+            packed_cores: 0,
             evicted_at: None,
         }
     }
@@ -138,7 +147,11 @@ impl Affinity {
         now: Duration,
     ) -> Option<ShardId> {
         self.window_start = now;
-        if now >= self.attempted_at + BACKOFF_RESET {
+        if at.layout.has_guests(at.here) {
+            self.packed_on = Some(at.here);
+        }
+        let former = std::mem::replace(&mut self.packed_cores, at.layout.hosts().len());
+        if now >= self.attempted_at + BACKOFF_RESET || former != self.packed_cores {
             self.attempts = 0;
         }
         let streak = self.streak.take();
@@ -183,6 +196,14 @@ impl Affinity {
             if busy_here.saturating_sub(busy_percent(back)) >= RETURN_GAP_PERCENT {
                 return Some((back, WINDOWS_MIN));
             }
+        }
+        if main_owner(bytes).is_none()
+            && (self.packed_on == Some(at.here) || at.layout.host_of(at.here) != at.here)
+        {
+            let to = at.layout.host_of(self.accepted_by);
+            let has_capacity = !at.layout.has_guests(to) || busy_percent(to) < BUSY_PERCENT;
+            return (to != at.here && is_in_reach(to) && has_capacity)
+                .then_some((to, 1 << self.attempts));
         }
         let owner = main_owner(bytes).filter(|it| *it != at.here && is_in_reach(*it))?;
         let busy = busy_percent(owner);

@@ -15,6 +15,7 @@ pub(crate) mod reports;
 pub(crate) mod affinity;
 pub mod balance;
 pub mod controller;
+pub(crate) mod packing;
 pub mod placement;
 pub(crate) mod pools;
 

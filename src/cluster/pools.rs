@@ -41,6 +41,8 @@ pub(crate) struct CoreLayout {
     pools: Vec<Pool>,
     ordinary: ShardSet,
     pins: BTreeMap<String, BTreeMap<PartitionIndex, ShardId>>,
+    /// By guest; see [`packing`](super::packing).
+    hosts: BTreeMap<ShardId, ShardId>,
     errors: Vec<String>,
 }
 
@@ -212,6 +214,35 @@ impl CoreLayout {
         let shards = self.shards_of(self.pool_of_listener(listener).or_else(named));
         let same = Some(ShardId(theirs)).filter(|it| shards.contains(it));
         same.or_else(|| Some(shards[usize::from(theirs).checked_rem(shards.len())?]))
+    }
+
+    pub fn with_hosts(self, hosts: BTreeMap<ShardId, ShardId>) -> Self {
+        Self { hosts, ..self }
+    }
+
+    pub fn hosts(&self) -> &BTreeMap<ShardId, ShardId> {
+        &self.hosts
+    }
+
+    /// The core that does this one's work. A change of the pools may come before that of the hosts.
+    pub fn host_of(&self, shard: ShardId) -> ShardId {
+        let is_in_pool = |host: &ShardId| self.pool_of_shard(*host) == self.pool_of_shard(shard);
+        self.hosts
+            .get(&shard)
+            .copied()
+            .filter(is_in_pool)
+            .unwrap_or(shard)
+    }
+
+    pub fn has_guests(&self, shard: ShardId) -> bool {
+        self.hosts.values().any(|it| *it == shard)
+    }
+
+    pub fn has_pins(&self, shard: ShardId) -> bool {
+        self.pins
+            .values()
+            .flat_map(BTreeMap::values)
+            .any(|it| *it == shard)
     }
 
     pub fn pool_of_shard(&self, shard: ShardId) -> PoolIndex {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::BrokerConfig;
 use super::cores::CoreSelection;
 use super::families::Family;
 use super::layers::{BrokerSettings, Entries};
@@ -13,6 +14,7 @@ use super::value::{InvalidValue, Value};
 pub(crate) const TOPIC_POOL: &str = "ringmain.pool";
 pub(crate) const PINNED: &str = "ringmain.placement.pinned";
 
+pub(crate) const CORES_MIN: &str = "ringmain.placement.cores.min";
 const PREFIX: &str = "ringmain.pool.";
 const NAME_BYTES_MAX: usize = 64;
 const NAME_RULE: &str = "a pool's name has 1 to 64 lower-case letters, digits, `_` and `-`";
@@ -76,6 +78,9 @@ pub(super) fn check_value(setting: &str, value: &Value) -> Result<(), InvalidVal
         Value::Text(name) if setting == TOPIC_POOL && !name.is_empty() && !is_name(name) => {
             Some(NAME_RULE.to_owned())
         }
+        Value::Text(text) if setting == CORES_MIN && parse_cores_min(text).is_none() => {
+            Some("give a number of cores from 1 up, or `all`".to_owned())
+        }
         Value::List(items) if setting == ROWS[PoolKey::Cores as usize].name => {
             parse_cores(&items.join(",")).err()
         }
@@ -129,6 +134,24 @@ pub(crate) fn from_entries<'a>(
         }
     }
     pools
+}
+
+fn parse_cores_min(text: &str) -> Option<usize> {
+    match text.trim() {
+        text if text.eq_ignore_ascii_case("all") => Some(usize::MAX),
+        text => text.parse().ok().filter(|it| *it > 0),
+    }
+}
+
+impl BrokerConfig {
+    pub(crate) fn cores_in_use_min(&self) -> usize {
+        let text = self
+            .settings
+            .layers()
+            .into_iter()
+            .find_map(|(_, it)| it.get(CORES_MIN));
+        text.and_then(|it| parse_cores_min(it)).unwrap_or(1)
+    }
 }
 
 impl BrokerSettings {

@@ -93,15 +93,10 @@ pub(crate) fn backlog(lane: Lane) -> usize {
     LANES.with(|lanes| lanes[lane as usize].permits.waiters())
 }
 
-/// For how long this executor had a job in progress since the last call.
-pub(super) fn take_occupied_time() -> Duration {
+/// For how long this executor has had a job in progress.
+pub(crate) fn occupied_time() -> Duration {
     count_jobs(0);
-    OCCUPANCY
-        .replace(Occupancy {
-            time: Duration::ZERO,
-            ..OCCUPANCY.get()
-        })
-        .time
+    OCCUPANCY.get().time
 }
 
 fn count_jobs(change: isize) {

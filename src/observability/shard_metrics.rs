@@ -73,6 +73,8 @@ pub struct ShardMetrics {
     pub(super) mailbox_depth: Count,
     pub(super) mailbox_depth_sum: Count,
     pub(super) parked_fetches: Count,
+    /// 1 while its partitions are packed onto another core.
+    pub(super) is_guest: Count,
     pub(super) cross_core_messages: Count,
     pub(super) fetch_partition_reads: Count,
     pub(super) fetch_located_bytes: Count,
@@ -144,6 +146,7 @@ impl ShardMetrics {
             mailbox_depth: Count::default(),
             mailbox_depth_sum: Count::default(),
             parked_fetches: Count::default(),
+            is_guest: Count::default(),
             cross_core_messages: Count::default(),
             fetch_partition_reads: Count::default(),
             fetch_located_bytes: Count::default(),
@@ -355,6 +358,10 @@ impl ShardMetrics {
         self.producer_state_bytes.set(bytes);
         self.producers_refused.add(refused);
         self.producers_evicted.add(evicted);
+    }
+
+    pub(crate) fn set_in_use(&self, is_in_use: bool) {
+        self.is_guest.set((!is_in_use).into());
     }
 
     /// Fetches that wait for data.

@@ -110,6 +110,8 @@ pub(crate) struct ManagerParts {
 
 struct Inner<R: Runtime> {
     core_config: Cell<CoreConfig>,
+    /// Itself, and the cores whose partitions are packed onto it.
+    hosted_cores: Cell<usize>,
     commit_log_bytes: usize,
     dirs: Arc<LogDirs>,
     stores: StoreList<R>,
@@ -175,6 +177,7 @@ impl<R: Runtime> ReplicaManager<R> {
             rebuild_count: Cell::new(0),
             is_catching_up: Cell::new(false),
             core_config: Cell::new(core_config),
+            hosted_cores: Cell::new(1),
             commit_log_bytes: config.commit_log_bytes as usize,
             config: RefCell::new(Arc::new(config.clone())),
             image: RefCell::new(MetadataImage::empty("")),

@@ -20,6 +20,16 @@ impl<R: Runtime> ReplicaManager<R> {
         self.0.core_config.get()
     }
 
+    pub(crate) fn hosted_cores(&self) -> usize {
+        self.0.hosted_cores.get()
+    }
+
+    pub(crate) fn set_hosted_cores(&self, cores: usize) {
+        if self.0.hosted_cores.replace(cores) != cores {
+            self.check_producer_budget(R::timestamp());
+        }
+    }
+
     /// Takes over what was set for the broker while it runs. True where that changed.
     pub(super) fn follow_settings(&self, image: &MetadataImage) -> bool {
         let present = self.config();

@@ -94,8 +94,12 @@ impl AppendQueues {
         }
     }
 
+    pub(super) fn resize(&self, bytes_max: usize) {
+        self.memory.set_capacity(bytes_max);
+    }
+
     pub(super) fn used_bytes(&self) -> usize {
-        self.memory.capacity().saturating_sub(self.memory.free())
+        self.memory.held()
     }
 
     /// Whether a batch of the partition is queued or on a worker thread.

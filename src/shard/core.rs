@@ -22,6 +22,7 @@ use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
 use crate::base::ShardId;
 use crate::cluster::MetadataImage;
+use crate::config::memory::InternalBudgets;
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::transaction::{self, TransactionError};
 use crate::coordinator::{Caller, GroupError, MemoryBudget, Reply, Request};
@@ -65,6 +66,7 @@ pub struct Shard {
     coordinator_budget: Rc<MemoryBudget>,
     unsent: Rc<CoreUnsent>,
     offsets_commit_timeout: Duration,
+    budgets: InternalBudgets,
 }
 
 impl Shard {
@@ -116,6 +118,7 @@ impl Shard {
             coordinator_budget: budget,
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
+            budgets,
         });
         shard.update_layout();
         shard.start_jobs();
@@ -243,8 +246,25 @@ impl Shard {
         let config = self.replicas().core_config();
         if config != former {
             self.request_budget.resize(config.network_in_bytes);
-            self.coordinator_budget.resize(config.coordinator_bytes);
+            self.resize_budgets();
         }
+    }
+
+    /// Those that refuse work when they are full grow with the core's guests.
+    pub(super) fn resize_budgets(&self) {
+        let (cores, config) = (
+            self.replicas().hosted_cores(),
+            self.replicas().core_config(),
+        );
+        self.coordinator_budget
+            .resize(config.coordinator_bytes.saturating_mul(cores));
+        self.append_queues
+            .resize(self.budgets.queued_batches * cores);
+        self.peers.set_hosted_cores(cores);
+    }
+
+    pub(super) fn budgets(&self) -> &InternalBudgets {
+        &self.budgets
     }
 
     /// Has requests see the new picture. **Invariant:** all shards have opened their partitions: a producer that

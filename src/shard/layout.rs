@@ -1,10 +1,12 @@
-//! This shard's copy of the node's core pools, by which its connections are placed.
+//! This shard's copy of the node's core pools and hosts, by which its connections are placed.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 use super::core::Shard;
+use crate::base::ShardId;
 use crate::cluster::pools::CoreLayout;
 use crate::config::BrokerConfig;
 use crate::io::local::Notify;
@@ -26,7 +28,19 @@ impl Shard {
             .replace(made_from.clone())
             .ptr_eq(&made_from)
         {
-            state.current.replace(Rc::new(CoreLayout::of(&config)));
+            let layout = CoreLayout::of(&config).with_hosts(self.layout().hosts().clone());
+            state.current.replace(Rc::new(layout));
+            state.changed.notify_all();
+        }
+    }
+
+    pub(super) fn set_hosts(&self, hosts: BTreeMap<ShardId, ShardId>) {
+        if hosts != *self.layout().hosts() {
+            let (state, layout) = (
+                self.layout_state(),
+                CoreLayout::of(&self.replicas().config()),
+            );
+            state.current.replace(Rc::new(layout.with_hosts(hosts)));
             state.changed.notify_all();
         }
     }

@@ -28,6 +28,7 @@ pub mod messages;
 pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub mod openings;
+pub(crate) mod packing;
 pub mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod reads;

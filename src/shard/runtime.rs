@@ -74,6 +74,10 @@ pub struct Shards {
 pub struct ShardsHandle(Vec<Address>);
 
 impl ShardsHandle {
+    pub(super) fn shard_count(&self) -> u16 {
+        self.0.len() as u16
+    }
+
     /// Gives all shards a new image; resolves when all of them act on it.
     pub async fn publish(&self, image: Arc<MetadataImage>) {
         let (applied, heard) = flume::bounded(self.0.len());

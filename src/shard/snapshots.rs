@@ -13,15 +13,31 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until the task is dropped.
 pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
     let (partitions, metrics) = (shard.replicas(), shard.metrics());
-    let config = partitions.config();
-    let limits = config.metrics_limits();
-    let budgets = config.internal_budgets(shard.shard_count().into());
+    let limits = partitions.config().metrics_limits();
     metrics.node().set_limits(limits);
     let mut traffic = Traffic::default();
     loop {
         shard.partitions().publish_parked_fetches();
         traffic += partitions.report_traffic(limits.topics).await;
-        let (requests, responses) = (shard.request_budget(), shard.unsent());
+        let snapshot = ShardSnapshot {
+            taken_at: Some(Instant::now()),
+            traffic,
+            disk_writes: partitions.disk_writes(),
+            written_bytes_by_dir: partitions.written_bytes_by_dir(),
+            backlog: partitions.backlog(),
+            memory: shard.memory_use(),
+            partitions: partitions.snapshots().await,
+        };
+        metrics.snapshots().publish(snapshot);
+        executor::sleep(INTERVAL).await;
+    }
+}
+
+impl Shard {
+    /// With the core's own budgets, without those of its guests.
+    pub(super) fn memory_use(&self) -> Vec<MemoryUse> {
+        let (partitions, metrics, budgets) = (self.replicas(), self.metrics(), self.budgets());
+        let (requests, responses) = (self.request_budget(), self.unsent());
         let mut memory = vec![
             MemoryUse::new(
                 "requests",
@@ -35,7 +51,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             ),
             MemoryUse::new(
                 "append_queue",
-                shard.append_queues().used_bytes(),
+                self.append_queues().used_bytes(),
                 Some(budgets.queued_batches),
             ),
             MemoryUse::new(
@@ -45,23 +61,13 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             ),
         ];
         memory.extend(partitions.memory(budgets.index_cache));
-        memory.extend(shard.tiering().map(|it| {
+        memory.extend(self.tiering().map(|it| {
             MemoryUse::new(
                 "tier_cache",
                 it.cache.used_bytes(),
                 Some(it.cache.capacity_bytes()),
             )
         }));
-        let snapshot = ShardSnapshot {
-            taken_at: Some(Instant::now()),
-            traffic,
-            disk_writes: partitions.disk_writes(),
-            written_bytes_by_dir: partitions.written_bytes_by_dir(),
-            backlog: partitions.backlog(),
-            memory,
-            partitions: partitions.snapshots().await,
-        };
-        metrics.snapshots().publish(snapshot);
-        executor::sleep(INTERVAL).await;
+        memory
     }
 }

@@ -223,6 +223,7 @@ fn cores(state: &AdminState, topic: Option<&str>) -> NodeCores {
         version: Some(status.version.to_owned()),
         uptime_s: status.uptime_s,
         pools,
+        cores_in_use: state.cores_in_use(),
         warnings,
         moves: status.moves,
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::{Limit, Limits};
 use crate::admin::MovedPartition;
 use crate::admin::disk_problems::DiskProblem;
-use crate::admin::placement::{PoolStatus, TopicOnCore};
+use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
 use crate::admin::remote_problems::RemoteProblem;
 use crate::cluster::pools::warnings::Warning;
 use crate::config::per_core::EffectiveSetting;
@@ -145,6 +145,7 @@ pub(crate) struct NodeCores {
     pub version: Option<String>,
     pub uptime_s: u64,
     pub pools: Vec<PoolStatus>,
+    pub cores_in_use: Option<CoresInUse>,
     pub warnings: Vec<Warning>,
     pub moves: Vec<MovedPartition>,
     /// In the order of `log.dirs`. Empty from an earlier release, and until the node has joined.

@@ -8,7 +8,7 @@ use crate::admin::MovedPartition;
 use crate::admin::can_stop::StopCheck;
 use crate::admin::cluster::{BrokerRow, ClusterStatus};
 use crate::admin::disk_problems::DiskProblem;
-use crate::admin::placement::{PoolStatus, TopicOnCore, pool_of};
+use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
 use crate::admin::remote_problems::RemoteProblem;
 use crate::admin::stats::query::CoreStats;
 use crate::base::TimestampMs;
@@ -35,6 +35,7 @@ pub struct Node {
     /// The last partitions that changed their core, newest first.
     moves: Vec<MovedPartition>,
     pools: Vec<PoolStatus>,
+    cores_in_use: Option<CoresInUse>,
     /// Of pools and pins.
     warnings: Vec<String>,
 }
@@ -110,6 +111,7 @@ pub struct AdminStatus {
     moves: Vec<MovedPartition>,
     #[serde(default)]
     pools: Vec<PoolStatus>,
+    cores_in_use: Option<CoresInUse>,
     #[serde(default)]
     placement_warnings: Vec<String>,
 }
@@ -167,6 +169,7 @@ impl Node {
             uptime_s: now.uptime_s,
             moves: now.moves,
             pools: now.pools,
+            cores_in_use: now.cores_in_use,
             warnings: now.placement_warnings,
         }
     }
@@ -216,6 +219,7 @@ impl Node {
             uptime_s: now.uptime_s,
             moves: now.moves,
             pools: now.pools,
+            cores_in_use: now.cores_in_use,
             warnings: now.warnings,
         }
     }
@@ -250,7 +254,17 @@ impl Node {
             )
         });
         let warnings = self.warnings.iter().map(|it| format!("warning: {it}"));
-        let lines: Vec<String> = pools.chain(warnings).map(|it| printable(&it)).collect();
+        let in_use = self
+            .cores_in_use
+            .iter()
+            .filter(|it| with_times || it.cores.len() < self.cores.len());
+        let in_use =
+            in_use.map(|it| format!("cores in use: {} ({})", format_cores(&it.cores), it.reason));
+        let lines: Vec<String> = in_use
+            .chain(pools)
+            .chain(warnings)
+            .map(|it| printable(&it))
+            .collect();
         let details = with_times.then(|| [self.contents(), self.settings()]);
         let paragraphs = [Some(lines.join("\n")).filter(|it| !it.is_empty())];
         for paragraph in paragraphs

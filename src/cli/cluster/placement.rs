@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::locate;
 use crate::admin::MovedPartition;
-use crate::admin::placement::{PoolStatus, TopicOnCore};
+use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
 use crate::admin::stats::query::CoreStats;
 use crate::base::text::printable;
 use crate::base::units::show_bytes;
@@ -38,6 +38,7 @@ pub(super) struct PageNode {
     pub uptime_s: u64,
     pub cores: Vec<CoreStats>,
     pub pools: Vec<PoolStatus>,
+    pub cores_in_use: Option<CoresInUse>,
     pub warnings: Vec<String>,
     pub moves: Vec<MovedPartition>,
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CLUSTER, require_cluster, wrong_answer};
 use crate::admin::MovedPartition;
-use crate::admin::placement::PoolStatus;
+use crate::admin::placement::{CoresInUse, PoolStatus};
 use crate::admin::stats::limits::{self, Resource, Source};
 use crate::admin::stats::query::{CoreStats, NodeCores};
 use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
@@ -33,6 +33,7 @@ struct Node {
     version: Option<String>,
     uptime_s: u64,
     pools: Vec<PoolStatus>,
+    cores_in_use: Option<CoresInUse>,
     warnings: Vec<String>,
     moves: Vec<MovedPartition>,
     /// Whether its clients' traffic is loopback.
@@ -146,6 +147,7 @@ impl Node {
             version: node.version,
             uptime_s: node.uptime_s,
             pools: node.pools,
+            cores_in_use: node.cores_in_use,
             warnings: node.warnings.into_iter().map(|it| it.text).collect(),
             moves: node.moves,
         }

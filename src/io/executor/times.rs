@@ -54,6 +54,7 @@ pub struct TimeAccount {
     busy: Duration,
     active: Duration,
     last: Reading,
+    occupied: Duration,
     total: CoreTime,
 }
 
@@ -78,6 +79,7 @@ impl TimeAccount {
             thread,
             busy: Duration::ZERO,
             active: Duration::ZERO,
+            occupied: Duration::ZERO,
             total: CoreTime::default(),
         }
     }
@@ -98,7 +100,8 @@ impl TimeAccount {
         let now = Reading::now(&self.thread, busy, active);
         let part = part(&self.last, &now);
         // The core is not idle while the executor sleeps beside a worker thread.
-        let working = workers::take_occupied_time().min(part.parked);
+        let former = std::mem::replace(&mut self.occupied, workers::occupied_time());
+        let working = (self.occupied - former).min(part.parked);
         self.total.busy += part.busy + working;
         self.total.polling += part.polling;
         self.total.parked += part.parked - working;

@@ -204,7 +204,7 @@ const COUNTERS: [(&str, &str, Read); 39] = [
     ),
 ];
 
-const GAUGES: [(&str, &str, Read); 13] = [
+const GAUGES: [(&str, &str, Read); 14] = [
     (
         "connections",
         "Connections that are open",
@@ -227,6 +227,11 @@ const GAUGES: [(&str, &str, Read); 13] = [
         "unsent_response_bytes",
         "Memory of responses that clients have not read yet, and of fetches that are reading",
         |m| m.unsent_response_bytes.get(),
+    ),
+    (
+        "core_in_use",
+        "0 while the load is so low that another core runs this one's written partitions",
+        |m| 1 - m.is_guest.get(),
     ),
     ("parked_fetches", "Fetches that wait for data", |m| {
         m.parked_fetches.get()

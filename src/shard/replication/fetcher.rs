@@ -1,6 +1,6 @@
 //! A follower core's connection to one leader node. Each partition's [`FetchPlan`] decides what is sent.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -47,6 +47,8 @@ struct Fetcher {
     truncations: Semaphore,
     stopped: Gate,
     failures: LogLimit,
+    /// On the current connection.
+    has_response: Cell<bool>,
 }
 
 struct Followed {
@@ -71,6 +73,7 @@ impl FetcherHandle {
             truncations: Semaphore::new(TRUNCATIONS_AT_A_TIME),
             stopped: Gate::closed(),
             failures: LogLimit::default(),
+            has_response: Cell::new(false),
         });
         executor::spawn_local(Rc::clone(&fetcher).run()).detach();
         Self(fetcher)
@@ -104,7 +107,10 @@ impl Fetcher {
         while !self.stopped.is_open() {
             let started = Instant::now();
             let Err(error) = self.connect_and_fetch().await;
-            if !self.stopped.is_open() && self.failures.allows() {
+            // A leader closes the connection to serve it on another core. If it is down, the next attempt tells.
+            let was_served =
+                self.has_response.take() && matches!(error, PeerError::Closed | PeerError::Io(_));
+            if !was_served && !self.stopped.is_open() && self.failures.allows() {
                 warn!(leader = self.leader.0, address = handshake::address_of(&self.shard, self.leader), %error, "cannot fetch from a leader; retrying");
             }
             for followed in self.followed.borrow_mut().values_mut() {
@@ -236,6 +242,7 @@ impl Fetcher {
             );
             let (responses, mut batches) = next.await.map_err(|_| PeerError::TimedOut)??;
             self.shard.peers().leader_contacts.record(self.leader);
+            self.has_response.set(true);
             for fetched in responses {
                 let length = usize::try_from(fetched.batch_bytes)
                     .ok()

@@ -151,7 +151,11 @@ pub(crate) async fn accept_peer(shard: &Shard, established: Established) {
 fn serving_shard(shard: &Shard, hello: &Hello, pool: &[u8]) -> ShardId {
     let listener = shard.security().inter_broker().name();
     let chosen = shard.layout().shard_for_peer(listener, hello.shard, pool);
-    chosen.unwrap_or(ShardId(hello.shard % shard.shard_count()))
+    let chosen = chosen.unwrap_or(ShardId(hello.shard % shard.shard_count()));
+    match hello.purpose {
+        Purpose::Fetch { .. } => shard.layout().host_of(chosen),
+        Purpose::Requests => chosen,
+    }
 }
 
 async fn serve(shard: Rc<Shard>, detached: Detached, hello: Hello, pool: Vec<u8>) {

@@ -114,6 +114,11 @@ impl Peers {
         self.image_changed.notify_all();
     }
 
+    pub fn set_hosted_cores(&self, cores: usize) {
+        self.places
+            .set_capacity(PEER_CONNECTIONS_PER_CORE_MAX * cores);
+    }
+
     pub fn stop(&self) {
         self.stopping.open();
         self.clients

@@ -140,6 +140,7 @@ export interface Cores {
     /** Null with an error, and for a release without pools. */
     version: string | null;
     pools: { name: string; cores: number[]; listeners: string[] }[];
+    cores_in_use: { cores: number[]; reason: string } | null;
     warnings: string[];
   }[];
 }

@@ -116,6 +116,7 @@ export function Placement({ node, cores, ofTopic = false }: { node: Node; cores:
     },
     { title: "Partitions", kind: "wide", cell: (row) => <Topics cores={row} isComplete={ofTopic} /> },
   ];
+  const inUse = node.cores_in_use;
   const rows = groupBy(cores, (core) => (ofTopic || cores.length <= CORE_ROWS_MAX ? core.core : core.pool));
   return (
     <div class="placement">
@@ -124,6 +125,13 @@ export function Placement({ node, cores, ofTopic = false }: { node: Node; cores:
           <Prose value={warning} />
         </Notice>
       ))}
+      {inUse && inUse.cores.length < node.cores.length && (
+        <Notice tone="neutral">
+          <Prose
+            value={`Cores in use: ${numbers(node.cores.filter(({ core }) => inUse.cores.includes(core)))}, since ${inUse.reason}. The others take their partitions back when the load rises.`}
+          />
+        </Notice>
+      )}
       <Table label="Pools and partitions" columns={columns} rows={rows} rowKey={([{ core }]) => core} />
       <Settings cores={cores} isOpen={cores.length === 1} />
     </div>

@@ -1,0 +1,326 @@
+//! Measures the cores for the [policy](crate::cluster::packing), and moves partitions to their hosts and back.
+//!
+//! Only partitions that are being written are packed. The others cost nothing where they are.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::info;
+
+use super::moving::{MOVES_AT_A_TIME, Move};
+use super::{Balancer, Memory, has_coordinators};
+use crate::admin::placement::CoresInUse;
+use crate::base::time::monotonic_now;
+use crate::base::{PartitionKey, ShardId};
+use crate::cluster::packing::{Change, Limits, PROBE_INTERVAL, Packing, ROUND_INTERVAL};
+use crate::config::pools::CORES_MIN;
+use crate::config::{BrokerConfig, format_cores};
+use crate::shard::packing::{Hosting, Reading};
+
+#[derive(Default)]
+pub(super) struct Packer {
+    policy: Packing,
+    /// The policy's, by shard.
+    hosts: Vec<ShardId>,
+    reason: Arc<str>,
+    packed: HashMap<PartitionKey, Packed>,
+    /// Partitions that may not be on their hosts. The last go first.
+    due: Vec<PartitionKey>,
+    /// Those that could not leave a former host.
+    refused: BTreeSet<PartitionKey>,
+    /// What the shards were told.
+    hosting: Hosting,
+    /// At the end of the last window.
+    end_offsets: Option<HashMap<PartitionKey, i64>>,
+    last_probes: BTreeMap<ShardId, Reading>,
+    last_round: Vec<Reading>,
+    probe_at: Duration,
+    round_at: Duration,
+}
+
+/// A partition that packing has moved.
+#[derive(Clone, Copy)]
+struct Packed {
+    origin: ShardId,
+    host: ShardId,
+}
+
+impl Packer {
+    /// Where a partition would be if all cores were in use.
+    pub fn origin_of(&self, key: PartitionKey, owner: ShardId) -> ShardId {
+        self.packed
+            .get(&key)
+            .filter(|it| it.host == owner)
+            .map_or(owner, |it| it.origin)
+    }
+
+    /// For a partition that has been placed for another reason.
+    pub fn forget(&mut self, key: PartitionKey) {
+        self.packed.remove(&key);
+    }
+
+    /// Whether the core runs partitions of others.
+    pub fn is_host(&self, shard: ShardId) -> bool {
+        self.hosting.guest_counts.contains_key(&shard)
+    }
+
+    /// When [`Balancer::pack`] is due.
+    pub fn next_at(&self) -> Option<Instant> {
+        let at = if !self.due.is_empty() {
+            Duration::ZERO
+        } else if !self.hosting.guest_counts.is_empty() {
+            self.probe_at.min(self.round_at)
+        } else if self.policy.is_enabled() {
+            self.round_at
+        } else {
+            return None;
+        };
+        Some(Instant::now() + at.saturating_sub(monotonic_now()))
+    }
+}
+
+impl Balancer {
+    /// Begins anew, with all cores in use, if the settings or the disks allow other groups.
+    pub(super) fn limit_packing(&self, config: &BrokerConfig, memory: &mut Memory) {
+        let (layout, dirs, count) = (
+            &memory.layout,
+            self.state.log_dirs(),
+            self.state.metrics().shards().len(),
+        );
+        let kinds = (0..).map(ShardId).take(count).map(|shard| {
+            let disks = dirs
+                .iter()
+                .flat_map(|it| it.iter())
+                .map(|(_, dir)| dir.position_of(shard).is_some());
+            (
+                layout.pool_of_shard(shard),
+                layout.has_pins(shard).then_some(shard),
+                disks.collect::<Vec<_>>(),
+                config.of_core(self.core_of(shard)),
+            )
+        });
+        let kinds: Vec<_> = kinds.collect();
+        let classes = kinds
+            .iter()
+            .filter_map(|kind| kinds.iter().position(|it| it == kind));
+        let (in_use_min, reason) = match config.cores_in_use_min() {
+            _ if count == 1 => (1, "the node has one core".to_owned()),
+            _ if config.placement_interval.is_none() => {
+                (count, "ringmain.placement.interval.ms is 0".to_owned())
+            }
+            min if min >= count => (count, format!("{CORES_MIN} asks for all")),
+            min => (min, "the load has not been low enough for fewer".to_owned()),
+        };
+        let (limits, packer) = (
+            Limits {
+                classes: classes.collect(),
+                in_use_min,
+            },
+            &mut memory.packer,
+        );
+        if limits != *packer.policy.limits() {
+            packer.policy = Packing::new(limits, monotonic_now());
+            packer.last_round.clear();
+            self.follow_policy(reason, packer);
+        }
+    }
+
+    /// Takes the measurements that are due, and moves one set. A node is packed in many calls, so that it can spread in between.
+    pub(super) async fn pack(&self, memory: &mut Memory) {
+        let (packer, now) = (&mut memory.packer, monotonic_now());
+        if now >= packer.probe_at {
+            packer.probe_at = now + PROBE_INTERVAL;
+            self.probe_hosts(packer).await;
+        }
+        let is_round = now >= packer.round_at;
+        if is_round {
+            packer.round_at = now + ROUND_INTERVAL;
+            self.measure_round(packer).await;
+        }
+        if is_round || !packer.due.is_empty() {
+            self.move_due(memory).await;
+        }
+    }
+
+    async fn probe_hosts(&self, packer: &mut Packer) {
+        let hosts: Vec<_> = packer.hosting.guest_counts.keys().copied().collect();
+        let readings = self.shards.read_load(&hosts).await;
+        let former = std::mem::take(&mut packer.last_probes);
+        for (host, reading) in hosts.into_iter().zip(readings) {
+            packer.last_probes.insert(host, reading);
+            if let Some(former) = former.get(&host)
+                && let Some(change) =
+                    packer
+                        .policy
+                        .probe(host, reading.since(former), monotonic_now())
+            {
+                self.follow_change(change, packer);
+            }
+        }
+    }
+
+    async fn measure_round(&self, packer: &mut Packer) {
+        packer.due.extend(std::mem::take(&mut packer.refused));
+        let shards: Vec<_> = (0..).map(ShardId).take(packer.hosts.len()).collect();
+        let readings = self.shards.read_load(&shards).await;
+        let loads: Vec<_> = readings
+            .iter()
+            .zip(&packer.last_round)
+            .map(|(it, former)| it.since(former).load)
+            .collect();
+        packer.last_round = readings;
+        if loads.len() < shards.len() {
+            return;
+        }
+        let round = packer.policy.round(&loads, monotonic_now());
+        if let Some(change) = round.change {
+            self.follow_change(change, packer);
+        }
+        if round.is_calm || packer.end_offsets.is_none() {
+            self.find_written(packer);
+        }
+    }
+
+    /// Queues the partitions on guests that have grown since the last call.
+    fn find_written(&self, packer: &mut Packer) {
+        let mut ends = HashMap::new();
+        for (shard, host) in self.state.metrics().shards().iter().zip(&packer.hosts) {
+            for it in &shard.snapshots().latest().partitions {
+                let key = PartitionKey {
+                    topic_id: it.topic_id,
+                    partition: it.partition,
+                };
+                let former = packer
+                    .end_offsets
+                    .as_ref()
+                    .map(|ends| ends.get(&key).copied().unwrap_or(0));
+                if host.0 != shard.shard() && former.is_some_and(|end| end != it.end_offset) {
+                    packer.due.push(key);
+                }
+                ends.insert(key, it.end_offset);
+            }
+        }
+        packer.end_offsets = Some(ends);
+        // They may have left the node, or moved to another disk.
+        let (image, node) = (self.state.image(), self.state.node_id());
+        packer.packed.retain(|key, it| {
+            self.state.owner_of(*key) == it.host
+                && image
+                    .partition(*key)
+                    .is_some_and(|(_, it)| it.replicas.contains(&node))
+        });
+    }
+
+    fn follow_change(&self, change: Change, packer: &mut Packer) {
+        let reason = match change {
+            Change::Packed(peak) => {
+                format!("the load was at most {:.0} % of a core", 100.0 * peak.cpu)
+            }
+            Change::Split(host, load) => format!(
+                "the partitions of core {} needed {:.0} % of its time and {:.0} % of a memory budget",
+                self.core_of(host),
+                100.0 * load.cpu,
+                100.0 * load.memory
+            ),
+            Change::Saturated(host) => format!("core {} was saturated", self.core_of(host)),
+        };
+        self.follow_policy(reason, packer);
+    }
+
+    /// Reports the cores in use, and queues the partitions that are on a former host.
+    fn follow_policy(&self, reason: String, packer: &mut Packer) {
+        let former = std::mem::replace(&mut packer.hosts, packer.policy.hosts());
+        let mut cores = Vec::new();
+        for (shard, host) in self.state.metrics().shards().iter().zip(&packer.hosts) {
+            shard.set_in_use(host.0 == shard.shard());
+            cores.extend((host.0 == shard.shard()).then_some(shard.core()));
+        }
+        if !former.is_empty() && former != packer.hosts {
+            info!(
+                cores = format_cores(&cores),
+                reason, "the cores in use have changed"
+            );
+        }
+        packer.reason = reason.as_str().into();
+        self.state.set_cores_in_use(CoresInUse { cores, reason });
+        let misplaced = packer
+            .packed
+            .iter()
+            .filter(|(_, it)| packer.hosts[usize::from(it.origin.0)] != it.host);
+        packer.due = misplaced.map(|(key, _)| *key).collect();
+        // Those of one core together, so that its connections can follow.
+        packer
+            .due
+            .sort_by_cached_key(|key| packer.packed[key].origin);
+    }
+
+    async fn move_due(&self, memory: &mut Memory) {
+        let (image, packer) = (self.state.image(), &mut memory.packer);
+        let (mut moves, mut planned) = (Vec::new(), BTreeMap::new());
+        while moves.len() < MOVES_AT_A_TIME
+            && let Some(key) = packer.due.pop()
+        {
+            let Some(topic) = image.topic_by_id(key.topic_id) else {
+                continue;
+            };
+            let owner = self.state.owner_of(key);
+            let origin = packer.origin_of(key, owner);
+            let host = packer.hosts[usize::from(origin.0)];
+            if has_coordinators(topic)
+                || !self
+                    .allowed_shards(&memory.layout, topic, key)
+                    .contains(&host)
+            {
+                packer.forget(key);
+            } else if host != owner && planned.insert(key, Packed { origin, host }).is_none() {
+                moves.push(Move {
+                    key,
+                    to: host,
+                    reason: Arc::clone(&packer.reason),
+                    is_routine: true,
+                });
+            }
+        }
+        // A host gets the budgets before the partitions, and gives them back afterwards.
+        self.publish_hosting(packer, &planned).await;
+        if moves.is_empty() {
+            return;
+        }
+        let stayed = self.carry_out(&moves, memory).await;
+        let packer = &mut memory.packer;
+        for (key, packed) in planned {
+            if stayed.contains(&key) {
+                packer
+                    .refused
+                    .extend(packer.packed.contains_key(&key).then_some(key));
+            } else if packed.origin == packed.host {
+                packer.forget(key);
+            } else {
+                packer.packed.insert(key, packed);
+            }
+        }
+        self.publish_hosting(packer, &BTreeMap::new()).await;
+    }
+
+    async fn publish_hosting(&self, packer: &mut Packer, planned: &BTreeMap<PartitionKey, Packed>) {
+        let pairs: BTreeSet<_> = packer
+            .packed
+            .values()
+            .chain(planned.values())
+            .map(|it| (it.origin, it.host))
+            .collect();
+        let mut hosting = Hosting::default();
+        for (origin, host) in pairs.into_iter().filter(|it| it.0 != it.1) {
+            *hosting.guest_counts.entry(host).or_default() += 1;
+            if packer.hosts[usize::from(origin.0)] == host {
+                hosting.hosts.insert(origin, host);
+            }
+        }
+        if hosting != packer.hosting {
+            self.shards.publish_hosting(&hosting).await;
+            packer.hosting = hosting;
+        }
+    }
+}
