@@ -1,7 +1,6 @@
 //! A single-threaded executor for simulations: which ready task runs next follows from a seed.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -19,7 +18,9 @@ pub struct SimExecutor {
     random: RefCell<SimRandom>,
     ready: Arc<Mutex<Vec<usize>>>,
     new_tasks: Rc<RefCell<Vec<LocalTask>>>,
-    tasks: RefCell<BTreeMap<usize, LocalTask>>,
+    /// By number; `None` while it runs and once it has ended.
+    tasks: RefCell<Vec<Option<(LocalTask, Waker)>>>,
+    main: Waker,
 }
 
 struct ReadyWaker {
@@ -38,9 +39,11 @@ impl Wake for ReadyWaker {
 
 impl SimExecutor {
     pub fn new(seed: u64) -> Self {
+        let ready = Arc::default();
         Self {
+            main: waker(MAIN, &ready),
             random: RefCell::new(SimRandom::new(seed)),
-            ready: Arc::default(),
+            ready,
             new_tasks: Rc::default(),
             tasks: RefCell::default(),
         }
@@ -61,7 +64,7 @@ impl SimExecutor {
     }
 
     fn run_until_done(&self, mut main: Pin<&mut dyn Future<Output = ()>>) {
-        self.waker(MAIN).wake();
+        self.main.wake_by_ref();
         loop {
             self.adopt_new_tasks();
             let task = {
@@ -72,43 +75,41 @@ impl SimExecutor {
                 let chosen = self.random.borrow_mut().below(ready.len() as u64) as usize;
                 ready.swap_remove(chosen)
             };
-            let waker = self.waker(task);
-            let mut context = Context::from_waker(&waker);
             if task == MAIN {
-                if main.as_mut().poll(&mut context).is_ready() {
+                if main
+                    .as_mut()
+                    .poll(&mut Context::from_waker(&self.main))
+                    .is_ready()
+                {
                     return;
                 }
                 continue;
             }
-            let future = self.tasks.borrow_mut().remove(&task);
-            if let Some(mut future) = future
-                && Pin::new(&mut future).poll(&mut context).is_pending()
+            let taken = self.tasks.borrow_mut().get_mut(task).and_then(Option::take);
+            if let Some((mut future, waker)) = taken
+                && Pin::new(&mut future)
+                    .poll(&mut Context::from_waker(&waker))
+                    .is_pending()
             {
-                self.tasks.borrow_mut().insert(task, future);
+                self.tasks.borrow_mut()[task] = Some((future, waker));
             }
         }
     }
 
     fn adopt_new_tasks(&self) {
-        let new_tasks: Vec<LocalTask> = self.new_tasks.borrow_mut().drain(..).collect();
-        for task in new_tasks {
-            let number = self.free_number();
-            self.tasks.borrow_mut().insert(number, task);
-            self.waker(number).wake();
+        let mut tasks = self.tasks.borrow_mut();
+        for task in self.new_tasks.borrow_mut().drain(..) {
+            while tasks.pop_if(|it| it.is_none()).is_some() {}
+            let waker = waker(tasks.len(), &self.ready);
+            waker.wake_by_ref();
+            tasks.push(Some((task, waker)));
         }
     }
+}
 
-    fn free_number(&self) -> usize {
-        let tasks = self.tasks.borrow();
-        tasks.last_key_value().map_or(0, |(last, _)| last + 1)
-    }
-
-    fn waker(&self, task: usize) -> Waker {
-        Waker::from(Arc::new(ReadyWaker {
-            task,
-            ready: self.ready.clone(),
-        }))
-    }
+fn waker(task: usize, ready: &Arc<Mutex<Vec<usize>>>) -> Waker {
+    let ready = Arc::clone(ready);
+    Waker::from(Arc::new(ReadyWaker { task, ready }))
 }
 
 impl Drop for SimExecutor {
