@@ -5,10 +5,10 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::AddAssign;
 use std::sync::Arc;
 
+use crate::base::id_map::IdMap;
 use crate::base::{PartitionIndex, TopicId};
 
 /// Bytes are those of whole batches as stored. The first four fields count clients only.
@@ -34,25 +34,7 @@ impl AddAssign for Traffic {
 }
 
 type Key = (TopicId, PartitionIndex);
-type ByPartition = HashMap<Key, Traffic, BuildHasherDefault<IdHasher>>;
-
-/// A few multiplications are enough, since topic ids are random and clients do not choose them.
-#[derive(Default)]
-struct IdHasher(u64);
-
-impl Hasher for IdHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.0 = (self.0 ^ u64::from_le_bytes(word)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        }
-    }
-
-    fn finish(&self) -> u64 {
-        self.0 ^ (self.0 >> 32)
-    }
-}
+type ByPartition = IdMap<Key, Traffic>;
 
 /// What one core has counted since it last reported.
 #[derive(Default)]

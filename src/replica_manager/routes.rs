@@ -1,10 +1,11 @@
 //! Where each partition is, as this shard knows it, and how its calls wait while it moves.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::base::id_map::IdMap;
 use crate::base::{PartitionKey, ShardId};
 use crate::cluster::log_dirs::{DirIndex, Homes, LogDirs};
 use crate::cluster::{MetadataImage, placement};
@@ -15,7 +16,7 @@ pub struct Routes {
     shard_count: u16,
     /// `None` with one data directory.
     homes: RefCell<Option<Homes>>,
-    moved: RefCell<HashMap<PartitionKey, ShardId>>,
+    moved: RefCell<IdMap<PartitionKey, ShardId>>,
     /// The partitions that move now.
     held: RefCell<BTreeSet<PartitionKey>>,
     holds: Cell<u64>,

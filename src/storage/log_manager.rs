@@ -15,8 +15,6 @@ mod unassigned;
 mod write_back;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -29,6 +27,7 @@ use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
 use super::inventory::{self, InventoryEntry, RequiredFile};
 use super::truncation::{tag_ownership, untag_checkpoint};
 use super::{CoreStorage, DerivedState, Log, LogIdentity, PartitionCheckpoint};
+use crate::base::id_map::IdMap;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
 use crate::io::disk::{Disk, LocalTask, local_task};
@@ -47,8 +46,7 @@ const UNHURRIED_LOGS_MAX: usize = if cfg!(test) { 2 } else { 64 };
 
 pub use crate::base::PartitionKey;
 
-/// Without a random seed, so that a simulation repeats. Clients do not choose topic ids.
-type KeyMap<T> = HashMap<PartitionKey, T, BuildHasherDefault<DefaultHasher>>;
+type KeyMap<T> = IdMap<PartitionKey, T>;
 
 /// The shard, of so many, that opens a partition at startup.
 pub(crate) type Placement = fn(TopicId, PartitionIndex, u16) -> ShardId;

@@ -1,7 +1,6 @@
 //! A follower core's connection to one leader node. Each partition's [`FetchPlan`] decides what is sent.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::task::Waker;
@@ -15,6 +14,7 @@ use super::key_queue::KeyQueue;
 use super::messages::{Fetched, ITEMS_PER_MESSAGE_MAX, PositionUpdate, Purpose};
 use super::throttle::{self, Throttle};
 use super::{LogLimit, handshake};
+use crate::base::id_map::IdMap;
 use crate::base::{NodeId, TimestampMs};
 use crate::config::cluster::ClusterConfig;
 use crate::io::executor;
@@ -40,7 +40,7 @@ struct Fetcher {
     shard: Rc<Shard>,
     leader: NodeId,
     config: ClusterConfig,
-    followed: RefCell<HashMap<PartitionKey, Followed>>,
+    followed: RefCell<IdMap<PartitionKey, Followed>>,
     due: KeyQueue,
     retries: RefCell<Timers<PartitionKey>>,
     throttle: Throttle,
