@@ -67,6 +67,9 @@ impl<R: Runtime> ReplicaManager<R> {
         let (tiered, mut timers) = (&self.0.tiered, Timers::default());
         loop {
             let mut keys = tiered.take_changed();
+            if !keys.is_empty() {
+                tiering.cache.repeat_lookups();
+            }
             keys.extend(std::iter::from_fn(|| timers.pop_due(R::instant())));
             for key in keys {
                 if let Some(replica) = self.get_tiered(key) {

@@ -77,9 +77,10 @@ impl Runtime for SimRuntime {
     }
 
     async fn sleep(duration: Duration) {
-        process()
-            .sleep(duration.as_nanos().div_ceil(1_000_000) as u64)
-            .await;
+        match u64::try_from(duration.as_nanos().div_ceil(1_000_000)) {
+            Ok(delay_ms) => process().sleep(delay_ms).await,
+            Err(_) => std::future::pending().await,
+        }
     }
 
     async fn yield_if_needed() {

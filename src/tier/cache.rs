@@ -25,7 +25,6 @@ const PINNED: Duration = Duration::from_secs(2);
 /// A failed load is not repeated sooner.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(30);
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Loads that wait for memory. Further misses start none, and their fetches come again.
 const QUEUED_MAX: usize = 1024;
 /// An entry counts as at least this part of its pool, which bounds their number.
@@ -57,7 +56,8 @@ pub(crate) struct Cache<H> {
     /// Manifests and `.meta` objects. Apart from the batches, which must not evict what is needed to find them.
     indexes: Rc<Pool>,
     batches: Rc<Pool>,
-    loaded: Notify,
+    /// A lookup may now have another result. One that found the queue full waits for the end of a queued load.
+    changed: Notify,
 }
 
 type Id = (PartitionKey, Stamp, Item);
@@ -101,7 +101,7 @@ impl<H: Host> Cache<H> {
             host,
             indexes: Pool::new(capacity_bytes / 8),
             batches: Pool::new(capacity_bytes - capacity_bytes / 8),
-            loaded: Notify::new(),
+            changed: Notify::new(),
         }
     }
 
@@ -190,17 +190,23 @@ impl<H: Host> Cache<H> {
         lookup: impl Fn() -> Lookup<T>,
     ) -> Result<Arc<T>, StoreError> {
         loop {
-            let loaded = self.loaded.notified();
+            let changed = self.changed.notified();
             match lookup() {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) | Err(StoreError::Unavailable(_)) => {}
                 Err(error) => return Err(error),
             }
-            if H::Runtime::now() >= deadline {
+            let now = H::Runtime::now();
+            if now >= deadline {
                 return Err(StoreError::Unavailable("it did not respond in time".into()));
             }
-            or(loaded, H::Runtime::sleep(RECHECK_INTERVAL)).await;
+            or(changed, H::Runtime::sleep(deadline - now)).await;
         }
+    }
+
+    /// Due when a replica has changed, since a lookup that [waits](Self::wait) may depend on its manifest.
+    pub fn repeat_lookups(&self) {
+        self.changed.notify_all();
     }
 
     /// Frees what nobody has used for a while.
@@ -258,12 +264,13 @@ impl<H: Host> Cache<H> {
         };
         pool.entries.borrow_mut().insert(id, entry);
         pool.queued.update(|it| it + usize::from(!is_admitted));
-        let (host, pool, loaded) = (Rc::clone(&self.host), Rc::clone(pool), self.loaded.clone());
+        let (host, pool, changed) = (Rc::clone(&self.host), Rc::clone(pool), self.changed.clone());
         H::Runtime::spawn(async move {
             if !is_admitted {
                 pool.await_memory::<H>(bytes).await;
             }
             let result = host.store().get(load.key, load.range, load.decode).await;
+            let has_failed = result.is_err();
             let (value, weight) = match result {
                 Ok((value, bytes)) => {
                     let value: Arc<dyn Any + Send + Sync> = Arc::new(value);
@@ -282,8 +289,13 @@ impl<H: Host> Cache<H> {
             pool.used_bytes.update(|used| used - bytes + weight);
             pool.entries.borrow_mut().insert(id, entry);
             pool.released.notify_all();
-            loaded.notify_all();
+            changed.notify_all();
             host.wake_fetches(id.0);
+            drop((host, pool));
+            if has_failed {
+                H::Runtime::sleep(FAILURE_KEPT).await;
+                changed.notify_all();
+            }
         })
         .detach();
         Ok(None)
@@ -344,12 +356,22 @@ impl Pool {
     async fn await_memory<H: Host>(&self, bytes: usize) {
         let _turn = self.queue.acquire(1).await;
         while !self.reserve(bytes, H::Runtime::now()) {
-            or(
-                self.released.notified(),
-                H::Runtime::sleep(RECHECK_INTERVAL),
-            )
-            .await;
+            let released = self.released.notified();
+            match self.first_pin_expiry() {
+                Some(at) => {
+                    let pinned_for = at.saturating_sub(H::Runtime::now());
+                    or(released, H::Runtime::sleep(pinned_for)).await;
+                }
+                None => released.await,
+            }
         }
         self.queued.update(|it| it - 1);
+    }
+
+    /// `None` if all entries are still being loaded.
+    fn first_pin_expiry(&self) -> Option<Duration> {
+        let entries = self.entries.borrow();
+        let loaded = entries.values().filter(|it| it.value.is_some());
+        loaded.map(|it| it.pinned_until).min()
     }
 }
