@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use futures_lite::future::{FutureExt, or};
+use futures_lite::future::or;
 
 use super::{ReplicaManager, Store};
 use crate::base::PartitionKey;
 use crate::cluster::log_dirs::DirIndex;
-use crate::cluster::log_dirs::failure::name_of;
+use crate::cluster::log_dirs::failure::{name_of, or_disk_change};
 use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 
@@ -51,10 +51,8 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Runs until it is dropped. `on_offline` is called when partitions have gone offline.
     pub(crate) async fn watch_disks(&self, on_offline: impl Fn()) {
         while self.0.dirs.has_map() {
-            let mut changed = self.0.stores_changed.notified().boxed_local();
-            for device in self.stores().iter().filter_map(|it| it.device.as_ref()) {
-                changed = or(changed, device.changed()).boxed_local();
-            }
+            let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
+            let changed = or_disk_change(self.0.stores_changed.notified(), devices);
             for store in self.stores() {
                 let device = store.device.as_ref();
                 let is_stalled = device.is_some_and(|it| it.is_stalled());

@@ -7,12 +7,25 @@
 //! Anywhere else it would be opened empty, and could be elected.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+
+use futures_lite::future::{FutureExt, or, pending};
 
 use super::{DirIndex, Homes, LogDir, LogDirs};
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
+use crate::io::device::Device;
 use crate::storage::log_manager::PartitionKey;
+
+/// Resolves with `other`, or when one of the disks has stalled, resumed or failed since this call.
+pub(crate) fn or_disk_change<'a>(
+    other: impl Future<Output = ()>,
+    devices: impl Iterator<Item = &'a Arc<Device>>,
+) -> impl Future<Output = ()> {
+    let changes = devices.fold(pending().boxed(), |any, it| or(any, it.changed()).boxed());
+    or(other, changes)
+}
 
 /// Whether no other node is known to have all committed records.
 pub(crate) fn is_last_copy(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_lite::future::{FutureExt, or};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
@@ -14,7 +13,7 @@ use crate::admin::AdminState;
 use crate::admin::disk_problems::FAILED_ACTION;
 use crate::base::sync::lock;
 use crate::cluster::log_dirs::LogDirs;
-use crate::cluster::log_dirs::failure::is_unconfirmed;
+use crate::cluster::log_dirs::failure::{is_unconfirmed, or_disk_change};
 use crate::observability::logging;
 
 /// The wait for a confirmation is counted in such steps, so a pause of the process does not use it up.
@@ -38,10 +37,8 @@ pub(in crate::node) async fn watch(
     let mut failed = BTreeMap::<String, Option<Duration>>::new();
     let mut stalled = BTreeSet::new();
     loop {
-        let mut changed = dirs.replaced.notified().boxed();
-        for (_, dir) in dirs.iter() {
-            changed = or(changed, dir.device.changed()).boxed();
-        }
+        let devices = dirs.iter().map(|(_, dir)| &dir.device);
+        let changed = or_disk_change(dirs.replaced.notified(), devices);
         let mut is_confirming = false;
         exit_if_fatal(&dirs);
         for (index, dir) in dirs.iter() {
