@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tracing::info;
 
-use super::sweep::attempt;
+use super::sweep::{attempt, reconcile};
 use crate::base::NodeId;
 use crate::cluster::MetadataImage;
 use crate::cluster::log_dirs::failure::is_last_copy;
-use crate::cluster::log_dirs::{DirIndex, LogDir, ReplicaDirs};
+use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
 use crate::io::folders::Folders;
 use crate::storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs, stray_of};
 use crate::storage::log_manager::PartitionKey;
@@ -18,8 +18,30 @@ use crate::storage::truncation::TRUNCATION;
 
 const LOGGER: &str = "ringmain::node::log_dirs::unfinished_moves";
 
+/// Brings the folders and the stored map into agreement, and requests the interrupted moves again. Also returns the
+/// second copies of replicas, which are to be put aside once the map is saved.
+pub(crate) fn recover_dirs<F: Folders>(
+    dirs: Vec<LogDir>,
+    shard_count: u16,
+    metadata_dir: PathBuf,
+    mut replicas: ReplicaDirs,
+    image: &MetadataImage,
+    node: NodeId,
+) -> Result<(LogDirs, Vec<(DirIndex, PathBuf)>), String> {
+    keep_partial_copies::<F>(&dirs, &replicas, image, node);
+    let resumed = settle::<F>(&dirs, &replicas, image);
+    let copies = reconcile::<F>(&dirs, &mut replicas, image, node)?;
+    let dirs = LogDirs::several(dirs, shard_count, metadata_dir, replicas);
+    for (key, target) in resumed {
+        if let Some(topic) = image.topic_by_id(key.topic_id) {
+            dirs.moves.resume(topic, key.partition, target);
+        }
+    }
+    Ok((dirs, copies))
+}
+
 /// Puts aside what was copied of last copies whose directory has failed. [`settle`] would delete it.
-pub(crate) fn keep_partial_copies<F: Folders>(
+fn keep_partial_copies<F: Folders>(
     dirs: &[LogDir],
     replicas: &ReplicaDirs,
     image: &MetadataImage,

@@ -20,7 +20,8 @@ use crate::io::disk::Disk;
 use crate::io::folders::Folders;
 use crate::io::runtime::Runtime;
 use crate::io::sim_disk::SimDisk;
-use crate::replica_manager::{sweep, unfinished_moves};
+use crate::replica_manager::sweep;
+use crate::replica_manager::unfinished_moves::recover_dirs;
 use crate::storage::log_manager::PartitionKey;
 
 pub const FIRST: DirIndex = DirIndex(0);
@@ -144,20 +145,17 @@ impl Broker {
             (!deleted.contains(&key.topic_id) && !image.is_assigned_elsewhere(key, node))
                 .then_some(dir)
         });
-        unfinished_moves::keep_partial_copies::<SimRuntime>(&dirs, &replicas, image, node);
-        let resumed = unfinished_moves::settle::<SimRuntime>(&dirs, &replicas, image);
-        let copies = sweep::reconcile::<SimRuntime>(&dirs, &mut replicas, image, node)
-            .unwrap_or_else(|reason| SimRuntime::exit(&reason));
-        let mut dirs = LogDirs::several(dirs.into(), shard_count, DATA_DIR.into(), replicas);
+        let (dirs, first) = (dirs.into(), DATA_DIR.into());
+        let (mut dirs, copies) =
+            recover_dirs::<SimRuntime>(dirs, shard_count, first, replicas, image, node)
+                .unwrap_or_else(|reason| SimRuntime::exit(&reason));
         dirs.write_map = |dir, known, replicas| {
             let broker = running_broker();
             let files = broker.world.machine(broker.node).map_files.borrow();
             file::write(&*files, dir, known, replicas)
         };
-        for (key, target) in resumed {
+        for _ in dirs.moves.all() {
             world.trace.count(node, "interrupted disk move");
-            let topic = image.topic_by_id(key.topic_id).unwrap();
-            dirs.moves.resume(topic, key.partition, target);
         }
         let dirs = Arc::new(dirs);
         dirs.update(|_| ()).unwrap();

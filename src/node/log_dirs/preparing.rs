@@ -27,7 +27,7 @@ use crate::io::disk::Space;
 use crate::io::folders::RealFolders;
 use crate::io::topology::Topology;
 use crate::replica_manager::sweep::{
-    attempt, mark_dropped, put_second_copies_aside, reconcile, sweep_data_dir,
+    attempt, mark_dropped, put_second_copies_aside, sweep_data_dir,
 };
 use crate::replica_manager::unfinished_moves;
 use crate::shard::broker_config;
@@ -115,24 +115,15 @@ impl HeldDirs {
 
     fn prepare_several(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let (identity, image) = (&joined.identity, joined.image);
-        let dirs = self.bind_cores(joined);
-        let mut replicas = self.known_replicas(joined);
-        unfinished_moves::keep_partial_copies::<RealFolders>(
-            &dirs,
-            &replicas,
+        let (dirs, strays) = unfinished_moves::recover_dirs::<RealFolders>(
+            self.bind_cores(joined),
+            joined.cores.len() as u16,
+            self.metadata_dir.clone(),
+            self.known_replicas(joined),
             image,
             identity.node_id,
-        );
-        let resumed = unfinished_moves::settle::<RealFolders>(&dirs, &replicas, image);
-        let strays = reconcile::<RealFolders>(&dirs, &mut replicas, image, identity.node_id)?;
-        let shard_count = joined.cores.len() as u16;
-        let dirs = LogDirs::several(dirs, shard_count, self.metadata_dir.clone(), replicas);
+        )?;
         let dirs = Arc::new(dirs);
-        for (key, target) in resumed {
-            if let Some(topic) = image.topic_by_id(key.topic_id) {
-                dirs.moves.resume(topic, key.partition, target);
-            }
-        }
         let map_path = file::path_in(&self.metadata_dir);
         let raise = |path: &Path, directory_id: &str| {
             let identity = Identity {
