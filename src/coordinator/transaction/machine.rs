@@ -29,6 +29,13 @@ pub struct TransactionSettings {
     pub patience_ms: u64,
 }
 
+/// A decision, and the producers that it fences.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub decision: Decision,
+    pub fencings: Vec<Fencing>,
+}
+
 /// The state machine. What the log says changes in [`TransactionCoordinator::replay`] only.
 pub struct TransactionCoordinator {
     settings: Rc<TransactionSettings>,
@@ -38,8 +45,6 @@ pub struct TransactionCoordinator {
     open: BTreeSet<(TimestampMs, Text)>,
     /// When unused ids were last looked for.
     expired_at: TimestampMs,
-    /// Those of the last event.
-    fencings: Vec<Fencing>,
     /// The monotonic time since the load began.
     age: Duration,
 }
@@ -78,7 +83,6 @@ impl TransactionCoordinator {
             ids: BTreeMap::new(),
             open: BTreeSet::new(),
             expired_at: TimestampMs::NONE,
-            fencings: Vec::new(),
             age: Duration::ZERO,
         }
     }
@@ -120,14 +124,17 @@ impl TransactionCoordinator {
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event.
     pub fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
-        self.fencings.clear();
-        let mut out = Decision::default();
+        self.decide(now, event).decision
+    }
+
+    pub(crate) fn decide(&mut self, now: TimestampMs, event: Event) -> Outcome {
+        let mut out = Outcome::default();
         match event {
             Event::Request { from, request } => {
                 let id = request.transactional_id().clone();
                 if id.is_empty() || id.len() > STRING_BYTES_MAX {
                     let refusal = request.refuse(TransactionError::EmptyId);
-                    out.outputs.push(Output::Reply(from, refusal));
+                    out.decision.outputs.push(Output::Reply(from, refusal));
                 } else {
                     self.turn(now, &id, &mut out, |turn| turn.answer(from, request));
                 }
@@ -151,16 +158,12 @@ impl TransactionCoordinator {
         out
     }
 
-    pub(crate) fn take_fencings(&mut self) -> impl Iterator<Item = Fencing> {
-        self.fencings.drain(..)
-    }
-
     /// Has the rules deal with an id, known or not.
     fn turn(
         &mut self,
         now: TimestampMs,
         id: &Text,
-        decision: &mut Decision,
+        out: &mut Outcome,
         act: impl FnOnce(&mut Turn<'_>),
     ) {
         let known = self.ids.get_mut(id);
@@ -173,8 +176,8 @@ impl TransactionCoordinator {
             id,
             stored,
             live: live.unwrap_or_default(),
-            decision,
-            fencings: &mut self.fencings,
+            decision: &mut out.decision,
+            fencings: &mut out.fencings,
         };
         act(&mut turn);
         let live = turn.live;
@@ -213,16 +216,18 @@ impl TransactionCoordinator {
         }
     }
 
-    fn time_out(&mut self, now: TimestampMs, id: &Text, out: &mut Decision) {
+    fn time_out(&mut self, now: TimestampMs, id: &Text, out: &mut Outcome) {
         self.turn(now, id, out, |turn| {
             turn.note_fencing(FencingReason::TransactionTimeout);
             turn.abort();
         });
     }
 
-    fn tick(&mut self, now: TimestampMs, out: &mut Decision) {
+    fn tick(&mut self, now: TimestampMs, out: &mut Outcome) {
         // First, so that the record of an abort comes after it.
-        out.records.extend(self.correct_start_times(now).records);
+        out.decision
+            .records
+            .extend(self.correct_start_times(now).records);
         let age = self.age;
         let ms_since = |then: Duration| age.saturating_sub(then).as_millis() as i128;
         let is_late = |known: &Known| {
@@ -247,7 +252,7 @@ impl TransactionCoordinator {
             let is_idle = ms_since(known.changed_at_age) >= expiration_ms.into();
             !stored.state.is_open() && (stored.changed_at.0 <= used_since || is_idle)
         });
-        out.records.extend(unused.map(|(id, _)| Record {
+        out.decision.records.extend(unused.map(|(id, _)| Record {
             transactional_id: id.clone(),
             value: None,
         }));

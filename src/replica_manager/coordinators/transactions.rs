@@ -75,9 +75,9 @@ impl Kind for Transactions {
         now: TimestampMs,
         event: Event,
     ) -> Decided<Self> {
-        let decision = machine.handle(now, event);
-        machine.take_fencings().for_each(events::log_fencing);
-        decided(decision)
+        let outcome = machine.decide(now, event);
+        outcome.fencings.into_iter().for_each(events::log_fencing);
+        decided(outcome.decision)
     }
 
     fn set_age(machine: &mut TransactionCoordinator, age: Duration) {
