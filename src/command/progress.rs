@@ -42,13 +42,19 @@ pub(crate) fn watch<T>(
         tell(detached);
         interrupt::die_of(signal)
     })?;
+    let result = poll_until_done(|| poll(&bar))?;
+    bar.finish_and_clear();
+    Ok(result)
+}
+
+/// The loop of [`watch`], for a command that reports in lines and leaves Ctrl-C alone.
+pub(crate) fn poll_until_done<T>(
+    mut poll: impl FnMut() -> Result<ControlFlow<T, Duration>, Failure>,
+) -> Result<T, Failure> {
     loop {
-        match poll(&bar)? {
+        match poll()? {
             ControlFlow::Continue(pause) => std::thread::sleep(pause),
-            ControlFlow::Break(result) => {
-                bar.finish_and_clear();
-                return Ok(result);
-            }
+            ControlFlow::Break(result) => return Ok(result),
         }
     }
 }

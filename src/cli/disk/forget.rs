@@ -1,7 +1,7 @@
 //! `ringmain disk forget`: gives up a failed disk, and follows the rebuild of its replicas.
 
 use std::collections::BTreeSet;
-use std::thread::sleep;
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -12,6 +12,7 @@ use crate::base::text::{counted, printable};
 use crate::base::units::show_bytes;
 use crate::cli::cluster::find_admin;
 use crate::cli::output::{confirm, print_json, print_lines};
+use crate::command::progress::poll_until_done;
 use crate::command::{AdminClient, ConnectArgs, Failure, tell};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -102,7 +103,7 @@ pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
     if !args.json {
         print_lines(&format!("{}{}", text(&plan, "is"), advice(&plan)))?;
     }
-    if !args.no_wait {
+    if !args.no_wait && !plan.rebuilt.is_empty() {
         wait_in_sync(&admin, &plan, args.connect.timeout)?;
     }
     match args.json {
@@ -181,7 +182,7 @@ fn advice(plan: &ForgetPlan) -> String {
 fn wait_in_sync(admin: &AdminClient, plan: &ForgetPlan, timeout: Duration) -> Result<(), Failure> {
     let rebuilt: BTreeSet<&String> = plan.rebuilt.iter().collect();
     let mut told: Option<(usize, Instant)> = None;
-    while !rebuilt.is_empty() {
+    poll_until_done(|| {
         let cluster = admin.status(timeout)?.cluster.unwrap_or_default();
         let behind = cluster.own_replicas_out_of_sync.iter();
         let behind = behind.filter(|it| rebuilt.contains(it)).count();
@@ -198,10 +199,9 @@ fn wait_in_sync(admin: &AdminClient, plan: &ForgetPlan, timeout: Duration) -> Re
             tell(&format!("{done} of {all} replicas in sync{hint}"));
             told = Some((behind, Instant::now()));
         }
-        if behind == 0 {
-            break;
-        }
-        sleep(POLL_INTERVAL);
-    }
-    Ok(())
+        Ok(match behind {
+            0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(POLL_INTERVAL),
+        })
+    })
 }

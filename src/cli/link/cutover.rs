@@ -1,6 +1,7 @@
 //! `ringmain link promote` and `failover`. The cluster carries them out; the command only begins and watches them.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -12,6 +13,7 @@ use crate::base::text::counted;
 use crate::cli::output::{Consent, confirm, print_json, print_line, print_lines};
 use crate::client::Cluster;
 use crate::command::options::parse_timeout;
+use crate::command::progress::poll_until_done;
 use crate::command::{Column, Failure, Listing, tell};
 use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
 
@@ -186,8 +188,8 @@ fn carry_out(
     let (started, mut cluster) = (Instant::now(), Some(cluster));
     let (mut answered_at, mut told) = (started, (started, String::new()));
     let mut begun = BTreeSet::new();
-    loop {
-        std::thread::sleep(POLL_INTERVAL);
+    std::thread::sleep(POLL_INTERVAL);
+    poll_until_done(|| {
         let connected = cluster
             .take()
             .map_or_else(|| Cluster::connect_with(&addresses, &connector), Ok);
@@ -196,7 +198,9 @@ fn carry_out(
             .and_then(|mut it| Ok((selection.status(&mut it)?, it)));
         let ((link, is_complete), mut connected) = match asked {
             Ok(asked) => asked,
-            Err(_) if answered_at.elapsed() < selection.connect.timeout => continue,
+            Err(_) if answered_at.elapsed() < selection.connect.timeout => {
+                return Ok(ControlFlow::Continue(POLL_INTERVAL));
+            }
             Err(failure) => {
                 tell(&format!(
                     "the promotion may still go on; see `ringmain link status {}`",
@@ -207,7 +211,7 @@ fn carry_out(
         };
         answered_at = Instant::now();
         if link.topics.iter().all(|it| it.state == Stage::Promoted) {
-            return Ok(link);
+            return Ok(ControlFlow::Break(link));
         }
         // A node that has yet to hear of the promotion has its topics as copying too.
         for topic in &link.topics {
@@ -278,7 +282,8 @@ fn carry_out(
             told = (Instant::now(), reason);
         }
         cluster = is_complete.then_some(connected);
-    }
+        Ok(ControlFlow::Continue(POLL_INTERVAL))
+    })
 }
 
 /// False if it is too late for that.
