@@ -17,7 +17,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use proptest::prelude::*;
 
 use super::*;
@@ -28,131 +28,110 @@ mod groups;
 mod security;
 mod transactions;
 
+/// Whether the crate decodes a body in a version.
+type Decodes = fn(Bytes, i16) -> bool;
+
+struct Samples(Vec<(ApiKey, i16, Bytes, Decodes)>);
+
+impl Samples {
+    /// Adds the request in each version that is served.
+    fn add<R: Request>(&mut self, request_in: impl Fn(i16) -> R) {
+        let api = APIS.iter().find(|api| api.key as i16 == R::KEY).unwrap();
+        let decodes: Decodes = |mut body, version| R::decode(&mut body, version).is_ok();
+        for version in api.served_min..=api.max {
+            let known = transcode::request_version(R::KEY, version);
+            let mut body = BytesMut::new();
+            request_in(known).encode(&mut body, known).unwrap();
+            let body = transcode::upgrade_request(R::KEY, version, body.freeze());
+            self.0.push((api.key, version, body.unwrap(), decodes));
+        }
+    }
+}
+
+fn text(text: &'static str) -> StrBytes {
+    StrBytes::from_static_str(text)
+}
+
 /// A request of each guarded API with something in every array, in all versions that it has.
-fn samples() -> Vec<(ApiKey, i16, Bytes)> {
-    let text = |text: &'static str| StrBytes::from_static_str(text);
+fn samples() -> Samples {
     let name = || TopicName(text("a-topic"));
     let brokers = vec![BrokerId(1), BrokerId(2)];
-    let mut samples = Vec::new();
-    let mut add = |key: ApiKey, encode: &dyn Fn(i16, &mut BytesMut)| {
-        let api = APIS.iter().find(|api| api.key == key).unwrap();
-        for version in api.served_min..=api.max {
-            let mut body = BytesMut::new();
-            encode(transcode::request_version(key as i16, version), &mut body);
-            let body = transcode::upgrade_request(key as i16, version, body.freeze());
-            samples.push((key, version, body.unwrap()));
-        }
-    };
-    add(ApiKey::ListOffsets, &|version, body| {
+    let mut samples = Samples(Vec::new());
+    samples.add(|_| {
         let partition = ListOffsetsPartition::default().with_timestamp(7);
         let topic = ListOffsetsTopic::default()
             .with_name(name())
             .with_partitions(vec![partition]);
-        ListOffsetsRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        ListOffsetsRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::Metadata, &|version, body| {
+    samples.add(|_| {
         let topic = MetadataRequestTopic::default().with_name(Some(name()));
         let topics = Some(vec![topic.clone(), topic]);
-        MetadataRequest::default()
-            .with_topics(topics)
-            .encode(body, version)
-            .unwrap();
+        MetadataRequest::default().with_topics(topics)
     });
-    add(ApiKey::CreateTopics, &|version, body| {
+    samples.add(|_| {
         let assignment = CreatableReplicaAssignment::default().with_broker_ids(brokers.clone());
         let config = CreatableTopicConfig::default().with_name(text("retention.ms"));
         let topic = CreatableTopic::default()
             .with_name(name())
             .with_assignments(vec![assignment])
             .with_configs(vec![config]);
-        CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        CreateTopicsRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::DeleteTopics, &|version, body| {
-        let request = if version >= 6 {
+    samples.add(|version| {
+        if version >= 6 {
             let topic = DeleteTopicState::default().with_name(Some(name()));
             DeleteTopicsRequest::default().with_topics(vec![topic])
         } else {
             DeleteTopicsRequest::default().with_topic_names(vec![name(), name()])
-        };
-        request.encode(body, version).unwrap();
+        }
     });
-    add(ApiKey::DeleteRecords, &|version, body| {
+    samples.add(|_| {
         let partitions = vec![DeleteRecordsPartition::default()];
         let topic = DeleteRecordsTopic::default()
             .with_name(name())
             .with_partitions(partitions);
-        DeleteRecordsRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        DeleteRecordsRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::InitProducerId, &|version, body| {
-        InitProducerIdRequest::default()
-            .encode(body, version)
-            .unwrap();
-    });
-    add(ApiKey::OffsetForLeaderEpoch, &|version, body| {
+    samples.add(|_| InitProducerIdRequest::default());
+    samples.add(|_| {
         let partitions = vec![OffsetForLeaderPartition::default()];
         let topic = OffsetForLeaderTopic::default()
             .with_topic(name())
             .with_partitions(partitions);
-        OffsetForLeaderEpochRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        OffsetForLeaderEpochRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::UpdateFeatures, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
         let update = FeatureUpdateKey::default().with_feature(text("a.version"));
-        UpdateFeaturesRequest::default()
-            .with_feature_updates(vec![update.clone(), update])
-            .encode(body, version)
-            .unwrap();
+        UpdateFeaturesRequest::default().with_feature_updates(vec![update.clone(), update])
     });
-    add(ApiKey::DescribeConfigs, &|version, body| {
+    samples.add(|_| {
         let resource = DescribeConfigsResource::default()
             .with_resource_name(text("a-topic"))
             .with_configuration_keys(Some(vec![text("a"), text("b")]));
-        DescribeConfigsRequest::default()
-            .with_resources(vec![resource])
-            .encode(body, version)
-            .unwrap();
+        DescribeConfigsRequest::default().with_resources(vec![resource])
     });
-    add(ApiKey::AlterConfigs, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::alter_configs_request::*;
         let config = AlterableConfig::default().with_name(text("a"));
         let resource = AlterConfigsResource::default().with_configs(vec![config]);
-        AlterConfigsRequest::default()
-            .with_resources(vec![resource])
-            .encode(body, version)
-            .unwrap();
+        AlterConfigsRequest::default().with_resources(vec![resource])
     });
-    add(ApiKey::CreatePartitions, &|version, body| {
+    samples.add(|_| {
         let assignment = CreatePartitionsAssignment::default().with_broker_ids(brokers.clone());
         let topic = CreatePartitionsTopic::default()
             .with_name(name())
             .with_assignments(Some(vec![assignment]));
-        CreatePartitionsRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        CreatePartitionsRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::IncrementalAlterConfigs, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::incremental_alter_configs_request::*;
         let config = AlterableConfig::default().with_name(text("a"));
         let resource = AlterConfigsResource::default().with_configs(vec![config]);
-        IncrementalAlterConfigsRequest::default()
-            .with_resources(vec![resource])
-            .encode(body, version)
-            .unwrap();
+        IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
     });
-    add(ApiKey::AlterReplicaLogDirs, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::alter_replica_log_dirs_request::*;
         let topic = AlterReplicaLogDirTopic::default()
             .with_name(name())
@@ -160,133 +139,86 @@ fn samples() -> Vec<(ApiKey, i16, Bytes)> {
         let dir = AlterReplicaLogDir::default()
             .with_path(text("/data"))
             .with_topics(vec![topic]);
-        AlterReplicaLogDirsRequest::default()
-            .with_dirs(vec![dir])
-            .encode(body, version)
-            .unwrap();
+        AlterReplicaLogDirsRequest::default().with_dirs(vec![dir])
     });
-    add(ApiKey::DescribeQuorum, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::describe_quorum_request::*;
         let topic = TopicData::default()
             .with_topic_name(name())
             .with_partitions(vec![PartitionData::default(); 2]);
-        DescribeQuorumRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        DescribeQuorumRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::AddRaftVoter, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::add_raft_voter_request::*;
-        AddRaftVoterRequest::default()
-            .with_listeners(vec![Listener::default().with_host(name().0)])
-            .encode(body, version)
-            .unwrap();
+        AddRaftVoterRequest::default().with_listeners(vec![Listener::default().with_host(name().0)])
     });
-    add(ApiKey::RemoveRaftVoter, &|version, body| {
-        RemoveRaftVoterRequest::default()
-            .encode(body, version)
-            .unwrap();
-    });
-    add(ApiKey::DescribeLogDirs, &|version, body| {
+    samples.add(|_| RemoveRaftVoterRequest::default());
+    samples.add(|_| {
         use kafka_protocol::messages::describe_log_dirs_request::*;
         let topic = DescribableLogDirTopic::default()
             .with_topic(name())
             .with_partitions(vec![1, 2]);
-        DescribeLogDirsRequest::default()
-            .with_topics(Some(vec![topic]))
-            .encode(body, version)
-            .unwrap();
+        DescribeLogDirsRequest::default().with_topics(Some(vec![topic]))
     });
-    add(ApiKey::ElectLeaders, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::elect_leaders_request::*;
         let topic = TopicPartitions::default()
             .with_topic(name())
             .with_partitions(vec![1, 2]);
-        ElectLeadersRequest::default()
-            .with_topic_partitions(Some(vec![topic]))
-            .encode(body, version)
-            .unwrap();
+        ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]))
     });
-    add(ApiKey::AlterPartitionReassignments, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::alter_partition_reassignments_request::*;
         let partition = ReassignablePartition::default().with_replicas(Some(brokers.clone()));
         let topic = ReassignableTopic::default()
             .with_name(name())
             .with_partitions(vec![partition]);
-        AlterPartitionReassignmentsRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        AlterPartitionReassignmentsRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::ListPartitionReassignments, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::list_partition_reassignments_request::*;
         let topic = ListPartitionReassignmentsTopics::default()
             .with_name(name())
             .with_partition_indexes(vec![1, 2]);
-        ListPartitionReassignmentsRequest::default()
-            .with_topics(Some(vec![topic]))
-            .encode(body, version)
-            .unwrap();
+        ListPartitionReassignmentsRequest::default().with_topics(Some(vec![topic]))
     });
-    add(ApiKey::UnregisterBroker, &|version, body| {
-        UnregisterBrokerRequest::default()
-            .encode(body, version)
-            .unwrap();
-    });
-    add(ApiKey::DescribeClientQuotas, &|version, body| {
+    samples.add(|_| UnregisterBrokerRequest::default());
+    samples.add(|_| {
         use kafka_protocol::messages::describe_client_quotas_request::*;
         let component = ComponentData::default()
             .with_entity_type(text("user"))
             .with_match(Some(text("somebody")));
-        DescribeClientQuotasRequest::default()
-            .with_components(vec![component])
-            .encode(body, version)
-            .unwrap();
+        DescribeClientQuotasRequest::default().with_components(vec![component])
     });
-    add(ApiKey::WriteTxnMarkers, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::write_txn_markers_request::*;
         let topic = WritableTxnMarkerTopic::default()
             .with_name(name())
             .with_partition_indexes(vec![1, 2]);
         let marker = WritableTxnMarker::default().with_topics(vec![topic]);
-        WriteTxnMarkersRequest::default()
-            .with_markers(vec![marker])
-            .encode(body, version)
-            .unwrap();
+        WriteTxnMarkersRequest::default().with_markers(vec![marker])
     });
-    add(ApiKey::DescribeProducers, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::describe_producers_request::*;
         let topic = TopicRequest::default()
             .with_name(name())
             .with_partition_indexes(vec![1, 2]);
-        DescribeProducersRequest::default()
-            .with_topics(vec![topic])
-            .encode(body, version)
-            .unwrap();
+        DescribeProducersRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::ListConfigResources, &|version, body| {
+    samples.add(|version| {
         let kinds = if version >= 1 { vec![2, 4] } else { vec![] };
-        ListConfigResourcesRequest::default()
-            .with_resource_types(kinds)
-            .encode(body, version)
-            .unwrap();
+        ListConfigResourcesRequest::default().with_resource_types(kinds)
     });
-    add(ApiKey::DescribeCluster, &|version, body| {
-        DescribeClusterRequest::default()
-            .encode(body, version)
-            .unwrap();
-    });
-    add(ApiKey::DescribeTopicPartitions, &|version, body| {
+    samples.add(|_| DescribeClusterRequest::default());
+    samples.add(|_| {
         let cursor = Cursor::default().with_topic_name(name());
         DescribeTopicPartitionsRequest::default()
             .with_topics(vec![TopicRequest::default().with_name(name())])
             .with_cursor(Some(cursor))
-            .encode(body, version)
-            .unwrap();
     });
-    groups::add_samples(&mut add);
-    security::add_samples(&mut add);
-    transactions::add_samples(&mut add);
+    groups::add_samples(&mut samples);
+    security::add_samples(&mut samples);
+    transactions::add_samples(&mut samples);
     samples
 }
 
@@ -310,7 +242,7 @@ fn every_api_that_the_crate_decodes_has_a_schema() {
 
 #[test]
 fn honest_requests_pass_and_every_truncation_is_refused() {
-    for (key, version, body) in samples() {
+    for (key, version, body, _) in samples().0 {
         let check = |body: &[u8]| check(key as i16, version, body);
         assert_eq!(check(&body), Ok(()), "{key:?} {version}");
         for len in 0..body.len() {
@@ -373,8 +305,8 @@ proptest! {
         value: u8,
         tail in prop::collection::vec(any::<u8>(), 0..8),
     ) {
-        let samples = samples();
-        let (key, version, body) = &samples[which % samples.len()];
+        let samples = samples().0;
+        let (key, version, body, decodes) = &samples[which % samples.len()];
         let mut body = body.to_vec();
         if !body.is_empty() {
             let at = at.index(body.len());
@@ -387,63 +319,7 @@ proptest! {
         let body = body.ok().filter(|it| check(*key as i16, known, it).is_ok());
         prop_assert_eq!(body.is_some(), is_honest);
         if let Some(body) = body {
-            let _ = RequestKind::decode_any(*key, body, known);
-        }
-    }
-}
-
-struct RequestKind;
-
-impl RequestKind {
-    fn decode_any(key: ApiKey, mut body: Bytes, version: i16) -> bool {
-        let body = &mut body;
-        if let Some(is_ok) =
-            groups::decode(key, body, version).or_else(|| security::decode(key, body, version))
-        {
-            return is_ok;
-        }
-        match key {
-            ApiKey::ListOffsets => ListOffsetsRequest::decode(body, version).is_ok(),
-            ApiKey::Metadata => MetadataRequest::decode(body, version).is_ok(),
-            ApiKey::CreateTopics => CreateTopicsRequest::decode(body, version).is_ok(),
-            ApiKey::DeleteTopics => DeleteTopicsRequest::decode(body, version).is_ok(),
-            ApiKey::DeleteRecords => DeleteRecordsRequest::decode(body, version).is_ok(),
-            ApiKey::InitProducerId => InitProducerIdRequest::decode(body, version).is_ok(),
-            ApiKey::OffsetForLeaderEpoch => {
-                OffsetForLeaderEpochRequest::decode(body, version).is_ok()
-            }
-            ApiKey::DescribeConfigs => DescribeConfigsRequest::decode(body, version).is_ok(),
-            ApiKey::UpdateFeatures => UpdateFeaturesRequest::decode(body, version).is_ok(),
-            ApiKey::DescribeQuorum => DescribeQuorumRequest::decode(body, version).is_ok(),
-            ApiKey::AddRaftVoter => AddRaftVoterRequest::decode(body, version).is_ok(),
-            ApiKey::RemoveRaftVoter => RemoveRaftVoterRequest::decode(body, version).is_ok(),
-            ApiKey::AlterConfigs => AlterConfigsRequest::decode(body, version).is_ok(),
-            ApiKey::CreatePartitions => CreatePartitionsRequest::decode(body, version).is_ok(),
-            ApiKey::IncrementalAlterConfigs => {
-                IncrementalAlterConfigsRequest::decode(body, version).is_ok()
-            }
-            ApiKey::DescribeCluster => DescribeClusterRequest::decode(body, version).is_ok(),
-            ApiKey::AlterReplicaLogDirs => {
-                AlterReplicaLogDirsRequest::decode(body, version).is_ok()
-            }
-            ApiKey::DescribeLogDirs => DescribeLogDirsRequest::decode(body, version).is_ok(),
-            ApiKey::ElectLeaders => ElectLeadersRequest::decode(body, version).is_ok(),
-            ApiKey::AlterPartitionReassignments => {
-                AlterPartitionReassignmentsRequest::decode(body, version).is_ok()
-            }
-            ApiKey::UnregisterBroker => UnregisterBrokerRequest::decode(body, version).is_ok(),
-            ApiKey::ListPartitionReassignments => {
-                ListPartitionReassignmentsRequest::decode(body, version).is_ok()
-            }
-            ApiKey::DescribeClientQuotas => {
-                DescribeClientQuotasRequest::decode(body, version).is_ok()
-            }
-            ApiKey::WriteTxnMarkers => WriteTxnMarkersRequest::decode(body, version).is_ok(),
-            ApiKey::DescribeProducers => DescribeProducersRequest::decode(body, version).is_ok(),
-            ApiKey::ListConfigResources => {
-                ListConfigResourcesRequest::decode(body, version).is_ok()
-            }
-            _ => DescribeTopicPartitionsRequest::decode(body, version).is_ok(),
+            decodes(body, known);
         }
     }
 }

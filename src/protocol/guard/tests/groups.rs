@@ -18,63 +18,45 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 
 use super::*;
 
-pub type Add<'a> = &'a mut dyn FnMut(ApiKey, &dyn Fn(i16, &mut BytesMut));
-
-pub fn text(text: &'static str) -> StrBytes {
-    StrBytes::from_static_str(text)
-}
-
-pub fn add_samples(add: Add<'_>) {
+pub fn add_samples(samples: &mut Samples) {
     let topic = || TopicName(text("a-topic"));
     let group = || GroupId(text("a-group"));
     let bytes = || Bytes::from_static(b"some bytes");
-    add(ApiKey::OffsetCommit, &|version, body| {
+    samples.add(|_| {
         let partition =
             OffsetCommitRequestPartition::default().with_committed_metadata(Some(text("m")));
         let topic = OffsetCommitRequestTopic::default()
             .with_name(topic())
             .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default().with_topics(vec![topic]);
-        request.encode(body, version).unwrap();
+        OffsetCommitRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::ShareGroupHeartbeat, &|version, body| {
-        let request =
-            ShareGroupHeartbeatRequest::default().with_subscribed_topic_names(Some(vec![topic()]));
-        request.encode(body, version).unwrap();
+    samples.add(|_| {
+        ShareGroupHeartbeatRequest::default().with_subscribed_topic_names(Some(vec![topic()]))
     });
-    add(ApiKey::ShareGroupDescribe, &|version, body| {
-        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group()]);
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::DescribeShareGroupOffsets, &|version, body| {
+    samples.add(|_| ShareGroupDescribeRequest::default().with_group_ids(vec![group()]));
+    samples.add(|_| {
         use kafka_protocol::messages::describe_share_group_offsets_request::*;
         let topic = DescribeShareGroupOffsetsRequestTopic::default().with_partitions(vec![1]);
         let group = DescribeShareGroupOffsetsRequestGroup::default().with_topics(Some(vec![topic]));
-        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-        request.encode(body, version).unwrap();
+        DescribeShareGroupOffsetsRequest::default().with_groups(vec![group])
     });
-    add(ApiKey::AlterShareGroupOffsets, &|version, body| {
+    samples.add(|_| {
         use kafka_protocol::messages::alter_share_group_offsets_request::*;
         let topic =
             AlterShareGroupOffsetsRequestTopic::default().with_partitions(vec![Default::default()]);
-        let request = AlterShareGroupOffsetsRequest::default().with_topics(vec![topic]);
-        request.encode(body, version).unwrap();
+        AlterShareGroupOffsetsRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::DeleteShareGroupOffsets, &|version, body| {
-        let request =
-            DeleteShareGroupOffsetsRequest::default().with_topics(vec![Default::default()]);
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::TxnOffsetCommit, &|version, body| {
+    samples
+        .add(|_| DeleteShareGroupOffsetsRequest::default().with_topics(vec![Default::default()]));
+    samples.add(|_| {
         let partition =
             TxnOffsetCommitRequestPartition::default().with_committed_metadata(Some(text("m")));
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(topic())
             .with_partitions(vec![partition]);
-        let request = TxnOffsetCommitRequest::default().with_topics(vec![topic]);
-        request.encode(body, version).unwrap();
+        TxnOffsetCommitRequest::default().with_topics(vec![topic])
     });
-    add(ApiKey::OffsetFetch, &|version, body| {
+    samples.add(|version| {
         let mut request = OffsetFetchRequest::default();
         if version < 8 {
             let topic = OffsetFetchRequestTopic::default()
@@ -90,50 +72,40 @@ pub fn add_samples(add: Add<'_>) {
                 .with_topics(Some(vec![topic]));
             request = request.with_groups(vec![group]);
         }
-        request.encode(body, version).unwrap();
+        request
     });
-    add(ApiKey::FindCoordinator, &|version, body| {
+    samples.add(|version| {
         let request = FindCoordinatorRequest::default();
-        let request = match version {
+        match version {
             ..4 => request.with_key(text("a-group")),
             _ => request.with_coordinator_keys(vec![text("a"), text("b")]),
-        };
-        request.encode(body, version).unwrap();
+        }
     });
-    add(ApiKey::JoinGroup, &|version, body| {
+    samples.add(|_| {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text("range"))
             .with_metadata(bytes());
-        let request = JoinGroupRequest::default().with_protocols(vec![protocol]);
-        request.encode(body, version).unwrap();
+        JoinGroupRequest::default().with_protocols(vec![protocol])
     });
-    add(ApiKey::Heartbeat, &|version, body| {
-        let request = HeartbeatRequest::default().with_group_id(group());
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::LeaveGroup, &|version, body| {
+    samples.add(|_| HeartbeatRequest::default().with_group_id(group()));
+    samples.add(|version| {
         let request = LeaveGroupRequest::default();
-        let request = match version {
+        match version {
             ..3 => request.with_member_id(text("a-member")),
             _ => {
                 let member = MemberIdentity::default().with_member_id(text("a-member"));
                 request.with_members(vec![member])
             }
-        };
-        request.encode(body, version).unwrap();
+        }
     });
-    add(ApiKey::SyncGroup, &|version, body| {
+    samples.add(|_| {
         let assignment = SyncGroupRequestAssignment::default()
             .with_member_id(text("a-member"))
             .with_assignment(bytes());
-        let request = SyncGroupRequest::default().with_assignments(vec![assignment]);
-        request.encode(body, version).unwrap();
+        SyncGroupRequest::default().with_assignments(vec![assignment])
     });
-    add(ApiKey::DescribeGroups, &|version, body| {
-        let request = DescribeGroupsRequest::default().with_groups(vec![group(), group()]);
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::ListGroups, &|version, body| {
+    samples.add(|_| DescribeGroupsRequest::default().with_groups(vec![group(), group()]));
+    samples.add(|version| {
         let mut request = ListGroupsRequest::default();
         if version >= 4 {
             request.states_filter = vec![text("Stable")];
@@ -141,9 +113,9 @@ pub fn add_samples(add: Add<'_>) {
         if version >= 5 {
             request.types_filter = vec![text("classic")];
         }
-        request.encode(body, version).unwrap();
+        request
     });
-    add(ApiKey::ConsumerGroupHeartbeat, &|version, body| {
+    samples.add(|version| {
         use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
         let partitions = TopicPartitions::default().with_partitions(vec![1, 2]);
         let mut request = ConsumerGroupHeartbeatRequest::default()
@@ -153,56 +125,14 @@ pub fn add_samples(add: Add<'_>) {
         if version >= 1 {
             request.subscribed_topic_regex = Some(text("a.*"));
         }
-        request.encode(body, version).unwrap();
+        request
     });
-    add(ApiKey::ConsumerGroupDescribe, &|version, body| {
-        let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]);
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::DeleteGroups, &|version, body| {
-        let request = DeleteGroupsRequest::default().with_groups_names(vec![group()]);
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::OffsetDelete, &|version, body| {
+    samples.add(|_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]));
+    samples.add(|_| DeleteGroupsRequest::default().with_groups_names(vec![group()]));
+    samples.add(|_| {
         let topic = OffsetDeleteRequestTopic::default()
             .with_name(topic())
             .with_partitions(vec![OffsetDeleteRequestPartition::default()]);
-        let request = OffsetDeleteRequest::default().with_topics(vec![topic]);
-        request.encode(body, version).unwrap();
+        OffsetDeleteRequest::default().with_topics(vec![topic])
     });
-}
-
-/// `None` for an API that has nothing to do with groups.
-pub fn decode(key: ApiKey, body: &mut Bytes, version: i16) -> Option<bool> {
-    Some(match key {
-        ApiKey::OffsetCommit => OffsetCommitRequest::decode(body, version).is_ok(),
-        ApiKey::OffsetFetch => OffsetFetchRequest::decode(body, version).is_ok(),
-        ApiKey::FindCoordinator => FindCoordinatorRequest::decode(body, version).is_ok(),
-        ApiKey::ShareGroupHeartbeat => ShareGroupHeartbeatRequest::decode(body, version).is_ok(),
-        ApiKey::ShareGroupDescribe => ShareGroupDescribeRequest::decode(body, version).is_ok(),
-        ApiKey::DescribeShareGroupOffsets => {
-            DescribeShareGroupOffsetsRequest::decode(body, version).is_ok()
-        }
-        ApiKey::AlterShareGroupOffsets => {
-            AlterShareGroupOffsetsRequest::decode(body, version).is_ok()
-        }
-        ApiKey::DeleteShareGroupOffsets => {
-            DeleteShareGroupOffsetsRequest::decode(body, version).is_ok()
-        }
-        ApiKey::JoinGroup => JoinGroupRequest::decode(body, version).is_ok(),
-        ApiKey::Heartbeat => HeartbeatRequest::decode(body, version).is_ok(),
-        ApiKey::LeaveGroup => LeaveGroupRequest::decode(body, version).is_ok(),
-        ApiKey::SyncGroup => SyncGroupRequest::decode(body, version).is_ok(),
-        ApiKey::DescribeGroups => DescribeGroupsRequest::decode(body, version).is_ok(),
-        ApiKey::ListGroups => ListGroupsRequest::decode(body, version).is_ok(),
-        ApiKey::ConsumerGroupHeartbeat => {
-            ConsumerGroupHeartbeatRequest::decode(body, version).is_ok()
-        }
-        ApiKey::ConsumerGroupDescribe => {
-            ConsumerGroupDescribeRequest::decode(body, version).is_ok()
-        }
-        ApiKey::DeleteGroups => DeleteGroupsRequest::decode(body, version).is_ok(),
-        ApiKey::OffsetDelete => OffsetDeleteRequest::decode(body, version).is_ok(),
-        _ => return None,
-    })
 }

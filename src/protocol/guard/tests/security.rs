@@ -10,39 +10,32 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 
-use super::groups::{Add, text};
 use super::*;
 
-fn add_sample(add: Add<'_>, key: ApiKey, request: impl Encodable) {
-    add(key, &|version, body| request.encode(body, version).unwrap());
-}
-
-pub fn add_samples(add: Add<'_>) {
+pub fn add_samples(samples: &mut Samples) {
     let bytes = || Bytes::from_static(b"some bytes");
-    let request = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
-    add_sample(add, ApiKey::SaslHandshake, request);
-    let request = SaslAuthenticateRequest::default().with_auth_bytes(bytes());
-    add_sample(add, ApiKey::SaslAuthenticate, request);
+    samples.add(|_| SaslHandshakeRequest::default().with_mechanism(text("PLAIN")));
+    samples.add(|_| SaslAuthenticateRequest::default().with_auth_bytes(bytes()));
 
     let request = DescribeAclsRequest::default()
         .with_resource_name_filter(Some(text("a-topic")))
         .with_host_filter(None);
-    add_sample(add, ApiKey::DescribeAcls, request);
+    samples.add(|_| request.clone());
     let creation = AclCreation::default()
         .with_resource_name(text("a-topic"))
         .with_principal(text("User:a"))
         .with_host(text("*"));
     let request = CreateAclsRequest::default().with_creations(vec![creation; 2]);
-    add_sample(add, ApiKey::CreateAcls, request);
+    samples.add(|_| request.clone());
     let filter = DeleteAclsFilter::default()
         .with_principal_filter(Some(text("User:a")))
         .with_host_filter(None);
     let request = DeleteAclsRequest::default().with_filters(vec![filter; 2]);
-    add_sample(add, ApiKey::DeleteAcls, request);
+    samples.add(|_| request.clone());
 
     let user = UserName::default().with_name(text("somebody"));
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(vec![user]));
-    add_sample(add, ApiKey::DescribeUserScramCredentials, request);
+    samples.add(|_| request.clone());
     let deletion = ScramCredentialDeletion::default().with_name(text("somebody"));
     let upsertion = ScramCredentialUpsertion::default()
         .with_name(text("another"))
@@ -51,7 +44,7 @@ pub fn add_samples(add: Add<'_>) {
     let request = AlterUserScramCredentialsRequest::default()
         .with_deletions(vec![deletion])
         .with_upsertions(vec![upsertion]);
-    add_sample(add, ApiKey::AlterUserScramCredentials, request);
+    samples.add(|_| request.clone());
 
     let entity = EntityData::default()
         .with_entity_type(text("user"))
@@ -61,44 +54,14 @@ pub fn add_samples(add: Add<'_>) {
         .with_entity(vec![entity])
         .with_ops(vec![operation]);
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    add_sample(add, ApiKey::AlterClientQuotas, request);
+    samples.add(|_| request.clone());
 
     let renewer = CreatableRenewers::default().with_principal_name(text("somebody"));
     let request = CreateDelegationTokenRequest::default().with_renewers(vec![renewer]);
-    add_sample(add, ApiKey::CreateDelegationToken, request);
-    let request = RenewDelegationTokenRequest::default().with_hmac(bytes());
-    add_sample(add, ApiKey::RenewDelegationToken, request);
-    let request = ExpireDelegationTokenRequest::default().with_hmac(bytes());
-    add_sample(add, ApiKey::ExpireDelegationToken, request);
+    samples.add(|_| request.clone());
+    samples.add(|_| RenewDelegationTokenRequest::default().with_hmac(bytes()));
+    samples.add(|_| ExpireDelegationTokenRequest::default().with_hmac(bytes()));
     let owner = DescribeDelegationTokenOwner::default().with_principal_name(text("somebody"));
     let request = DescribeDelegationTokenRequest::default().with_owners(Some(vec![owner]));
-    add_sample(add, ApiKey::DescribeDelegationToken, request);
-}
-
-pub fn decode(key: ApiKey, body: &mut Bytes, version: i16) -> Option<bool> {
-    Some(match key {
-        ApiKey::SaslHandshake => SaslHandshakeRequest::decode(body, version).is_ok(),
-        ApiKey::SaslAuthenticate => SaslAuthenticateRequest::decode(body, version).is_ok(),
-        ApiKey::DescribeAcls => DescribeAclsRequest::decode(body, version).is_ok(),
-        ApiKey::CreateAcls => CreateAclsRequest::decode(body, version).is_ok(),
-        ApiKey::DeleteAcls => DeleteAclsRequest::decode(body, version).is_ok(),
-        ApiKey::DescribeUserScramCredentials => {
-            DescribeUserScramCredentialsRequest::decode(body, version).is_ok()
-        }
-        ApiKey::AlterUserScramCredentials => {
-            AlterUserScramCredentialsRequest::decode(body, version).is_ok()
-        }
-        ApiKey::AlterClientQuotas => AlterClientQuotasRequest::decode(body, version).is_ok(),
-        ApiKey::CreateDelegationToken => {
-            CreateDelegationTokenRequest::decode(body, version).is_ok()
-        }
-        ApiKey::RenewDelegationToken => RenewDelegationTokenRequest::decode(body, version).is_ok(),
-        ApiKey::ExpireDelegationToken => {
-            ExpireDelegationTokenRequest::decode(body, version).is_ok()
-        }
-        ApiKey::DescribeDelegationToken => {
-            DescribeDelegationTokenRequest::decode(body, version).is_ok()
-        }
-        _ => return None,
-    })
+    samples.add(|_| request.clone());
 }

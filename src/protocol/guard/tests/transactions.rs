@@ -4,18 +4,17 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 
-use super::groups::{Add, text};
 use super::*;
 
-pub fn add_samples(add: Add<'_>) {
+pub fn add_samples(samples: &mut Samples) {
     let id = || TransactionalId(text("a-transaction"));
-    add(ApiKey::AddPartitionsToTxn, &|version, body| {
+    samples.add(|version| {
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(TopicName(text("a-topic")))
             .with_partitions(vec![1, 2]);
         let topics = vec![topic.clone(), topic];
         let request = AddPartitionsToTxnRequest::default();
-        let request = if version < 4 {
+        if version < 4 {
             request
                 .with_v3_and_below_transactional_id(id())
                 .with_v3_and_below_topics(topics)
@@ -24,30 +23,23 @@ pub fn add_samples(add: Add<'_>) {
                 .with_transactional_id(id())
                 .with_topics(topics);
             request.with_transactions(vec![transaction.clone(), transaction])
-        };
-        request.encode(body, version).unwrap();
+        }
     });
-    add(ApiKey::AddOffsetsToTxn, &|version, body| {
-        let request = AddOffsetsToTxnRequest::default()
+    samples.add(|_| {
+        AddOffsetsToTxnRequest::default()
             .with_transactional_id(id())
-            .with_group_id(GroupId(text("a-group")));
-        request.encode(body, version).unwrap();
+            .with_group_id(GroupId(text("a-group")))
     });
-    add(ApiKey::EndTxn, &|version, body| {
-        let request = EndTxnRequest::default().with_transactional_id(id());
-        request.encode(body, version).unwrap();
-    });
-    add(ApiKey::DescribeTransactions, &|version, body| {
+    samples.add(|_| EndTxnRequest::default().with_transactional_id(id()));
+    samples.add(|_| {
         let ids = vec![id(), id()];
-        let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
-        request.encode(body, version).unwrap();
+        DescribeTransactionsRequest::default().with_transactional_ids(ids)
     });
-    add(ApiKey::ListTransactions, &|version, body| {
+    samples.add(|version| {
         let pattern = (version >= 2).then(|| text("a.*"));
-        let request = ListTransactionsRequest::default()
+        ListTransactionsRequest::default()
             .with_state_filters(vec![text("Ongoing"), text("Empty")])
             .with_producer_id_filters(vec![ProducerId(1), ProducerId(2)])
-            .with_transactional_id_pattern(pattern);
-        request.encode(body, version).unwrap();
+            .with_transactional_id_pattern(pattern)
     });
 }
