@@ -64,6 +64,7 @@ impl<R: Runtime> ReplicaManager<R> {
             }
             if self.give_up_failed_stores() {
                 self.find_failed_replicas();
+                self.0.disk_moves_changed.notify_all();
                 on_offline();
             }
             changed.await;

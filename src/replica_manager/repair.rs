@@ -129,6 +129,7 @@ impl<R: Runtime> ReplicaManager<R> {
             self.assign_roles([key]).await;
         }
         self.recheck_failure(store);
+        self.0.disk_moves_changed.notify_all();
     }
 }
 

@@ -44,8 +44,11 @@ const STEP_BYTES_MAX: u64 = 4 << 20;
 /// The handover begins when no more than this is missing.
 const HANDOVER_BYTES_MAX: u64 = 1 << 20;
 
-/// Before a failed step is repeated. A throttled copy looks for a cancellation or a new rate as often.
+/// Before a failed step is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// No event tells a throttled copy that its replica is damaged. Only a very low rate has it wait so long.
+const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Failed handovers are usual under load. They are logged every so many attempts.
 const ATTEMPTS_PER_LOG_LINE: u32 = 20;
@@ -95,11 +98,16 @@ struct Job<'a, R: Runtime, C> {
 }
 
 impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
+    /// Resolves when a move, a replica of this shard or a setting may have changed since this call.
+    fn changed(&self) -> impl Future<Output = ()> {
+        let changed_here = self.shard.replicas().0.disk_moves_changed.notified();
+        or(changed_here, across_threads(self.dirs.moves.changed()))
+    }
+
     /// Waits for a move of this shard that `is_due`, given its destination.
     async fn claim(&self, is_due: impl Fn(&Move, Option<DirIndex>) -> bool) -> Claim<'_> {
         loop {
-            let changed_here = self.shard.replicas().0.disk_moves_changed.notified();
-            let changed = or(changed_here, across_threads(self.dirs.moves.changed()));
+            let changed = self.changed();
             let (homes, version) = (self.dirs.homes(), self.shard.replicas().image().version());
             let claim = self.dirs.moves.claim(|key, it| {
                 self.shard.replicas().routes().owner_of(key) == self.shard.replicas().shard()
@@ -184,12 +192,29 @@ impl<R: Runtime, C: Core<Runtime = R>> Mover<C> {
             };
             match self.carry_out(&claim, target).await {
                 Ok(()) => {}
-                Err(Stop::Superseded) => R::sleep(RETRY_PAUSE).await,
+                Err(Stop::Superseded) => self.await_replica(&claim, target).await,
                 Err(Stop::Gone) => claim.give_up(target, None),
                 Err(Stop::Failed(reason)) => self.give_up(&claim, target, reason),
             }
             let current = self.dir_of(claim.key);
             self.finish(claim, current);
+        }
+    }
+
+    /// Waits while the move stands, and its replica is this shard's but not ready. The claim is kept, because giving
+    /// it back wakes the other copies.
+    async fn await_replica(&self, claim: &Claim<'_>, target: DirIndex) {
+        let (key, replicas) = (claim.key, self.shard.replicas());
+        R::yield_to_ring().await;
+        loop {
+            let changed = self.changed();
+            let is_awaited = replicas.routes().owner_of(key) == replicas.shard()
+                && claim.get().destination(self.dir_of(key)) == Some(target)
+                && matches!(self.replica(claim, target), Err(Stop::Superseded));
+            if !is_awaited {
+                return;
+            }
+            changed.await;
         }
     }
 
@@ -378,7 +403,8 @@ impl<R: Runtime, C: Core<Runtime = R>> Job<'_, R, C> {
                 R::yield_if_needed().await;
                 return Ok(());
             }
-            R::sleep(wait.clamp(Duration::from_millis(1), RETRY_PAUSE)).await;
+            let wait = wait.clamp(Duration::from_millis(1), THROTTLE_WAIT_MAX);
+            or(self.mover.changed(), R::sleep(wait)).await;
             self.check()?;
         }
     }
