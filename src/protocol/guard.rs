@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use kafka_protocol::messages::ApiKey;
 
 use super::utf8::Replacements;
+use super::versions::request_header_is_flexible;
 use super::wire::{Reader, WireError};
 
 /// A field's shape.
@@ -38,7 +39,6 @@ impl Field {
 
 struct Schema {
     key: ApiKey,
-    flexible_from: i16,
     fields: &'static [Field],
 }
 
@@ -96,8 +96,6 @@ const PRIMITIVE_TEXT: Field = Field {
     shape: TEXT,
 };
 
-const NO_FLEXIBLE_VERSION: i16 = i16::MAX;
-
 const fn between(from: i16, to: i16, shape: Shape) -> Field {
     Field { from, to, shape }
 }
@@ -119,7 +117,6 @@ const PRINCIPALS: Shape = Shape::Array(&[all(TEXT), all(TEXT)]);
 const SCHEMAS: &[Schema] = &[
     Schema {
         key: ApiKey::OffsetCommit,
-        flexible_from: 8,
         fields: &[
             all(TEXT),
             all(INT32),
@@ -140,7 +137,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::TxnOffsetCommit,
-        flexible_from: 3,
         fields: &[
             all(TEXT),
             all(TEXT),
@@ -163,7 +159,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::OffsetFetch,
-        flexible_from: 6,
         fields: &[
             until(7, TEXT),
             until(7, Shape::Array(&[all(TEXT), all(INT32S)])),
@@ -181,12 +176,10 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::FindCoordinator,
-        flexible_from: 3,
         fields: &[until(3, TEXT), from(1, INT8), from(4, TEXTS)],
     },
     Schema {
         key: ApiKey::JoinGroup,
-        flexible_from: 6,
         fields: &[
             all(TEXT),
             all(INT32),
@@ -200,12 +193,10 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::Heartbeat,
-        flexible_from: 4,
         fields: &[all(TEXT), all(INT32), all(TEXT), from(3, TEXT)],
     },
     Schema {
         key: ApiKey::LeaveGroup,
-        flexible_from: 4,
         fields: &[
             all(TEXT),
             until(2, TEXT),
@@ -214,7 +205,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::SyncGroup,
-        flexible_from: 4,
         fields: &[
             all(TEXT),
             all(INT32),
@@ -227,22 +217,18 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DescribeGroups,
-        flexible_from: 5,
         fields: &[all(TEXTS), from(3, INT8)],
     },
     Schema {
         key: ApiKey::ListGroups,
-        flexible_from: 3,
         fields: &[from(4, TEXTS), from(5, TEXTS)],
     },
     Schema {
         key: ApiKey::DeleteGroups,
-        flexible_from: 2,
         fields: &[all(TEXTS)],
     },
     Schema {
         key: ApiKey::OffsetDelete,
-        flexible_from: NO_FLEXIBLE_VERSION,
         fields: &[
             all(TEXT),
             all(Shape::Array(&[all(TEXT), all(Shape::Array(&[all(INT32)]))])),
@@ -250,7 +236,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::ListOffsets,
-        flexible_from: 6,
         fields: &[
             all(INT32),
             from(2, INT8),
@@ -263,7 +248,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::Metadata,
-        flexible_from: 9,
         fields: &[
             all(Shape::Array(&[from(10, UUID), all(TEXT)])),
             from(4, INT8),
@@ -277,7 +261,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::CreateTopics,
-        flexible_from: 5,
         fields: &[
             all(Shape::Array(&[
                 all(TEXT),
@@ -292,7 +275,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DeleteTopics,
-        flexible_from: 4,
         fields: &[
             from(6, Shape::Array(&[all(TEXT), all(UUID)])),
             until(5, TEXTS),
@@ -301,7 +283,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DeleteRecords,
-        flexible_from: 2,
         fields: &[
             all(Shape::Array(&[
                 all(TEXT),
@@ -312,12 +293,10 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::InitProducerId,
-        flexible_from: 2,
         fields: &[all(TEXT), all(INT32), from(3, INT64), from(3, INT16)],
     },
     Schema {
         key: ApiKey::AddPartitionsToTxn,
-        flexible_from: 3,
         fields: &[
             from(
                 4,
@@ -337,22 +316,18 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::AddOffsetsToTxn,
-        flexible_from: 3,
         fields: &[all(TEXT), all(INT64), all(INT16), all(TEXT)],
     },
     Schema {
         key: ApiKey::EndTxn,
-        flexible_from: 3,
         fields: &[all(TEXT), all(INT64), all(INT16), all(INT8)],
     },
     Schema {
         key: ApiKey::DescribeTransactions,
-        flexible_from: 0,
         fields: &[all(TEXTS)],
     },
     Schema {
         key: ApiKey::ListTransactions,
-        flexible_from: 0,
         fields: &[
             all(TEXTS),
             all(Shape::Array(&[PRIMITIVE_INT64])),
@@ -362,7 +337,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::OffsetForLeaderEpoch,
-        flexible_from: 4,
         fields: &[
             from(3, INT32),
             all(Shape::Array(&[
@@ -373,7 +347,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DescribeConfigs,
-        flexible_from: 4,
         fields: &[
             all(Shape::Array(&[all(INT8), all(TEXT), all(TEXTS)])),
             from(1, INT8),
@@ -382,7 +355,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::AlterConfigs,
-        flexible_from: 2,
         fields: &[
             all(Shape::Array(&[
                 all(INT8),
@@ -394,7 +366,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::CreatePartitions,
-        flexible_from: 2,
         fields: &[
             all(Shape::Array(&[
                 all(TEXT),
@@ -407,7 +378,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::IncrementalAlterConfigs,
-        flexible_from: 1,
         fields: &[
             all(Shape::Array(&[
                 all(INT8),
@@ -419,22 +389,18 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::AlterReplicaLogDirs,
-        flexible_from: 2,
         fields: &[all(Shape::Array(&[all(TEXT), all(PARTITIONS)]))],
     },
     Schema {
         key: ApiKey::DescribeLogDirs,
-        flexible_from: 2,
         fields: &[all(PARTITIONS)],
     },
     Schema {
         key: ApiKey::ElectLeaders,
-        flexible_from: 2,
         fields: &[from(1, INT8), all(PARTITIONS), all(INT32)],
     },
     Schema {
         key: ApiKey::AlterPartitionReassignments,
-        flexible_from: 0,
         fields: &[
             all(INT32),
             from(1, INT8),
@@ -446,17 +412,14 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::ListPartitionReassignments,
-        flexible_from: 0,
         fields: &[all(INT32), all(PARTITIONS)],
     },
     Schema {
         key: ApiKey::UnregisterBroker,
-        flexible_from: 0,
         fields: &[all(INT32)],
     },
     Schema {
         key: ApiKey::DescribeClientQuotas,
-        flexible_from: 1,
         fields: &[
             all(Shape::Array(&[all(TEXT), all(INT8), all(TEXT)])),
             all(INT8),
@@ -464,7 +427,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::AlterClientQuotas,
-        flexible_from: 1,
         fields: &[
             all(Shape::Array(&[
                 all(Shape::Array(&[all(TEXT), all(TEXT)])),
@@ -475,27 +437,22 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DescribeAcls,
-        flexible_from: 2,
         fields: ACL,
     },
     Schema {
         key: ApiKey::CreateAcls,
-        flexible_from: 2,
         fields: &[all(Shape::Array(ACL))],
     },
     Schema {
         key: ApiKey::DeleteAcls,
-        flexible_from: 2,
         fields: &[all(Shape::Array(ACL))],
     },
     Schema {
         key: ApiKey::DescribeUserScramCredentials,
-        flexible_from: 0,
         fields: &[all(Shape::Array(&[all(TEXT)]))],
     },
     Schema {
         key: ApiKey::AlterUserScramCredentials,
-        flexible_from: 0,
         fields: &[
             all(Shape::Array(&[all(TEXT), all(INT8)])),
             all(Shape::Array(&[
@@ -509,37 +466,30 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::CreateDelegationToken,
-        flexible_from: 2,
         fields: &[from(3, TEXT), from(3, TEXT), all(PRINCIPALS), all(INT64)],
     },
     Schema {
         key: ApiKey::RenewDelegationToken,
-        flexible_from: 2,
         fields: &[all(Shape::Bytes), all(INT64)],
     },
     Schema {
         key: ApiKey::ExpireDelegationToken,
-        flexible_from: 2,
         fields: &[all(Shape::Bytes), all(INT64)],
     },
     Schema {
         key: ApiKey::DescribeDelegationToken,
-        flexible_from: 2,
         fields: &[all(PRINCIPALS)],
     },
     Schema {
         key: ApiKey::SaslHandshake,
-        flexible_from: NO_FLEXIBLE_VERSION,
         fields: &[all(TEXT)],
     },
     Schema {
         key: ApiKey::SaslAuthenticate,
-        flexible_from: 2,
         fields: &[all(Shape::Bytes)],
     },
     Schema {
         key: ApiKey::DescribeQuorum,
-        flexible_from: 0,
         fields: &[all(Shape::Array(&[
             all(TEXT),
             all(Shape::Array(&[all(INT32)])),
@@ -547,7 +497,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::AddRaftVoter,
-        flexible_from: 0,
         fields: &[
             all(TEXT),
             all(INT32),
@@ -559,27 +508,22 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::RemoveRaftVoter,
-        flexible_from: 0,
         fields: &[all(TEXT), all(INT32), all(UUID)],
     },
     Schema {
         key: ApiKey::ShareGroupHeartbeat,
-        flexible_from: 0,
         fields: &[all(TEXT), all(TEXT), all(INT32), all(TEXT), all(TEXTS)],
     },
     Schema {
         key: ApiKey::ShareGroupDescribe,
-        flexible_from: 0,
         fields: &[all(TEXTS), all(INT8)],
     },
     Schema {
         key: ApiKey::DescribeShareGroupOffsets,
-        flexible_from: 0,
         fields: &[all(Shape::Array(&[all(TEXT), all(PARTITIONS)]))],
     },
     Schema {
         key: ApiKey::AlterShareGroupOffsets,
-        flexible_from: 0,
         fields: &[
             all(TEXT),
             all(Shape::Array(&[
@@ -590,12 +534,10 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DeleteShareGroupOffsets,
-        flexible_from: 0,
         fields: &[all(TEXT), all(Shape::Array(&[all(TEXT)]))],
     },
     Schema {
         key: ApiKey::UpdateFeatures,
-        flexible_from: 0,
         fields: &[
             all(INT32),
             // Version 0 has a flag where later ones have the kind of the change.
@@ -605,7 +547,6 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::WriteTxnMarkers,
-        flexible_from: 1,
         fields: &[all(Shape::Array(&[
             all(INT64),
             all(INT16),
@@ -617,12 +558,10 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::DescribeProducers,
-        flexible_from: 0,
         fields: &[all(PARTITIONS)],
     },
     Schema {
         key: ApiKey::ConsumerGroupHeartbeat,
-        flexible_from: 0,
         fields: &[
             all(TEXT),
             all(TEXT),
@@ -638,22 +577,18 @@ const SCHEMAS: &[Schema] = &[
     },
     Schema {
         key: ApiKey::ConsumerGroupDescribe,
-        flexible_from: 0,
         fields: &[all(TEXTS), all(INT8)],
     },
     Schema {
         key: ApiKey::ListConfigResources,
-        flexible_from: 0,
         fields: &[from(1, INT8S)],
     },
     Schema {
         key: ApiKey::DescribeCluster,
-        flexible_from: 0,
         fields: &[all(INT8), from(1, INT8), from(2, INT8)],
     },
     Schema {
         key: ApiKey::DescribeTopicPartitions,
-        flexible_from: 0,
         fields: &[
             all(Shape::Array(&[all(TEXT)])),
             all(INT32),
@@ -675,7 +610,8 @@ pub(super) fn find_replacements(
     body: &[u8],
 ) -> Result<Replacements, WireError> {
     let schema = schema(api_key)?;
-    let flexible = version >= schema.flexible_from;
+    // A body is flexible in the same versions as its header (KIP-482).
+    let flexible = request_header_is_flexible(api_key, version);
     let mut reader = Reader::new(body);
     let mut found = Replacements::new();
     walk(schema.fields, &mut reader, version, flexible, &mut found)?;
