@@ -11,9 +11,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Client;
 use super::error::ClientError;
-use super::responses::text;
+use super::responses::{skip_throttle_time, text};
 use crate::base::compact::SortCompact;
-use crate::protocol::wire::{Reader, WireError};
+use crate::protocol::wire::WireError;
 
 /// What has settings.
 #[derive(Debug, Clone, Copy)]
@@ -149,9 +149,7 @@ impl Client {
             .with_resource_name(owner.name())
             .with_configuration_keys(names);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
-        let described = read_configs(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::DescribeConfigs, source))?;
+        let described = self.query(ApiKey::DescribeConfigs, version, &request, read_configs)?;
         described.map_err(|(code, message)| {
             let what = format!("no settings of {owner}");
             ClientError::refused(what, code, message.as_deref())
@@ -171,8 +169,7 @@ impl Client {
                 .with_configuration_keys(None)
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-        let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
-        read_resources(&body, version).map_err(|it| self.unreadable(ApiKey::DescribeConfigs, it))
+        self.query(ApiKey::DescribeConfigs, version, &request, read_resources)
     }
 
     /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
@@ -193,9 +190,7 @@ impl Client {
                     .with_configuration_keys(Some(vec![text(name)]))
             });
             let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            let body = self.call(ApiKey::DescribeConfigs, version, &request)?;
-            let results = read_resources(&body, version)
-                .map_err(|source| self.unreadable(ApiKey::DescribeConfigs, source))?;
+            let results = self.query(ApiKey::DescribeConfigs, version, &request, read_resources)?;
             for (topic, configs) in results {
                 let mut configs = configs.into_iter().flatten();
                 let own = configs.find(|it| it.name == name && it.source == ConfigSource::Topic);
@@ -243,13 +238,13 @@ impl Client {
             .with_resource_name(owner.name())
             .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let body = self.call(ApiKey::IncrementalAlterConfigs, version, &request)?;
-        let (code, message) = read_altered(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::IncrementalAlterConfigs, source))?;
-        if code != 0 {
-            return Err(ClientError::refused(what, code, message.as_deref()));
-        }
-        Ok(())
+        let (code, message) = self.query(
+            ApiKey::IncrementalAlterConfigs,
+            version,
+            &request,
+            read_altered,
+        )?;
+        ClientError::check(what, code, message.as_deref())
     }
 }
 
@@ -270,8 +265,7 @@ pub(crate) fn read_resources(
     version: i16,
 ) -> Result<Vec<(String, Described)>, WireError> {
     let flexible = version >= 4;
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     let mut resources = Vec::new();
     for _ in 0..reader.read_count(flexible, 6)? {
         let code = reader.read_i16()?;
@@ -320,8 +314,7 @@ pub(crate) fn read_resources(
 /// IncrementalAlterConfigs 0 and 1, of one resource.
 fn read_altered(body: &[u8], version: i16) -> Result<Refusal, WireError> {
     let flexible = version >= 1;
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     if reader.read_count(flexible, 6)? == 0 {
         return Ok((0, None));
     }

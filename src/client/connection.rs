@@ -139,9 +139,8 @@ impl Client {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ringmain"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let body = self.call(ApiKey::ApiVersions, version, &request)?;
-        let (code, versions) = read_api_versions(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::ApiVersions, source))?;
+        let (code, versions) =
+            self.query(ApiKey::ApiVersions, version, &request, read_api_versions)?;
         if code != 0 && (code != UNSUPPORTED_VERSION || version == 0) {
             return Err(ClientError::refused(
                 format!("{} refused ApiVersions", self.address),
@@ -222,6 +221,18 @@ impl Client {
         let answer = self.call(api, version, request);
         self.set_read_timeout(usual)?;
         answer
+    }
+
+    /// [`Client::call`], with what `read` makes of the response's body.
+    pub(super) fn query<T>(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        request: &impl Encodable,
+        read: impl FnOnce(&[u8], i16) -> Result<T, WireError>,
+    ) -> Result<T, ClientError> {
+        let body = self.call(api, version, request)?;
+        read(&body, version).map_err(|source| self.unreadable(api, source))
     }
 
     /// [`Client::call`] in exactly this version. `read` gets what follows the response's throttle time.

@@ -9,11 +9,11 @@ use kafka_protocol::messages::alter_replica_log_dirs_request::{
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, ApiKey, DescribeLogDirsRequest};
 
 use super::reassignments::TopicPartition;
-use super::responses::text;
+use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
 use super::{Client, ClientError};
 use crate::protocol::dir_details::{DirDetails, TAG};
-use crate::protocol::wire::{Reader, WireError};
+use crate::protocol::wire::WireError;
 
 /// One result of DescribeLogDirs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,8 +72,7 @@ impl Client {
 /// DescribeLogDirs 1 to 4, with the error code of the whole.
 pub(super) fn read_dirs(body: &[u8], version: i16) -> Result<(i16, Vec<DescribedDir>), WireError> {
     let flexible = version >= 2;
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     let code = if version >= 3 { reader.read_i16()? } else { 0 };
     let mut dirs = Vec::new();
     for _ in 0..reader.read_count(flexible, 4)? {
@@ -114,8 +113,7 @@ pub(super) fn read_dirs(body: &[u8], version: i16) -> Result<(i16, Vec<Described
 
 /// AlterReplicaLogDirs 1.
 fn read_refusals(body: &[u8]) -> Result<Vec<(TopicPartition, i16)>, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     let mut refusals = Vec::new();
     for _ in 0..reader.read_count(false, 6)? {
         let topic = reader.read_string(false)?;

@@ -172,6 +172,18 @@ impl ClientError {
         }
     }
 
+    /// A [refusal](Self::refused), unless `code` is 0.
+    pub(super) fn check(
+        what: impl Into<String>,
+        code: i16,
+        message: Option<&str>,
+    ) -> Result<(), Self> {
+        match code {
+            0 => Ok(()),
+            _ => Err(Self::refused(what, code, message)),
+        }
+    }
+
     /// Whether the same may work a moment later, or with another broker.
     pub fn is_passing(&self) -> bool {
         match self {

@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::address;
-use super::responses::text;
+use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
 use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
@@ -105,13 +105,10 @@ impl Cluster {
 impl Client {
     pub(crate) fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
         let version = self.version(ApiKey::ListGroups, 0, 5)?;
-        let body = self.call(ApiKey::ListGroups, version, &ListGroupsRequest::default())?;
-        let (code, groups) = read_groups(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::ListGroups, source))?;
-        if code != 0 {
-            let what = format!("{} does not list its groups", self.address());
-            return Err(ClientError::refused(what, code, None));
-        }
+        let request = ListGroupsRequest::default();
+        let (code, groups) = self.query(ApiKey::ListGroups, version, &request, read_groups)?;
+        let what = format!("{} does not list its groups", self.address());
+        ClientError::check(what, code, None)?;
         Ok(groups)
     }
 
@@ -121,13 +118,10 @@ impl Client {
         let version = self.version(ApiKey::FindCoordinator, i16::from(kind), 2)?;
         let request = FindCoordinatorRequest::default().with_key(text(key));
         let request = request.with_key_type(kind);
-        let body = self.call(ApiKey::FindCoordinator, version, &request)?;
-        let (code, message, address) = read_coordinator(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::FindCoordinator, source))?;
-        if code != 0 {
-            let what = format!("no coordinator of `{key}`");
-            return Err(ClientError::refused(what, code, message.as_deref()));
-        }
+        let (code, message, address) =
+            self.query(ApiKey::FindCoordinator, version, &request, read_coordinator)?;
+        let what = format!("no coordinator of `{key}`");
+        ClientError::check(what, code, message.as_deref())?;
         Ok(address)
     }
 
@@ -137,13 +131,9 @@ impl Client {
         let request = OffsetFetchRequest::default()
             .with_group_id(id(group))
             .with_topics(None);
-        let body = self.call(ApiKey::OffsetFetch, version, &request)?;
-        let (code, offsets) = read_offsets(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::OffsetFetch, source))?;
-        if code != 0 {
-            let what = format!("no offsets of group `{group}`");
-            return Err(ClientError::refused(what, code, None));
-        }
+        let (code, offsets) = self.query(ApiKey::OffsetFetch, version, &request, read_offsets)?;
+        let what = format!("no offsets of group `{group}`");
+        ClientError::check(what, code, None)?;
         Ok(offsets)
     }
 
@@ -174,14 +164,9 @@ impl Client {
             .with_generation_id_or_member_epoch(member.1)
             .with_member_id(text(member.0))
             .with_topics(topics.collect());
-        let body = self.call(ApiKey::OffsetCommit, version, &request)?;
-        let code = read_committed(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::OffsetCommit, source))?;
-        if code != 0 {
-            let what = format!("cannot commit offsets of group `{group}`");
-            return Err(ClientError::refused(what, code, None));
-        }
-        Ok(())
+        let code = self.query(ApiKey::OffsetCommit, version, &request, read_committed)?;
+        let what = format!("cannot commit offsets of group `{group}`");
+        ClientError::check(what, code, None)
     }
 
     /// Deletes a group with its offsets. Ask its coordinator.
@@ -191,11 +176,8 @@ impl Client {
         let body = self.call(ApiKey::DeleteGroups, version, &request)?;
         let code =
             read_deleted(&body).map_err(|source| self.unreadable(ApiKey::DeleteGroups, source))?;
-        if code != 0 {
-            let what = format!("cannot delete group `{group}`");
-            return Err(ClientError::refused(what, code, None));
-        }
-        Ok(())
+        let what = format!("cannot delete group `{group}`");
+        ClientError::check(what, code, None)
     }
 }
 
@@ -209,10 +191,7 @@ pub(super) fn read_groups(
     version: i16,
 ) -> Result<(i16, Vec<GroupListing>), WireError> {
     let flexible = version >= 3;
-    let mut reader = Reader::of_response(body);
-    if version >= 1 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 1)?;
     let code = reader.read_i16()?;
     let mut groups = Vec::new();
     for _ in 0..reader.read_count(flexible, 2)? {
@@ -231,10 +210,7 @@ pub(super) fn read_groups(
 
 /// FindCoordinator 0 to 2: error code, message, `HOST:PORT`.
 fn read_coordinator(body: &[u8], version: i16) -> Result<(i16, Option<String>, String), WireError> {
-    let mut reader = Reader::of_response(body);
-    if version >= 1 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 1)?;
     let code = reader.read_i16()?;
     let message = match version {
         1.. => reader.read_nullable_string(false)?.map(str::to_owned),
@@ -264,10 +240,7 @@ pub fn read_assignment(bytes: &[u8]) -> Result<Vec<(String, i32)>, WireError> {
 
 /// OffsetFetch 2 to 5. Partitions without a committed offset are left out.
 fn read_offsets(body: &[u8], version: i16) -> Result<(i16, GroupOffsets), WireError> {
-    let mut reader = Reader::of_response(body);
-    if version >= 3 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 3)?;
     let mut offsets = GroupOffsets::new();
     for _ in 0..reader.read_count(false, 6)? {
         let topic = reader.read_string(false)?;
@@ -289,10 +262,7 @@ fn read_offsets(body: &[u8], version: i16) -> Result<(i16, GroupOffsets), WireEr
 
 /// OffsetCommit 2 to 7: the first error.
 fn read_committed(body: &[u8], version: i16) -> Result<i16, WireError> {
-    let mut reader = Reader::of_response(body);
-    if version >= 3 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 3)?;
     let mut first = 0;
     for _ in 0..reader.read_count(false, 6)? {
         reader.read_string(false)?;
@@ -307,8 +277,7 @@ fn read_committed(body: &[u8], version: i16) -> Result<i16, WireError> {
 
 /// DeleteGroups 0 and 1, of one group.
 fn read_deleted(body: &[u8]) -> Result<i16, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     if reader.read_count(false, 4)? == 0 {
         return Ok(0);
     }

@@ -23,7 +23,7 @@ use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
 use super::groups::{GroupOffsets, read_assignment};
-use super::responses::text;
+use super::responses::{skip_throttle_time, text};
 use super::retry::Retry;
 use crate::base::compact::{CollectCompact, SortCompact};
 use crate::protocol::wire::{Reader, WireError, Writer};
@@ -378,10 +378,7 @@ fn assignment(topics: &BTreeMap<String, Vec<i32>>) -> Bytes {
 
 /// JoinGroup 0 to 5.
 fn read_joined(body: &[u8], version: i16) -> Result<Joined, WireError> {
-    let mut reader = Reader::of_response(body);
-    if version >= 2 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 2)?;
     let error_code = reader.read_i16()?;
     let generation = reader.read_i32()?;
     reader.read_string(false)?; // protocol
@@ -406,20 +403,14 @@ fn read_joined(body: &[u8], version: i16) -> Result<Joined, WireError> {
 
 /// SyncGroup 0 to 3: error code and our partitions.
 fn read_synced(body: &[u8], version: i16) -> Result<(i16, Vec<(String, i32)>), WireError> {
-    let mut reader = Reader::of_response(body);
-    if version >= 1 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 1)?;
     let code = reader.read_i16()?;
     let len = reader.read_bytes_length(false)?.unwrap_or(0);
     Ok((code, read_assignment(reader.take(len)?)?))
 }
 
 fn read_code(body: &[u8], has_throttle_time: bool) -> Result<i16, WireError> {
-    let mut reader = Reader::of_response(body);
-    if has_throttle_time {
-        reader.read_i32()?;
-    }
+    let mut reader = skip_throttle_time(body, has_throttle_time)?;
     reader.read_i16()
 }
 

@@ -7,6 +7,7 @@ use kafka_protocol::messages::{ApiKey, MetadataRequest};
 
 use super::connection::Client;
 use super::error::ClientError;
+use super::responses::skip_throttle_time;
 use super::topics::topic_name;
 use crate::base::TopicId;
 use crate::base::compact::SortCompact;
@@ -102,10 +103,7 @@ pub(crate) fn read_metadata(
     epochs: &mut dyn FnMut(&str, i32, i32),
 ) -> Result<ClusterInfo, WireError> {
     let flexible = version >= 9;
-    let mut reader = Reader::of_response(body);
-    if version >= 3 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 3)?;
     let mut info = ClusterInfo::default();
     let mut addresses = BTreeMap::new();
     for _ in 0..reader.read_count(flexible, 11)? {

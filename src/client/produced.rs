@@ -1,5 +1,6 @@
 //! Responses to Produce, versions 3 to 12, and to InitProducerId.
 
+use super::responses::skip_throttle_time;
 use crate::base::{ProducerEpoch, ProducerId};
 use crate::protocol::wire::{Reader, WireError};
 
@@ -72,8 +73,7 @@ pub fn read_producer_id(
     body: &[u8],
     version: i16,
 ) -> Result<(i16, ProducerId, ProducerEpoch), WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     let code = reader.read_i16()?;
     let id = ProducerId(reader.read_i64()?);
     let epoch = ProducerEpoch(reader.read_i16()?);

@@ -409,9 +409,8 @@ fn new_producer_id(client: &mut Client) -> Result<(ProducerId, ProducerEpoch), C
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_transaction_timeout_ms(60_000);
-    let body = client.call(ApiKey::InitProducerId, version, &request)?;
-    let (code, id, epoch) = read_producer_id(&body, version)
-        .map_err(|source| client.unreadable(ApiKey::InitProducerId, source))?;
+    let (code, id, epoch) =
+        client.query(ApiKey::InitProducerId, version, &request, read_producer_id)?;
     // Write on any topic is enough to get an id, so that is the ACL to add.
     if code == kafka_protocol::ResponseError::ClusterAuthorizationFailed.code() {
         return Err(ClientError::Refused {
@@ -420,9 +419,7 @@ fn new_producer_id(client: &mut Client) -> Result<(ProducerId, ProducerEpoch), C
             reason: "this user needs an ACL for Write on the topic, see `ringmain acl`".to_owned(),
         });
     }
-    if code != 0 {
-        let what = "no producer id, which is needed to send each record once";
-        return Err(ClientError::refused(what, code, None));
-    }
+    let what = "no producer id, which is needed to send each record once";
+    ClientError::check(what, code, None)?;
     Ok((id, epoch))
 }

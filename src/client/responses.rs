@@ -37,6 +37,15 @@ impl Status {
     }
 }
 
+/// A reader behind the throttle time, with which a response begins in all but its oldest versions.
+pub(super) fn skip_throttle_time(body: &[u8], has_one: bool) -> Result<Reader<'_>, WireError> {
+    let mut reader = Reader::of_response(body);
+    if has_one {
+        reader.read_i32()?;
+    }
+    Ok(reader)
+}
+
 /// An array of structs. It grows with the elements that were read, not by its count.
 pub(super) fn read_structs<'a, T>(
     reader: &mut Reader<'a>,

@@ -58,9 +58,7 @@ impl Cluster {
                 .ok_or_else(no_leader)?,
         )?;
         let version = client.version(ApiKey::Produce, 3, 12)?;
-        let body = client.call(ApiKey::Produce, version, request)?;
-        let results = read_produce_answer(&body, version)
-            .map_err(|source| client.unreadable(ApiKey::Produce, source))?;
+        let results = client.query(ApiKey::Produce, version, request, read_produce_answer)?;
         let result = results.into_iter().next().ok_or_else(no_leader)?;
         if result.error_code == 0 {
             return Ok(result.base_offset);

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::connection::Client;
 use super::error::ClientError;
-use super::responses::read_structs;
+use super::responses::{read_structs, skip_throttle_time};
 use crate::base::compact::CollectCompact;
 use crate::protocol::wire::{Reader, WireError};
 
@@ -168,9 +168,7 @@ impl Client {
                     .with_name(topic_name(topic))
                     .with_partitions(partitions.collect()),
             ]);
-        let body = self.call(ApiKey::ListOffsets, version, &request)?;
-        let rows = read_list_offsets(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::ListOffsets, source))?;
+        let rows = self.query(ApiKey::ListOffsets, version, &request, read_list_offsets)?;
         let found = rows.into_iter().map(|(index, code, offset)| match code {
             0 => (index, Ok(offset)),
             _ => {
@@ -268,10 +266,7 @@ fn read_results(
 
 /// ListOffsets 1 and 2: (partition, error code, offset).
 fn read_list_offsets(body: &[u8], version: i16) -> Result<Vec<(i32, i16, i64)>, WireError> {
-    let mut reader = Reader::of_response(body);
-    if version >= 2 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 2)?;
     if version == EARLIEST_LOCAL.1 {
         let topics = read_structs(&mut reader, |reader| {
             reader.read_string(true)?;

@@ -15,7 +15,7 @@ use super::cluster::{Cluster, by_leader};
 use super::error::ClientError;
 use super::groups::KeyType;
 use super::metadata::TopicInfo;
-use super::responses::text;
+use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
 use crate::base::compact::SortCompact;
 use crate::protocol::wire::{Reader, WireError};
@@ -82,10 +82,8 @@ impl Cluster {
             let body = client.call(ApiKey::ListTransactions, version, &request)?;
             let (code, unknown, listed) = read_transactions(&body)
                 .map_err(|source| client.unreadable(ApiKey::ListTransactions, source))?;
-            if code != 0 {
-                let what = format!("{} does not list its transactions", client.address());
-                return Err(ClientError::refused(what, code, None));
-            }
+            let what = format!("{} does not list its transactions", client.address());
+            ClientError::check(what, code, None)?;
             if let Some(state) = unknown.first() {
                 const INVALID_REQUEST: i16 = 42;
                 let what = format!("there is no state `{state}`");
@@ -208,11 +206,8 @@ impl Cluster {
         let body = client.call(ApiKey::WriteTxnMarkers, version, &request)?;
         let code = read_marked(&body)
             .map_err(|source| client.unreadable(ApiKey::WriteTxnMarkers, source))?;
-        if code != 0 {
-            let what = format!("cannot abort the transaction in {}-{partition}", topic.name);
-            return Err(ClientError::refused(what, code, None));
-        }
-        Ok(())
+        let what = format!("cannot abort the transaction in {}-{partition}", topic.name);
+        ClientError::check(what, code, None)
     }
 }
 
@@ -220,8 +215,7 @@ impl Cluster {
 fn read_transactions(
     body: &[u8],
 ) -> Result<(i16, Vec<String>, Vec<TransactionListing>), WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     let code = reader.read_i16()?;
     let mut unknown = Vec::new();
     for _ in 0..reader.read_count(true, 1)? {
@@ -241,8 +235,7 @@ fn read_transactions(
 
 /// DescribeTransactions 0, of one id.
 fn read_transaction(body: &[u8]) -> Result<(i16, TransactionInfo), WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     reader.read_count(true, 30)?;
     let code = reader.read_i16()?;
     reader.read_string(true)?; // the id
@@ -276,8 +269,7 @@ pub(super) struct PartitionWriters {
 
 /// DescribeProducers 0.
 pub(super) fn read_producers(body: &[u8]) -> Result<Vec<PartitionWriters>, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     let mut partitions = Vec::new();
     for _ in 0..reader.read_count(true, 3)? {
         let topic = reader.read_string(true)?;

@@ -5,7 +5,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{GroupInfo, MemberInfo, id, read_assignment};
-use crate::client::responses::read_structs;
+use crate::client::responses::{read_structs, skip_throttle_time};
 use crate::client::{Client, ClientError};
 use crate::protocol::wire::{Reader, WireError};
 
@@ -49,9 +49,12 @@ impl Client {
         if self.offers(ApiKey::ConsumerGroupDescribe) {
             let version = self.version(ApiKey::ConsumerGroupDescribe, 0, 1)?;
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id(group)]);
-            let body = self.call(ApiKey::ConsumerGroupDescribe, version, &request)?;
-            let results = read_consumer_groups(&body, version)
-                .map_err(|source| self.unreadable(ApiKey::ConsumerGroupDescribe, source))?;
+            let results = self.query(
+                ApiKey::ConsumerGroupDescribe,
+                version,
+                &request,
+                read_consumer_groups,
+            )?;
             if let Some(result) = results.into_iter().next() {
                 match result.code {
                     0 => return Ok(Some(result.group)),
@@ -63,9 +66,12 @@ impl Client {
         }
         let version = self.version(ApiKey::DescribeGroups, 0, 6)?;
         let request = DescribeGroupsRequest::default().with_groups(vec![id(group)]);
-        let body = self.call(ApiKey::DescribeGroups, version, &request)?;
-        let results = read_classic_groups(&body, version)
-            .map_err(|source| self.unreadable(ApiKey::DescribeGroups, source))?;
+        let results = self.query(
+            ApiKey::DescribeGroups,
+            version,
+            &request,
+            read_classic_groups,
+        )?;
         let Some(result) = results.into_iter().next() else {
             return Ok(None);
         };
@@ -107,10 +113,7 @@ pub(crate) fn read_classic_groups(
     version: i16,
 ) -> Result<Vec<GroupResult>, WireError> {
     let flexible = version >= 5;
-    let mut reader = Reader::of_response(body);
-    if version >= 1 {
-        reader.read_i32()?; // throttle time
-    }
+    let mut reader = skip_throttle_time(body, version >= 1)?;
     let mut results = Vec::new();
     for _ in 0..reader.read_count(flexible, 5)? {
         let code = reader.read_i16()?;
@@ -182,8 +185,7 @@ pub(crate) fn read_share_groups(body: &[u8]) -> Result<Vec<GroupResult>, WireErr
 
 /// `version` is that of ConsumerGroupDescribe. ShareGroupDescribe is the same without some fields of a member.
 fn read_assigned_groups(body: &[u8], version: Option<i16>) -> Result<Vec<GroupResult>, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     read_structs(&mut reader, |reader| {
         let code = reader.read_i16()?;
         let message = reader.read_nullable_string(true)?.map(str::to_owned);

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 
 use super::{GroupOffsets, id};
-use crate::client::responses::{Status, read_structs};
+use crate::client::responses::{Status, read_structs, skip_throttle_time};
 use crate::client::topics::topic_name;
 use crate::client::{Client, ClientError};
 use crate::protocol::wire::{Reader, WireError};
@@ -138,8 +138,7 @@ pub(crate) fn read_share_offsets(
     body: &Bytes,
     version: i16,
 ) -> Result<Vec<(String, Status, Positions)>, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     read_structs(&mut reader, |reader| {
         let (id, mut positions) = (reader.read_string(true)?.to_owned(), Positions::default());
         read_structs(reader, |reader| {

@@ -17,8 +17,8 @@ use crate::client::groups::description::{
 };
 use crate::client::groups::share::{offsets_request, read_share_offsets};
 use crate::client::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
-use crate::client::responses::{read_structs, text};
-use crate::protocol::wire::{Reader, WireError};
+use crate::client::responses::{read_structs, skip_throttle_time, text};
+use crate::protocol::wire::WireError;
 
 /// Bounds the work of one request on a broker's core, and the size of its response.
 const GROUPS_PER_REQUEST_MAX: usize = 128;
@@ -186,8 +186,7 @@ fn find<'a>(sorted: &'a mut [SurveyedGroup], id: &str) -> Option<&'a mut Surveye
 
 /// OffsetFetch 8: each group's id, and its offsets unless it has an error.
 fn read_offsets(body: &[u8]) -> Result<Vec<(String, Option<GroupOffsets>)>, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     read_structs(&mut reader, |reader| {
         let id = reader.read_string(true)?.to_owned();
         let mut offsets = GroupOffsets::new();

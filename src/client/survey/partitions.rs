@@ -17,12 +17,12 @@ use super::{Found, Gap, Survey};
 use crate::base::compact::CollectCompact;
 use crate::client::TopicInfo;
 use crate::client::fetched::read_fetch_answer;
-use crate::client::responses::read_structs;
+use crate::client::responses::{read_structs, skip_throttle_time};
 use crate::client::topics::{
     EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name,
 };
 use crate::client::transactions::{OpenWriter, read_producers};
-use crate::protocol::wire::{Reader, WireError};
+use crate::protocol::wire::WireError;
 
 /// What one node sends for one fetch, apart from a first batch that is larger.
 pub(crate) const FETCH_BYTES_MAX: i32 = 4 << 20;
@@ -257,8 +257,7 @@ impl Survey<'_> {
 
 /// ListOffsets 7.
 fn read_offsets(body: &[u8]) -> Result<Results<Listed>, WireError> {
-    let mut reader = Reader::of_response(body);
-    reader.read_i32()?; // throttle time
+    let mut reader = skip_throttle_time(body, true)?;
     read_structs(&mut reader, |reader| {
         let topic = reader.read_string(true)?.to_owned();
         let partitions = read_structs(reader, |reader| {
