@@ -113,6 +113,14 @@ pub struct ProducerSession {
     pub epoch: ProducerEpoch,
 }
 
+impl ProducerSession {
+    /// The session with which an id begins.
+    pub(crate) const fn first(id: ProducerId) -> Self {
+        let epoch = ProducerEpoch(0);
+        Self { id, epoch }
+    }
+}
+
 /// A topic's identity, which outlives neither deletion nor re-creation under the same name
 /// (KIP-516). Prints as Kafka prints it: 22 characters of URL-safe base64 without padding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -152,9 +152,6 @@ impl Target {
     }
 
     pub fn no_leader(&self, partition: i32) -> ClientError {
-        ClientError::NoLeader {
-            topic: self.topic.clone(),
-            partition,
-        }
+        ClientError::no_leader(&self.topic, partition)
     }
 }

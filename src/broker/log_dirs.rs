@@ -151,10 +151,7 @@ fn named_partitions(
             for topic in image.topics() {
                 let name = TopicName(text(&topic.name));
                 for (partition, _) in (0..).zip(&topic.partitions) {
-                    let key = PartitionKey {
-                        topic_id: topic.id,
-                        partition,
-                    };
+                    let key = topic.key(partition);
                     wanted.push((name.clone(), key));
                 }
             }

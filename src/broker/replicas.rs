@@ -26,15 +26,9 @@ pub(super) fn find<'a>(
     topic: &str,
     partition: PartitionIndex,
 ) -> Result<(PartitionKey, &'a PartitionImage), Refusal> {
-    let found = image.topic(topic).and_then(|it| {
-        Some((
-            PartitionKey {
-                topic_id: it.id,
-                partition,
-            },
-            it.partition(partition)?,
-        ))
-    });
+    let found = image
+        .topic(topic)
+        .and_then(|it| Some((it.key(partition), it.partition(partition)?)));
     found.ok_or_else(|| unknown(topic, partition))
 }
 
@@ -134,10 +128,7 @@ pub(super) fn election_response(
         None => image
             .topics()
             .map(|topic| {
-                let key = |partition| PartitionKey {
-                    topic_id: topic.id,
-                    partition,
-                };
+                let key = |partition| topic.key(partition);
                 let decided = results
                     .iter()
                     .flat_map(|it| it.range(key(0)..=key(PartitionIndex::MAX)));

@@ -41,10 +41,7 @@ impl Broker {
             TRANSACTIONS_TOPIC => self.transactions_topic(),
             _ => NewTopic::with_defaults(name),
         }];
-        let command = Command::CreateTopics {
-            topics,
-            validate_only: false,
-        };
+        let command = Command::create_topics(topics);
         let created = match self.control.submit(command).await {
             Ok(Reply::TopicsCreated(results)) => results.into_iter().next().map(|one| one.result),
             Ok(_) => None,

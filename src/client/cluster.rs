@@ -362,10 +362,7 @@ impl Cluster {
                 None if !topic.partitions.is_empty() => return Ok(topic),
                 _ if retry.wait() => {}
                 partition => {
-                    return Err(ClientError::NoLeader {
-                        topic: topic.name,
-                        partition: partition.unwrap_or(0),
-                    });
+                    return Err(ClientError::no_leader(&topic.name, partition.unwrap_or(0)));
                 }
             }
         }

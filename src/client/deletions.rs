@@ -59,10 +59,7 @@ impl Cluster {
                 return Err(ClientError::refused(what, *code, reason));
             }
             match before.keys().find(|it| !starts.contains_key(it)) {
-                Some(partition) => Err(ClientError::NoLeader {
-                    topic: topic.name.clone(),
-                    partition: *partition,
-                }),
+                Some(partition) => Err(ClientError::no_leader(&topic.name, *partition)),
                 None => Ok(()),
             }
         })

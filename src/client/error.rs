@@ -172,6 +172,11 @@ impl ClientError {
         }
     }
 
+    pub(crate) fn no_leader(topic: &str, partition: i32) -> Self {
+        let topic = topic.to_owned();
+        Self::NoLeader { topic, partition }
+    }
+
     /// A [refusal](Self::refused), unless `code` is 0.
     pub(super) fn check(
         what: impl Into<String>,

@@ -131,12 +131,7 @@ impl ShareMember {
                             .or_default()
                             .insert((topic.id, partition.index)),
                     ),
-                    None => {
-                        failure = Some(ClientError::NoLeader {
-                            topic: topic.name.clone(),
-                            partition: partition.index,
-                        })
-                    }
+                    None => failure = Some(ClientError::no_leader(&topic.name, partition.index)),
                 }
             }
         }

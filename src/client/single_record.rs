@@ -47,10 +47,7 @@ impl Cluster {
         partition: i32,
         request: &ProduceRequest,
     ) -> Result<i64, ClientError> {
-        let no_leader = || ClientError::NoLeader {
-            topic: topic.name.clone(),
-            partition,
-        };
+        let no_leader = || ClientError::no_leader(&topic.name, partition);
         let found = topic.partitions.iter().find(|it| it.index == partition);
         let client = self.broker(
             found

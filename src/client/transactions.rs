@@ -186,10 +186,7 @@ impl Cluster {
         let partition = writer.partition;
         let leaders = by_leader(topic, &[partition]);
         let leader = leaders.into_keys().next();
-        let leader = leader.ok_or_else(|| ClientError::NoLeader {
-            topic: topic.name.clone(),
-            partition,
-        })?;
+        let leader = leader.ok_or_else(|| ClientError::no_leader(&topic.name, partition))?;
         let client = self.broker(&leader)?;
         let version = client.version(ApiKey::WriteTxnMarkers, 1, 1)?;
         let marked = WritableTxnMarkerTopic::default()

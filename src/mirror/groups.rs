@@ -408,9 +408,9 @@ fn create_offsets_topic(host: &Host) {
     if image.topic(OFFSETS_TOPIC).is_none()
         && let Some(config) = host.state.config()
     {
-        let _ = block_on(host.control.submit(Command::CreateTopics {
-            topics: vec![offsets_topic(&config, &image)],
-            validate_only: false,
-        }));
+        let _ = block_on(
+            host.control
+                .submit(Command::create_topics(vec![offsets_topic(&config, &image)])),
+        );
     }
 }

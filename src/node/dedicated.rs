@@ -1,7 +1,6 @@
 //! Startup, service and shutdown of a dedicated controller: a node without shards, whose main thread stands in for
 //! them towards the control plane.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,14 +48,7 @@ impl DedicatedController {
         })?;
         let listener = self.cluster.controller_listener.as_ref();
         let address = &listener.expect("a controller has a listener").advertised;
-        let identity = BrokerIdentity {
-            directory_id,
-            previous_epoch,
-            rack: None,
-            advertised: address.clone(),
-            listeners: BTreeMap::new(),
-            inter_broker: address.clone(),
-        };
+        let identity = BrokerIdentity::at(address.clone(), directory_id, previous_epoch);
         let started = Event::ShardsStarted {
             image,
             identity,

@@ -39,10 +39,7 @@ async fn attempt(topics: Vec<NewTopic>, control: &ControlHandle, number: u64) ->
     let mut waiting = Vec::new();
     for topic in topics {
         let name = topic.name.escape_debug().to_string();
-        let command = Command::CreateTopics {
-            topics: vec![topic.clone()],
-            validate_only: false,
-        };
+        let command = Command::create_topics(vec![topic.clone()]);
         let refusal = control.submit(command).await.map(|reply| match reply {
             Reply::TopicsCreated(mut results) => results.pop()?.result.err(),
             _ => None,

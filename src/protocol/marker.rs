@@ -95,10 +95,7 @@ impl EndMarker {
         let mut value = Reader::new(record.value.unwrap_or_default());
         value.read_i16()?;
         Ok(Some(Self {
-            producer: ProducerSession {
-                id: contents.header.producer_id,
-                epoch: contents.header.producer_epoch,
-            },
+            producer: contents.header.producer(),
             result,
             coordinator_epoch: value.read_i32()?,
         }))

@@ -48,10 +48,7 @@ impl<R: Runtime> ReplicaManager<R> {
             tiered::log_missing_store(&broker, topic);
             let config = self.topic_config(topic);
             for (partition, assigned) in (0..).zip(&topic.partitions) {
-                let key = PartitionKey {
-                    topic_id: topic.id,
-                    partition,
-                };
+                let key = topic.key(partition);
                 if self.0.routes.owner_of(key) != self.0.shard
                     || !assigned.replicas.contains(&broker.node_id)
                 {

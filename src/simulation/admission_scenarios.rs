@@ -10,7 +10,7 @@ use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::script::{Script, assert_caught, plan};
 use super::world::{Cluster, World};
-use crate::base::{NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession};
+use crate::base::{NodeId, Offset, ProducerId, ProducerSession};
 use crate::partition::flaws::Flaw;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::{Busy, PartitionError};
@@ -19,10 +19,7 @@ const REORDERED: &str = "an idempotent write is repeated, lost or out of order";
 
 fn batch(sequence: i32) -> Batch {
     Batch {
-        producer: ProducerSession {
-            id: ProducerId(1),
-            epoch: ProducerEpoch(0),
-        },
+        producer: ProducerSession::first(ProducerId(1)),
         sequence,
         ..Batch::plain(vec![(1, Some(1))])
     }

@@ -157,14 +157,11 @@ impl Broker {
         let (plane, own) = (self.control.plane.borrow(), address(self.node));
         let image = Arc::clone(plane.image());
         self.world.observe_image(self.node, &image);
-        let identity = BrokerIdentity {
-            directory_id: plane.identity().unwrap().directory_id.clone(),
-            previous_epoch: self.world.machine(self.node).clean_stop.take(),
-            rack: None,
-            advertised: own.clone(),
-            listeners: Default::default(),
-            inter_broker: own,
-        };
+        let identity = BrokerIdentity::at(
+            own,
+            plane.identity().unwrap().directory_id.clone(),
+            self.world.machine(self.node).clean_stop.take(),
+        );
         self.spawn(async move |this| {
             this.recover(&image).await;
             this.handle(Event::ShardsStarted {

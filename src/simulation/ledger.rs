@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use crate::base::{LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, ProducerSession};
+use crate::base::{LeaderEpoch, PartitionIndex, ProducerId, ProducerSession};
 use crate::coordinator::Text;
 use crate::protocol::marker::TransactionResult;
 
@@ -57,10 +57,7 @@ impl Ledger {
     }
 
     pub fn new_producer(&self) -> ProducerSession {
-        ProducerSession {
-            id: ProducerId(self.next_number() as i64),
-            epoch: ProducerEpoch(0),
-        }
+        ProducerSession::first(ProducerId(self.next_number() as i64))
     }
 
     pub fn observe_session(&self, session: ProducerSession, process: u64) {

@@ -13,9 +13,7 @@ use super::records::{Batch, Content, NO_PRODUCER, Record, decode};
 use super::requests::{Acks, Request};
 use super::script::assert_caught;
 use super::world::{CLIENTS, Cluster, World};
-use crate::base::{
-    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicId,
-};
+use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, ProducerSession, TimestampMs, TopicId};
 use crate::cluster::control;
 use crate::cluster::controller::links::LinkCommand;
 use crate::cluster::controller::links::following::{SourceTopic, SourceTopics};
@@ -49,10 +47,7 @@ struct Source {
 }
 
 fn session(id: i64) -> ProducerSession {
-    ProducerSession {
-        id: ProducerId(id),
-        epoch: ProducerEpoch(0),
-    }
+    ProducerSession::first(ProducerId(id))
 }
 
 impl Source {

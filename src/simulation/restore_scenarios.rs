@@ -5,7 +5,7 @@ use super::plan::{Cleanup, Plan};
 use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
 use super::world::Stop;
-use crate::base::{NodeId, ProducerEpoch, ProducerId, ProducerSession};
+use crate::base::{NodeId, ProducerId, ProducerSession};
 use crate::partition::flaws::Flaw;
 
 /// Two runs of one cluster. The checks after each event know one history only, and are off where unclean elections
@@ -119,10 +119,7 @@ fn a_rebuilt_replica_knows_only_the_producers_that_its_leader_knows() {
     let script = Script::start(plan(3, 2, Cleanup::Never));
     let write = |id, sequence| {
         script.commit(Batch {
-            producer: ProducerSession {
-                id: ProducerId(id),
-                epoch: ProducerEpoch(0),
-            },
+            producer: ProducerSession::first(ProducerId(id)),
             sequence,
             ..Batch::plain(vec![(1, Some(1))])
         })

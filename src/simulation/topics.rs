@@ -96,10 +96,7 @@ impl Broker {
             ),
             ..NewTopic::with_defaults(&topic.name)
         });
-        let command = Command::CreateTopics {
-            topics: topics.collect(),
-            validate_only: false,
-        };
+        let command = Command::create_topics(topics.collect());
         self.submit(command);
     }
 

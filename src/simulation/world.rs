@@ -317,10 +317,7 @@ impl World {
     }
 
     pub fn key_of(&self, topic: &str) -> PartitionKey {
-        PartitionKey {
-            topic_id: self.image().topic(topic).expect("a planned topic").id,
-            partition: 0,
-        }
+        self.image().topic(topic).expect("a planned topic").key(0)
     }
 
     /// In the newest image that has it.

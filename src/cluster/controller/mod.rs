@@ -90,6 +90,15 @@ pub enum Command {
     AllocateProducerIds,
 }
 
+impl Command {
+    pub(crate) fn create_topics(topics: Vec<NewTopic>) -> Self {
+        Self::CreateTopics {
+            topics,
+            validate_only: false,
+        }
+    }
+}
+
 /// The answer to the command of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {

@@ -28,6 +28,24 @@ pub(crate) struct BrokerIdentity {
     pub inter_broker: Endpoint,
 }
 
+impl BrokerIdentity {
+    /// Of a node with one address and no rack.
+    pub fn at(
+        address: Endpoint,
+        directory_id: String,
+        previous_epoch: Option<BrokerEpoch>,
+    ) -> Self {
+        Self {
+            directory_id,
+            previous_epoch,
+            rack: None,
+            advertised: address.clone(),
+            listeners: BTreeMap::new(),
+            inter_broker: address,
+        }
+    }
+}
+
 /// The settings in a broker's file that decisions depend on. A dedicated controller's own file seldom has them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BrokerDefaults {

@@ -248,10 +248,7 @@ fn stored_entries_of_the_controller_keep_their_meaning() {
     let image = MetadataImage::empty("cluster")
         .with_entries(&entries)
         .unwrap();
-    let key = PartitionKey {
-        topic_id: image.topic("t").unwrap().id,
-        partition: 0,
-    };
+    let key = image.topic("t").unwrap().key(0);
     let (_, partition) = image.partition(key).unwrap();
     assert_eq!((partition.leader, image.min_in_sync(key)), (NodeId(2), 2));
     assert_eq!(image.eligible_leaders(key), [NodeId(1)]);

@@ -102,10 +102,7 @@ impl ResetRequest {
         // A plan would leave it out.
         let mut leaderless = topic.partitions.iter().filter(|it| it.leader.is_none());
         match leaderless.find(|it| partitions.binary_search(&it.index).is_ok()) {
-            Some(it) => Err(unavailable(ClientError::NoLeader {
-                topic: topic.name.clone(),
-                partition: it.index,
-            })),
+            Some(it) => Err(unavailable(ClientError::no_leader(&topic.name, it.index))),
             None => Ok(partitions),
         }
     }

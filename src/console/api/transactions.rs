@@ -157,11 +157,7 @@ pub(super) async fn abort(
             .iter()
             .any(|it| it.index == partition && it.leader.is_none())
         {
-            return Err(ClientError::NoLeader {
-                topic: name,
-                partition,
-            }
-            .into());
+            return Err(ClientError::no_leader(&name, partition).into());
         }
         let writer =
             hanging::writer_at(cluster, &topic, partition, start_offset)?.ok_or_else(|| {

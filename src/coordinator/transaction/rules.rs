@@ -136,10 +136,7 @@ impl Turn<'_> {
         if !self.budget.has_room(id_bytes(self.id)) {
             return Err(Error::NotAvailable);
         }
-        let producer = ProducerSession {
-            id: request.new_id.ok_or(Error::NeedsProducerId)?,
-            epoch: ProducerEpoch(0),
-        };
+        let producer = ProducerSession::first(request.new_id.ok_or(Error::NeedsProducerId)?);
         self.write(Stored {
             producer,
             previous_id: ProducerId::NONE,
@@ -406,10 +403,7 @@ impl Turn<'_> {
     fn complete(&mut self, stored: &Stored, result: TransactionResult) {
         let session = match stored.next_id {
             ProducerId::NONE => stored.producer,
-            id => ProducerSession {
-                id,
-                epoch: ProducerEpoch(0),
-            },
+            id => ProducerSession::first(id),
         };
         self.write(Stored {
             next_id: ProducerId::NONE,
@@ -507,10 +501,9 @@ fn next_session(
     if current.epoch.0 < EPOCH_MAX {
         return Ok(fenced(current));
     }
-    Ok(ProducerSession {
-        id: new_id.ok_or(Error::NeedsProducerId)?,
-        epoch: ProducerEpoch(0),
-    })
+    Ok(ProducerSession::first(
+        new_id.ok_or(Error::NeedsProducerId)?,
+    ))
 }
 
 /// The same with another producer, who remembers the id that was replaced.

@@ -230,10 +230,7 @@ mod tests {
     fn after_a_truncation_an_idle_transactional_producer_expires_alone() {
         let mut states = ProducerStates::new();
         let marker = EndMarker {
-            producer: ProducerSession {
-                id: ProducerId(0),
-                epoch: ProducerEpoch(0),
-            },
+            producer: ProducerSession::first(ProducerId(0)),
             coordinator_epoch: 0,
             result: TransactionResult::Commit,
         };

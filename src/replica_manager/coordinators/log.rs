@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::outbox::BATCH_BYTES;
 use super::{Condition, Coordinators, Hosted, Kind};
-use crate::base::{Offset, ProducerSession, TimestampMs};
+use crate::base::{Offset, TimestampMs};
 use crate::coordinator::Text;
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{PartitionError, flaw};
@@ -192,10 +192,7 @@ fn replay_batches<K: Kind>(
             }
             continue;
         }
-        let producer = ProducerSession {
-            id: header.producer_id,
-            epoch: header.producer_epoch,
-        };
+        let producer = header.producer();
         let transaction = header.attributes.is_transactional().then_some(producer);
         for record in batch.records() {
             let record = record.map_err(|error| error.to_string())?;

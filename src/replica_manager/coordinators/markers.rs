@@ -185,10 +185,9 @@ impl MarkerOutcome {
 /// Where a partition is, if there is one.
 pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Option<PartitionKey> {
     let topic = image.topic(&partition.topic)?;
-    topic.partition(partition.partition).map(|_| PartitionKey {
-        topic_id: topic.id,
-        partition: partition.partition,
-    })
+    topic
+        .partition(partition.partition)
+        .map(|_| topic.key(partition.partition))
 }
 
 /// Whether the partition knows a later producer or coordinator: somebody else has ended the transaction there.

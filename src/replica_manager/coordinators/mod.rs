@@ -357,10 +357,7 @@ impl<K: Kind> Coordinators<K> {
         let mut wanted = BTreeMap::new();
         if let Some(topic) = image.topic(K::TOPIC) {
             for (partition, _) in (0..).zip(&topic.partitions) {
-                let key = PartitionKey {
-                    topic_id: topic.id,
-                    partition,
-                };
+                let key = topic.key(partition);
                 if let Ok(replica) = self.environment().log(key)
                     && replica.check_writable().is_ok()
                 {

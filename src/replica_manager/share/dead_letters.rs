@@ -178,10 +178,7 @@ async fn create_topic<C: ShareHost>(shard: &C, name: &str) -> Option<String> {
         configs: vec![(ENABLE.to_owned(), Some("true".to_owned()))],
         ..NewTopic::with_defaults(name)
     };
-    let command = Command::CreateTopics {
-        topics: vec![topic],
-        validate_only: false,
-    };
+    let command = Command::create_topics(vec![topic]);
     let failure = match shard.shares().control.get()?.submit(command).await {
         Ok(Reply::TopicsCreated(results)) => results.into_iter().find_map(|it| it.result.err()),
         answer => answer.err(),

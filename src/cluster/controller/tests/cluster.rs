@@ -100,14 +100,7 @@ impl Cluster {
         RegistrationRequest {
             node: NodeId(node),
             incarnation: Incarnation(self.counter),
-            identity: BrokerIdentity {
-                directory_id: format!("directory-{node}"),
-                previous_epoch: None,
-                rack: None,
-                advertised: address(node),
-                listeners: BTreeMap::new(),
-                inter_broker: address(node),
-            },
+            identity: BrokerIdentity::at(address(node), format!("directory-{node}"), None),
             controller: Some(address(node)),
             replaces: self.epoch(node),
             metadata_levels: Default::default(),

@@ -101,10 +101,7 @@ fn create(
     image: &MetadataImage,
     topics: Vec<NewTopic>,
 ) -> (Vec<MetadataRecord>, Vec<NewTopicResult>) {
-    let command = Command::CreateTopics {
-        topics,
-        validate_only: false,
-    };
+    let command = Command::create_topics(topics);
     match decided(image, command) {
         Decision {
             records,

@@ -13,10 +13,7 @@ mod scale;
 mod voters;
 
 fn create(name: &str) -> Command {
-    Command::CreateTopics {
-        topics: vec![NewTopic::with_defaults(name)],
-        validate_only: false,
-    }
+    Command::create_topics(vec![NewTopic::with_defaults(name)])
 }
 
 fn delete(name: &str) -> Command {

@@ -157,14 +157,11 @@ impl Network {
         let Some(identity) = plane.identity() else {
             return;
         };
-        let identity = BrokerIdentity {
-            directory_id: identity.directory_id.clone(),
-            previous_epoch: self.clean_stops.remove(&id),
-            rack: None,
-            advertised: address(id),
-            listeners: BTreeMap::new(),
-            inter_broker: address(id),
-        };
+        let identity = BrokerIdentity::at(
+            address(id),
+            identity.directory_id.clone(),
+            self.clean_stops.remove(&id),
+        );
         let image = Arc::clone(plane.image());
         self.handle(
             id,

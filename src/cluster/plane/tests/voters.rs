@@ -129,13 +129,9 @@ fn changes_that_would_lose_the_quorum_are_refused() {
             replication_factor: 2,
             ..NewTopic::with_defaults(name)
         };
-        assert!(is_created(network.call(
-            1,
-            Command::CreateTopics {
-                topics: vec![topic],
-                validate_only: false
-            }
-        )));
+        assert!(is_created(
+            network.call(1, Command::create_topics(vec![topic]))
+        ));
     }
     network.assert_refused(4, true, "entries behind");
 }

@@ -10,10 +10,7 @@ use super::*;
 use crate::coordinator::messages::{Transaction, Verification};
 
 pub fn producer(id: i64) -> ProducerSession {
-    ProducerSession {
-        id: ProducerId(id),
-        epoch: ProducerEpoch(0),
-    }
+    ProducerSession::first(ProducerId(id))
 }
 
 pub fn result() -> impl Strategy<Value = TransactionResult> {
