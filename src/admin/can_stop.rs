@@ -18,6 +18,7 @@ use super::cluster::QuorumSummary;
 use super::state::AdminState;
 use crate::base::NodeId;
 use crate::base::compact::CollectCompact;
+use crate::base::text::listed;
 use crate::cluster::MetadataImage;
 use crate::config::Endpoint;
 use crate::net::dialing::first_success;
@@ -213,13 +214,7 @@ fn evaluate(
 }
 
 fn examples(partitions: &[(&str, i32)]) -> String {
-    let names: Vec<String> = partitions
-        .iter()
-        .take(EXAMPLES_MAX)
-        .map(|(topic, index)| format!("{topic}-{index}"))
-        .collect();
-    match partitions.len() - names.len() {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names.join(", ")),
-    }
+    let named = partitions.iter().take(EXAMPLES_MAX);
+    let names = named.map(|(topic, index)| format!("{topic}-{index}"));
+    listed(names, partitions.len())
 }

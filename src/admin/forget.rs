@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
+use crate::base::text::listed;
+
 /// Partitions that a refusal names.
 const NAMED_MAX: usize = 10;
 
@@ -57,10 +59,7 @@ impl ForgetPlan {
         if force || count == 0 {
             return Ok(());
         }
-        let mut names = self.last_copies[..count.min(NAMED_MAX)].join(", ");
-        if count > NAMED_MAX {
-            names += &format!(" and {} more", count - NAMED_MAX);
-        }
+        let names = listed(self.last_copies.iter().take(NAMED_MAX), count);
         Err(ForgetError::Refused(format!(
             "{} may have the last copy of {names}, so nothing was changed. Start the nodes with the other replicas, or \
              repair the disk and restart node {}. --force gives these records up for good",

@@ -88,6 +88,15 @@ pub(crate) fn counted(number: u64, what: &str) -> String {
     format!("{} {what}{plural}", grouped(number))
 }
 
+/// "a, b and 3 more", for the first names of `count`.
+pub(crate) fn listed(named: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
+    let names: Vec<String> = named.into_iter().map(|it| it.to_string()).collect();
+    match count - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
 /// `0.83` as `83 %`.
 pub(crate) fn percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)

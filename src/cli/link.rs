@@ -421,10 +421,7 @@ impl BothArgs {
 /// The first few names.
 fn listed(names: &[String]) -> String {
     const SHOWN: usize = 8;
-    match names.len().checked_sub(SHOWN) {
-        Some(more @ 1..) => format!("{} and {more} more", names[..SHOWN].join(", ")),
-        _ => names.join(", "),
-    }
+    crate::base::text::listed(names.iter().take(SHOWN), names.len())
 }
 
 fn parse_addresses(text: &str) -> Result<String, String> {

@@ -10,7 +10,7 @@ use crate::admin::disk_problems::{DiskProblem, DiskState};
 use crate::admin::stats::query::{GrowingLag, NodeOverview};
 use crate::admin::stats::shell_word;
 use crate::base::compact::SortCompact;
-use crate::base::text::{needs_escape, shortened_to};
+use crate::base::text::{listed, needs_escape, shortened_to};
 use crate::cluster::MetadataImage;
 use crate::config::zookeeper;
 use crate::security::acl::ResourceType;
@@ -431,15 +431,6 @@ fn without_path(reason: &str) -> String {
 
 fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
-}
-
-/// `a, b and 3 more`.
-fn listed(named: &[impl ToString], count: usize) -> String {
-    let names: Vec<String> = named.iter().map(ToString::to_string).collect();
-    match count - named.len() {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names.join(", ")),
-    }
 }
 
 /// Without backticks, so that foreign text cannot pass for a command of ours.
