@@ -259,13 +259,7 @@ mod tests {
             ..SnapshotPolicy::default()
         };
         let open = || LocalMetadataStore::open_on(files.clone(), dir, "cluster", policy).unwrap();
-        let context = ControllerContext {
-            features: &[],
-            defaults: Defaults::default(),
-            new_topic_id: Box::new(|| TopicId::ZERO),
-            validate_topic_configs: Box::new(|_| Ok(())),
-            validate_broker_configs: Box::new(|_| Ok(())),
-        };
+        let context = ControllerContext::permissive(Defaults::default(), || TopicId::ZERO);
         let ((store, image), (handle, receiver)) = (open(), control_channel());
         let published = RefCell::new(Vec::new());
         let publish =

@@ -163,6 +163,19 @@ pub struct CommitRequest {
     pub transaction: Option<Transaction>,
 }
 
+#[cfg(test)]
+impl CommitRequest {
+    pub(crate) fn plain(membership: Membership, offsets: Vec<OffsetToCommit>) -> Self {
+        Self {
+            membership,
+            retention_ms: None,
+            offsets,
+            topics_version: i64::MAX,
+            transaction: None,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transaction {
     pub producer: ProducerSession,
@@ -180,6 +193,19 @@ pub struct OffsetToCommit {
     pub offset: i64,
     pub leader_epoch: i32,
     pub metadata: Text,
+}
+
+#[cfg(test)]
+impl OffsetToCommit {
+    pub(crate) fn plain(topic: &str, partition: i32, offset: i64) -> Self {
+        Self {
+            topic: topic.into(),
+            partition,
+            offset,
+            leader_epoch: -1,
+            metadata: "".into(),
+        }
+    }
 }
 
 /// The answer to the request of the same name.

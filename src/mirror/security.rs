@@ -214,18 +214,11 @@ pub(super) fn copy(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::acl::PatternType;
 
     #[test]
     fn a_denial_that_was_there_before_the_link_is_no_fence() {
-        let deny = |name: &str| Acl {
-            resource: ResourceType::Topic,
-            principal: WILDCARD_PRINCIPAL.to_owned(),
-            pattern: PatternType::Literal,
-            name: name.to_owned(),
-            host: "*".to_owned(),
-            operation: Operation::Write,
-            permission: Permission::Deny,
+        let deny = |name: &str| {
+            Acl::on_topic(name, WILDCARD_PRINCIPAL, Permission::Deny, Operation::Write)
         };
         let (first, later) = (BTreeSet::new(), BTreeSet::from([digest(&deny("old"))]));
         for (name, copied, expected) in [
@@ -240,15 +233,7 @@ mod tests {
 
     #[test]
     fn only_what_the_source_has_had_is_removed() {
-        let acl = |name: &str| Acl {
-            resource: ResourceType::Topic,
-            principal: "User:a".to_owned(),
-            pattern: PatternType::Literal,
-            name: name.to_owned(),
-            host: "*".to_owned(),
-            operation: Operation::Read,
-            permission: Permission::Allow,
-        };
+        let acl = |name: &str| Acl::on_topic(name, "User:a", Permission::Allow, Operation::Read);
         let (mut local, mut copied) = (SecurityImage::default(), BTreeSet::new());
         local.apply(&SecurityChange::AclCreated(acl("own")));
         local.apply(&SecurityChange::AclCreated(acl("both")));

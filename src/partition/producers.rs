@@ -101,6 +101,22 @@ pub struct AppendedBatch {
     pub is_transactional: bool,
 }
 
+#[cfg(test)]
+impl AppendedBatch {
+    /// One record in epoch 0, outside a transaction.
+    pub(crate) fn single(id: ProducerId, sequence: i32, offset: Offset, at: TimestampMs) -> Self {
+        Self {
+            producer_id: id,
+            epoch: ProducerEpoch(0),
+            last_sequence: sequence,
+            base_offset: offset,
+            last_offset: offset,
+            timestamp: at,
+            is_transactional: false,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Producer {
     epoch: ProducerEpoch,

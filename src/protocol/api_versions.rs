@@ -166,13 +166,7 @@ mod tests {
     use crate::protocol::versions::APIS;
 
     fn header(version: i16) -> RequestHeader {
-        RequestHeader {
-            api_key: 18,
-            api_version: version,
-            correlation_id: 1,
-            client_id: None,
-            body_start: 0,
-        }
+        RequestHeader::anonymous(18, version, 1)
     }
 
     #[test]

@@ -274,13 +274,7 @@ mod tests {
     use crate::base::TopicId;
 
     fn header(version: i16) -> RequestHeader {
-        RequestHeader {
-            api_key: 1,
-            api_version: version,
-            correlation_id: 5,
-            client_id: None,
-            body_start: 0,
-        }
+        RequestHeader::anonymous(1, version, 5)
     }
 
     fn topic_ref(version: i16) -> TopicRef {

@@ -17,6 +17,19 @@ pub struct RequestHeader {
     pub body_start: usize,
 }
 
+#[cfg(test)]
+impl RequestHeader {
+    pub(crate) fn anonymous(api_key: i16, api_version: i16, correlation_id: i32) -> Self {
+        Self {
+            api_key,
+            api_version,
+            correlation_id,
+            client_id: None,
+            body_start: 0,
+        }
+    }
+}
+
 impl RequestHeader {
     /// Which header version a request has depends on its key and version; for a key that is not
     /// Kafka's, version 1 is assumed.

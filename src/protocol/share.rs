@@ -351,13 +351,7 @@ mod tests {
             ..ShareResponse::default()
         };
         let body = |api: ApiKey| {
-            let header = RequestHeader {
-                api_key: api as i16,
-                api_version: 1,
-                correlation_id: 0,
-                client_id: None,
-                body_start: 0,
-            };
+            let header = RequestHeader::anonymous(api as i16, 1, 0);
             let frame = Bytes::from(response.encode(&header).concat());
             assert_eq!(frame[..4], (frame.len() as u32 - 4).to_be_bytes());
             frame.slice(9..)

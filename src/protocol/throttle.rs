@@ -61,13 +61,7 @@ mod tests {
             _ => range.max,
         };
         for api_version in range.served_min..=max {
-            let header = RequestHeader {
-                api_key: api as i16,
-                api_version,
-                correlation_id: 7,
-                client_id: None,
-                body_start: 0,
-            };
+            let header = RequestHeader::anonymous(api as i16, api_version, 7);
             let plain = encode_response(&header, &R::default()).unwrap();
             // Encoding fails where the version lacks the field.
             let expected = encode_response(&header, throttled).unwrap_or(plain.clone());

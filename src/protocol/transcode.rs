@@ -297,13 +297,7 @@ mod tests {
     use crate::protocol::frame::{RequestHeader, encode_response};
 
     fn body_of(key: ApiKey, api_version: i16, response: &impl Encodable) -> Vec<u8> {
-        let header = RequestHeader {
-            api_key: key as i16,
-            api_version,
-            correlation_id: 1,
-            client_id: None,
-            body_start: 0,
-        };
+        let header = RequestHeader::anonymous(key as i16, api_version, 1);
         encode_response(&header, response).unwrap()[9..].to_vec()
     }
 

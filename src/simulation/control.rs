@@ -94,18 +94,12 @@ impl Control {
         .map(|(name, value)| (name.to_owned(), value))
         .into();
         let (deleted_topics, last_id) = (quorum.deleted_topics(), Arc::clone(&world.last_topic_id));
-        let context = ControllerContext {
-            defaults: Defaults::default(),
-            features: &[],
-            new_topic_id: Box::new(move || {
-                TopicId(uuid::Uuid::from_u64_pair(
-                    0,
-                    last_id.fetch_add(1, Relaxed) + 1,
-                ))
-            }),
-            validate_topic_configs: Box::new(|_| Ok(())),
-            validate_broker_configs: Box::new(|_| Ok(())),
-        };
+        let context = ControllerContext::permissive(Defaults::default(), move || {
+            TopicId(uuid::Uuid::from_u64_pair(
+                0,
+                last_id.fetch_add(1, Relaxed) + 1,
+            ))
+        });
         let plane = ControlPlane::new(
             quorum,
             PlaneSettings {

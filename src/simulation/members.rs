@@ -244,19 +244,10 @@ pub fn offset_commit(
     partition: PartitionIndex,
     offset: i64,
 ) -> CommitRequest {
-    CommitRequest {
+    CommitRequest::plain(
         membership,
-        retention_ms: None,
-        offsets: vec![OffsetToCommit {
-            topic: TOPIC.into(),
-            partition,
-            offset,
-            leader_epoch: -1,
-            metadata: "".into(),
-        }],
-        topics_version: i64::MAX,
-        transaction: None,
-    }
+        vec![OffsetToCommit::plain(TOPIC, partition, offset)],
+    )
 }
 
 fn newcomer(group: &str, member: &str) -> Membership {

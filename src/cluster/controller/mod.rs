@@ -166,6 +166,23 @@ pub struct ControllerContext {
     pub validate_broker_configs: Box<ValidateConfigs>,
 }
 
+#[cfg(test)]
+impl ControllerContext {
+    /// Has no features, and accepts all settings.
+    pub(crate) fn permissive(
+        defaults: Defaults,
+        new_topic_id: impl FnMut() -> TopicId + Send + 'static,
+    ) -> Self {
+        Self {
+            defaults,
+            features: &[],
+            new_topic_id: Box::new(new_topic_id),
+            validate_topic_configs: Box::new(|_| Ok(())),
+            validate_broker_configs: Box::new(|_| Ok(())),
+        }
+    }
+}
+
 /// Decides a command. An error refuses the command as a whole; nothing is to be recorded then.
 pub fn decide(
     image: &MetadataImage,

@@ -102,7 +102,7 @@ fn check_size(security: &SecurityImage, change: &SecurityChange) -> Result<(), C
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+    use crate::security::acl::{Acl, Operation, Permission};
     use crate::security::quota::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
     use crate::security::sasl::credential::{ScramCredential, ScramMechanism};
 
@@ -119,15 +119,7 @@ mod tests {
     type Changes = fn(String) -> [SecurityChange; 2];
 
     fn acl_changes(name: String) -> [SecurityChange; 2] {
-        let acl = Acl {
-            resource: ResourceType::Topic,
-            principal: "User:a".to_owned(),
-            pattern: PatternType::Literal,
-            name,
-            host: "*".to_owned(),
-            operation: Operation::Read,
-            permission: Permission::Allow,
-        };
+        let acl = Acl::on_topic(&name, "User:a", Permission::Allow, Operation::Read);
         [
             SecurityChange::AclCreated(acl.clone()),
             SecurityChange::AclRemoved(acl),

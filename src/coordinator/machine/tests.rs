@@ -273,6 +273,11 @@ fn heartbeat(generation: i32, member: &str) -> Request {
     Request::Heartbeat(membership(generation, member))
 }
 
+fn leave_group(members: Vec<LeavingMember>) -> Request {
+    let group = GROUP.into();
+    Request::Leave { group, members }
+}
+
 fn session(member: &str, after_ms: Option<u64>) -> TimerChange {
     let timer = session_timer(member);
     TimerChange { timer, after_ms }

@@ -366,11 +366,8 @@ fn a_group_id_has_one_type() {
         instance: None,
     };
     let commit = CommitRequest {
-        membership,
-        retention_ms: None,
-        offsets: Vec::new(),
         topics_version: 0,
-        transaction: None,
+        ..CommitRequest::plain(membership, Vec::new())
     };
     assert_eq!(
         it.ask(Request::CommitOffsets(commit)),

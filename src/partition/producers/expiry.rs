@@ -189,20 +189,15 @@ impl ProducerStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{ProducerEpoch, ProducerSession};
+    use crate::base::ProducerSession;
     use crate::partition::AppendedBatch;
     use crate::protocol::marker::{EndMarker, TransactionResult};
 
     /// Producer `id` writes one record at offset `id`.
     fn batch(id: i64, timestamp_ms: i64, is_transactional: bool) -> AppendedBatch {
         AppendedBatch {
-            producer_id: ProducerId(id),
-            epoch: ProducerEpoch(0),
-            last_sequence: 0,
-            base_offset: Offset(id),
-            last_offset: Offset(id),
-            timestamp: TimestampMs(timestamp_ms),
             is_transactional,
+            ..AppendedBatch::single(ProducerId(id), 0, Offset(id), TimestampMs(timestamp_ms))
         }
     }
 

@@ -261,15 +261,7 @@ fn a_clock_that_is_set_back_does_not_suspend_the_expiry() {
 #[test]
 fn other_producers_displace_no_state() {
     let mut states = ProducerStates::new();
-    let batch = |id: i64, first: i32| AppendedBatch {
-        producer_id: ProducerId(id),
-        epoch: epoch(0),
-        last_sequence: first,
-        base_offset: Offset(id),
-        last_offset: Offset(id),
-        timestamp: NOW,
-        is_transactional: false,
-    };
+    let batch = |id: i64, first: i32| AppendedBatch::single(ProducerId(id), first, Offset(id), NOW);
     for id in 0..20_000 {
         states.update(batch(id, 0), NOW);
     }
@@ -281,15 +273,7 @@ fn other_producers_displace_no_state() {
 #[test]
 fn a_snapshot_lists_producers_by_id() {
     let mut states = ProducerStates::new();
-    let batch = |id: i64| AppendedBatch {
-        producer_id: ProducerId(id),
-        epoch: epoch(0),
-        last_sequence: 0,
-        base_offset: Offset(id),
-        last_offset: Offset(id),
-        timestamp: NOW,
-        is_transactional: false,
-    };
+    let batch = |id: i64| AppendedBatch::single(ProducerId(id), 0, Offset(id), NOW);
     for id in [3, 1, 2, 0] {
         states.update(batch(id), NOW);
     }

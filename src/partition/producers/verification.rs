@@ -213,13 +213,9 @@ mod tests {
         let verdict = states.check(producer(epoch), sequence, sequence, true)?;
         assert_eq!(verdict, Verdict::Accept);
         let batch = AppendedBatch {
-            producer_id: ProducerId(7),
             epoch: ProducerEpoch(epoch),
-            last_sequence: sequence,
-            base_offset: Offset(offset),
-            last_offset: Offset(offset),
-            timestamp: NOW,
             is_transactional: true,
+            ..AppendedBatch::single(ProducerId(7), sequence, Offset(offset), NOW)
         };
         states.update(batch, NOW);
         Ok(())

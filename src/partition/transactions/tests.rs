@@ -200,13 +200,8 @@ fn apply(
         return first.map_or(Change::None, Change::Ended);
     }
     let batch = AppendedBatch {
-        producer_id,
-        epoch: ProducerEpoch(0),
-        last_sequence: NO_SEQUENCE,
-        base_offset: offset,
-        last_offset: offset,
-        timestamp: NOW,
         is_transactional: kind == Kind::Transactional,
+        ..AppendedBatch::single(producer_id, NO_SEQUENCE, offset, NOW)
     };
     match producers.update(batch, NOW) {
         true => Change::Began,

@@ -120,6 +120,27 @@ pub(crate) struct Acl {
     pub permission: Permission,
 }
 
+#[cfg(test)]
+impl Acl {
+    /// For a literal name and any host.
+    pub fn on_topic(
+        name: &str,
+        principal: &str,
+        permission: Permission,
+        operation: Operation,
+    ) -> Self {
+        Self {
+            resource: ResourceType::Topic,
+            principal: principal.to_owned(),
+            pattern: PatternType::Literal,
+            name: name.to_owned(),
+            host: WILDCARD.to_owned(),
+            operation,
+            permission,
+        }
+    }
+}
+
 impl Acl {
     /// An estimate that includes its place in the index.
     pub fn memory_bytes(&self) -> usize {

@@ -117,19 +117,14 @@ fn slot_of(principal: &str, address: IpAddr, operation: Operation, name: &str) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::acl::{Acl, PatternType, Permission};
+    use crate::security::acl::{Acl, Permission};
 
     #[test]
     fn a_decision_is_reused_only_for_the_same_question() {
         let mut acls = AclSet::default();
         acls.insert(&Acl {
-            resource: ResourceType::Topic,
-            principal: "User:alice".to_owned(),
-            pattern: PatternType::Literal,
-            name: "orders".to_owned(),
             host: "192.0.2.1".to_owned(),
-            operation: Operation::Write,
-            permission: Permission::Allow,
+            ..Acl::on_topic("orders", "User:alice", Permission::Allow, Operation::Write)
         });
         let rules = Rules::new(
             Arc::new(Authorizer::new("", false).unwrap()),

@@ -196,15 +196,12 @@ proptest! {
 fn super_users_are_separated_by_semicolons_and_never_denied() {
     let authorizer = Authorizer::new(" User:CN=root,O=x ;;User:admin", false).unwrap();
     let mut acls = AclSet::default();
-    acls.insert(&Acl {
-        resource: ResourceType::Topic,
-        principal: WILDCARD_PRINCIPAL.to_owned(),
-        pattern: PatternType::Literal,
-        name: WILDCARD.to_owned(),
-        host: WILDCARD.to_owned(),
-        operation: Operation::All,
-        permission: Permission::Deny,
-    });
+    acls.insert(&Acl::on_topic(
+        WILDCARD,
+        WILDCARD_PRINCIPAL,
+        Permission::Deny,
+        Operation::All,
+    ));
     for (principal, expected) in [
         ("User:CN=root,O=x", true),
         ("User:admin", true),

@@ -116,20 +116,17 @@ impl Network {
             Err(error) => return self.fail(id, error.to_string()),
         };
         let mut topics = 0;
-        let context = ControllerContext {
-            defaults: Defaults {
+        let context = ControllerContext::permissive(
+            Defaults {
                 num_partitions: 3,
                 replication_factor: self.voters as i16,
                 ..Defaults::default()
             },
-            features: &[],
-            new_topic_id: Box::new(move || {
+            move || {
                 topics += 1;
                 TopicId(uuid::Uuid::from_u64_pair(seed, topics))
-            }),
-            validate_topic_configs: Box::new(|_| Ok(())),
-            validate_broker_configs: Box::new(|_| Ok(())),
-        };
+            },
+        );
         let static_entries = [("min.insync.replicas".into(), (id + 1).to_string())].into();
         let settings = PlaneSettings {
             node,

@@ -193,19 +193,10 @@ fn epochs_fence_members_and_their_commits() {
         ("c", 2, Err(GroupError::UnknownMember)),
         ("", -1, Err(GroupError::UnknownMember)),
     ] {
-        let commit = Request::CommitOffsets(CommitRequest {
-            topics_version: i64::MAX,
-            membership: membership(epoch, member),
-            retention_ms: None,
-            transaction: None,
-            offsets: vec![OffsetToCommit {
-                topic: "t".into(),
-                partition: 0,
-                offset: 1,
-                leader_epoch: -1,
-                metadata: "".into(),
-            }],
-        });
+        let commit = Request::CommitOffsets(CommitRequest::plain(
+            membership(epoch, member),
+            vec![OffsetToCommit::plain("t", 0, 1)],
+        ));
         assert_eq!(
             scene.answer(commit),
             Reply::CommitOffsets(expected),
@@ -470,19 +461,10 @@ fn what_a_pattern_quotes_is_literal() {
 fn a_group_without_members_changes_its_kind_and_keeps_its_offsets() {
     let mut scene = scene(&[("read", 1)]);
     let commit = |epoch| {
-        Request::CommitOffsets(CommitRequest {
-            topics_version: i64::MAX,
-            membership: membership(epoch, ""),
-            retention_ms: None,
-            transaction: None,
-            offsets: vec![OffsetToCommit {
-                topic: "read".into(),
-                partition: 0,
-                offset: 7,
-                leader_epoch: -1,
-                metadata: "".into(),
-            }],
-        })
+        Request::CommitOffsets(CommitRequest::plain(
+            membership(epoch, ""),
+            vec![OffsetToCommit::plain("read", 0, 7)],
+        ))
     };
     let kind = |scene: &Scene| scene.machine.list().next().map(|group| group.kind);
     scene.answer(commit(-1));
@@ -499,12 +481,7 @@ fn a_group_without_members_changes_its_kind_and_keeps_its_offsets() {
     scene.told(beat("a", LEAVES));
     let members = scene.stable(&["classic"]);
     assert_eq!((members.len(), kind(&scene)), (1, Some(GroupKind::Classic)));
-    let fetch = Request::FetchOffsets {
-        group: GROUP.into(),
-        member: None,
-        topics: None,
-        must_be_stable: false,
-    };
+    let fetch = super::offsets::fetch(None);
     let Reply::FetchOffsets(Ok(offsets)) = scene.answer(fetch) else {
         panic!("no offsets");
     };
@@ -930,11 +907,8 @@ fn offsets_of_a_deleted_topic_do_not_come_back() {
         ("new", version + 1, Ok(())),
     ] {
         let commit = Request::CommitOffsets(CommitRequest {
-            membership: membership(-1, ""),
-            retention_ms: None,
-            offsets: vec![to_commit(topic, 0, 1, "")],
             topics_version,
-            transaction: None,
+            ..CommitRequest::plain(membership(-1, ""), vec![to_commit(topic, 0, 1, "")])
         });
         let expected = Reply::CommitOffsets(Ok(vec![outcome]));
         assert_eq!(scene.answer(commit), expected, "{topic}");

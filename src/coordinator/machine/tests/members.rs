@@ -259,17 +259,11 @@ fn members_leave_by_their_ids() {
         member: member.into(),
         instance: None,
     };
-    let request = Request::Leave {
-        group: GROUP.into(),
-        members: vec![leave(&ids[0]), leave("stranger")],
-    };
+    let request = leave_group(vec![leave(&ids[0]), leave("stranger")]);
     let expected = vec![Ok(()), Err(GroupError::UnknownMember)];
     assert_eq!(scene.answer(request), Reply::Leave(Ok(expected)));
     assert_eq!(scene.state(), Some("PreparingRebalance"));
-    let request = Request::Leave {
-        group: GROUP.into(),
-        members: vec![leave(&ids[1])],
-    };
+    let request = leave_group(vec![leave(&ids[1])]);
     assert_eq!(scene.answer(request), Reply::Leave(Ok(vec![Ok(())])));
     assert_eq!(scene.state(), Some("Empty"));
 }
@@ -523,10 +517,7 @@ fn an_operator_removes_static_members_by_their_instance_ids() {
         member: "".into(),
         instance: Some(instance.into()),
     };
-    let request = Request::Leave {
-        group: GROUP.into(),
-        members: vec![leave("two"), leave("one")],
-    };
+    let request = leave_group(vec![leave("two"), leave("one")]);
     let expected = vec![Err(GroupError::UnknownMember), Ok(())];
     assert_eq!(scene.answer(request), Reply::Leave(Ok(expected)));
     assert_eq!(scene.state(), Some("Empty"));

@@ -12,13 +12,10 @@ pub fn to_commit(topic: &str, partition: i32, offset: i64, metadata: &str) -> Of
 }
 
 pub fn commit(generation: i32, member: &str, offsets: Vec<OffsetToCommit>) -> Request {
-    Request::CommitOffsets(CommitRequest {
-        topics_version: i64::MAX,
-        membership: membership(generation, member),
-        retention_ms: None,
+    Request::CommitOffsets(CommitRequest::plain(
+        membership(generation, member),
         offsets,
-        transaction: None,
-    })
+    ))
 }
 
 pub fn fetch(topics: Option<&[(&str, &[i32])]>) -> Request {
@@ -182,10 +179,7 @@ fn a_deleted_group_does_not_come_back() {
         member: ids[0].clone(),
         instance: None,
     }];
-    scene.ask(Request::Leave {
-        group: GROUP.into(),
-        members,
-    });
+    scene.ask(leave_group(members));
     assert_eq!(
         scene.answer(Request::DeleteGroup {
             group: GROUP.into()
@@ -244,10 +238,7 @@ fn offsets_expire_when_nobody_used_them_for_the_retention_time() {
         member: ids[0].clone(),
         instance: None,
     }];
-    scene.ask(Request::Leave {
-        group: GROUP.into(),
-        members,
-    });
+    scene.ask(leave_group(members));
     scene.now.0 += RETENTION_MS - 1;
     scene.restart();
     assert_eq!(scene.handle(Event::ExpireOffsets), Decision::default());
@@ -260,11 +251,8 @@ fn offsets_expire_when_nobody_used_them_for_the_retention_time() {
 fn a_client_may_say_how_long_to_keep_its_offsets() {
     let mut scene = Scene::new();
     scene.ask(Request::CommitOffsets(CommitRequest {
-        topics_version: i64::MAX,
-        membership: membership(-1, ""),
         retention_ms: Some(50),
-        offsets: vec![to_commit("t", 0, 1, "")],
-        transaction: None,
+        ..CommitRequest::plain(membership(-1, ""), vec![to_commit("t", 0, 1, "")])
     }));
     scene.restart();
     scene.now.0 += 49;

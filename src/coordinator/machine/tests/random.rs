@@ -149,28 +149,16 @@ fn request(run: &Run, step: &Step, new_id: u128) -> Option<Request> {
             let (id, generation) = run.member(*member);
             heartbeat(generation, &id)
         }
-        Step::Leave { member } => Request::Leave {
-            group: GROUP.into(),
-            members: vec![LeavingMember {
-                member: run.member(*member).0,
-                instance: Some("0".into()),
-            }],
-        },
+        Step::Leave { member } => leave_group(vec![LeavingMember {
+            member: run.member(*member).0,
+            instance: Some("0".into()),
+        }]),
         Step::Commit { member, partition } => {
             let (id, generation) = run.member(*member);
-            Request::CommitOffsets(CommitRequest {
-                topics_version: i64::MAX,
-                membership: membership(generation, &id),
-                retention_ms: None,
-                offsets: vec![OffsetToCommit {
-                    topic: "read".into(),
-                    partition: *partition,
-                    offset: 1,
-                    leader_epoch: -1,
-                    metadata: "".into(),
-                }],
-                transaction: None,
-            })
+            Request::CommitOffsets(CommitRequest::plain(
+                membership(generation, &id),
+                vec![OffsetToCommit::plain("read", *partition, 1)],
+            ))
         }
         Step::CommitInTransaction {
             producer,

@@ -1,6 +1,6 @@
 //! What depends on the stored bytes across coordinators: topic ids, and times from other clocks.
 
-use super::offsets::{commit, fetch, ok, to_commit};
+use super::offsets::{fetch, ok, to_commit};
 use super::transactions::{self, producer};
 use super::*;
 use crate::coordinator::consumer::Topic;
@@ -165,10 +165,8 @@ fn machine(topic_id: i64) -> GroupCoordinator {
 }
 
 fn commit_request(partition: i32, offset: i64) -> CommitRequest {
-    match commit(-1, "", vec![to_commit("t", partition, offset, "")]) {
-        Request::CommitOffsets(request) => request,
-        other => panic!("{other:?}"),
-    }
+    let offsets = vec![to_commit("t", partition, offset, "")];
+    CommitRequest::plain(membership(-1, ""), offsets)
 }
 
 #[test]
@@ -278,10 +276,7 @@ fn an_empty_group_is_kept_for_the_retention_time_whatever_the_clocks_say() {
         host.handle(Event::Timeout(joining(GROUP.into())));
         host.ask(sync(1, &member, Vec::new()));
         let instance = None;
-        host.ask(Request::Leave {
-            group: GROUP.into(),
-            members: vec![LeavingMember { member, instance }],
-        });
+        host.ask(leave_group(vec![LeavingMember { member, instance }]));
         host.now.0 -= DAY_MS;
         if is_failover {
             host.fail_over(1);

@@ -31,14 +31,11 @@ pub fn commit_as(
     offset: OffsetToCommit,
 ) -> Request {
     Request::CommitOffsets(CommitRequest {
-        topics_version: i64::MAX,
-        membership,
-        retention_ms: None,
-        offsets: vec![offset],
         transaction: Some(Transaction {
             producer,
             verification,
         }),
+        ..CommitRequest::plain(membership, vec![offset])
     })
 }
 
