@@ -20,7 +20,7 @@ use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 
 const SEEDS_MAX: u64 = 100;
 
-fn start(seed: u64) -> Cluster {
+pub fn start(seed: u64) -> Cluster {
     let mut plan = Plan {
         seed,
         ..plan(3, 2, Cleanup::Never)

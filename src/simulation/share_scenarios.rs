@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::broker::{Broker, Replica};
 use super::clients::Load;
+use super::coordinator_scenarios::start;
 use super::coordinators::{Call, Reply};
 use super::faults::Injector;
 use super::network::Kind;
@@ -17,7 +18,7 @@ use super::plan::{Cleanup, Plan};
 use super::records::{Batch, Content};
 use super::requests::{Acks, Request};
 use super::runtime::running_broker;
-use super::script::{assert_caught, plan};
+use super::script::assert_caught;
 use super::seeds::run_seeds;
 use super::shard::Shard;
 use super::world::{CLIENTS, Cluster, Stop, World, partition_in};
@@ -223,16 +224,6 @@ impl World {
             .filter_map(|it| history.committed_at(Offset(it)))
             .all(|it| matches!(it.content, Content::Marker(_)))
     }
-}
-
-fn start(seed: u64) -> Cluster {
-    let mut plan = Plan {
-        seed,
-        ..plan(3, 2, Cleanup::Never)
-    };
-    plan.topics[0].name = TOPIC.to_owned();
-    plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
-    Cluster::start(plan)
 }
 
 fn move_while_members_hold_records() {

@@ -259,18 +259,19 @@ fn a_torn_append_is_cut_and_the_log_goes_on_behind_it() {
 #[test]
 fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
     type Harm = fn(&SimFiles, &[usize]);
+    fn edit_log(files: &SimFiles, edit: impl FnOnce(&mut Vec<u8>)) {
+        files.with_contents(&path_of(FileKind::Log, 2), edit);
+    }
     let table: [(&str, Harm, &str); 11] = [
         (
             "a flipped bit with whole frames behind it",
-            |files, at| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| bytes[at[1] + 40] ^= 1);
-            },
+            |files, at| edit_log(files, |bytes| bytes[at[1] + 40] ^= 1),
             "0002.log, position 331: the checksum is wrong",
         ),
         (
             "a missing frame",
             |files, at| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| {
+                edit_log(files, |bytes| {
                     bytes.drain(at[0]..at[1]);
                 });
             },
@@ -279,7 +280,7 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
         (
             "a frame twice",
             |files, at| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| {
+                edit_log(files, |bytes| {
                     let again = bytes[at[2]..].to_vec();
                     bytes.extend(again);
                 });
@@ -289,7 +290,7 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
         (
             "a frame of a later format",
             |files, at| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| {
+                edit_log(files, |bytes| {
                     bytes[at[2] + 9] = 3;
                     let crc = crc32c::crc32c(&bytes[at[2] + 8..]);
                     bytes[at[2] + 4..at[2] + 8].copy_from_slice(&crc.to_be_bytes());
@@ -300,7 +301,7 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
         (
             "a record that does not fit",
             |files, at| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| {
+                edit_log(files, |bytes| {
                     let frame =
                         encode_frame(6, &[MetadataEntry::Record(created(2, 1))], BATCH_BYTES_MAX)
                             .unwrap();
@@ -312,16 +313,12 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
         ),
         (
             "a log without its header",
-            |files, _| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| bytes.truncate(63));
-            },
+            |files, _| edit_log(files, |bytes| bytes.truncate(63)),
             "position 0: the file ends within a header",
         ),
         (
             "a log with another's header",
-            |files, _| {
-                files.with_contents(&path_of(FileKind::Log, 2), |bytes| bytes[20] ^= 1);
-            },
+            |files, _| edit_log(files, |bytes| bytes[20] ^= 1),
             "position 0: the checksum is wrong",
         ),
         (
@@ -355,13 +352,9 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
         let files = SimFiles::new(0);
         let (_, positions) = prepared(&files, 3);
         harm(&files, &positions);
-        let names = || {
-            files
-                .list_dir(&Path::new(DATA_DIR).join("metadata"))
-                .unwrap()
-        };
+        let directory = Path::new(DATA_DIR).join("metadata");
+        let names = || files.list_dir(&directory).unwrap();
         let contents = || -> Vec<_> {
-            let directory = Path::new(DATA_DIR).join("metadata");
             names()
                 .iter()
                 .map(|name| files.read(&directory.join(name)).unwrap())

@@ -152,14 +152,7 @@ fn only_the_present_leader_stops_a_partition_and_that_prevents_a_promotion() {
 
 #[test]
 fn entries_are_stored_as_level_2_first_wrote_them() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/fixtures/link-entries.json"
-    );
-    let stored = std::fs::read_to_string(path).unwrap();
-    let written = encode_entries(&decode_entries(&stored).unwrap());
-    let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json).unwrap();
-    assert_eq!(parse(&written), parse(stored.as_bytes()));
+    super::assert_rewritten_alike("link-entries.json");
 }
 
 #[test]

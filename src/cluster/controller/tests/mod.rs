@@ -2,6 +2,7 @@ use super::super::image::PartitionImage;
 use super::ControllerErrorKind as Kind;
 use super::*;
 use crate::base::NodeId;
+use crate::cluster::entries::{decode_entries, encode_entries};
 use uuid::Uuid;
 
 mod brokers;
@@ -137,6 +138,18 @@ fn assert_refused<T: std::fmt::Debug>(
     let error = result.as_ref().expect_err(&format!("{row:?}"));
     assert_eq!(error.kind, kind, "{row:?}: {error}");
     assert!(error.message.contains(text), "{row:?}: {error}");
+}
+
+fn assert_rewritten_alike(fixture: &str) {
+    let path = format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"));
+    let stored = std::fs::read_to_string(path).unwrap();
+    let written = encode_entries(&decode_entries(&stored).unwrap());
+    let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json).unwrap();
+    assert_eq!(parse(&written), parse(stored.as_bytes()));
+}
+
+fn error_kind<T>(result: &Result<T, ControllerError>) -> Option<Kind> {
+    result.as_ref().err().map(|error| error.kind)
 }
 
 fn sized(num_partitions: i32, replication_factor: i16) -> NewTopic {

@@ -103,12 +103,7 @@ fn every_topic_that_was_to_grow_gets_one_result() {
     assert_eq!(records.len(), 1);
     let outcomes: Vec<_> = results
         .iter()
-        .map(|r| {
-            (
-                r.name.as_str(),
-                r.result.as_ref().err().map(|error| error.kind),
-            )
-        })
+        .map(|r| (r.name.as_str(), error_kind(&r.result)))
         .collect();
     let expected = [
         ("plain", Some(Kind::InvalidRequest)),

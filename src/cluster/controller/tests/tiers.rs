@@ -175,12 +175,5 @@ fn a_purge_spares_what_is_uploaded_after_tiering_is_switched_on_again() {
 
 #[test]
 fn entries_are_stored_as_level_2_first_wrote_them() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/fixtures/tier/entries.json"
-    );
-    let stored = std::fs::read_to_string(path).unwrap();
-    let written = encode_entries(&decode_entries(&stored).unwrap());
-    let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json).unwrap();
-    assert_eq!(parse(&written), parse(stored.as_bytes()));
+    super::assert_rewritten_alike("tier/entries.json");
 }

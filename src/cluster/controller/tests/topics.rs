@@ -260,12 +260,7 @@ fn a_refused_topic_does_not_keep_the_others_of_its_request_back() {
     assert_eq!(records.len(), 1);
     let outcomes: Vec<_> = results
         .iter()
-        .map(|r| {
-            (
-                r.name.as_str(),
-                r.result.as_ref().err().map(|error| error.kind),
-            )
-        })
+        .map(|r| (r.name.as_str(), error_kind(&r.result)))
         .collect();
     let expected = [
         ("twice", Some(Kind::InvalidRequest)),
