@@ -94,18 +94,12 @@ impl Control {
         .map(|(name, value)| (name.to_owned(), value))
         .into();
         let (deleted_topics, last_id) = (quorum.deleted_topics(), Arc::clone(&world.last_topic_id));
-        let context = ControllerContext {
-            defaults: Defaults::default(),
-            features: &[],
-            new_topic_id: Box::new(move || {
-                TopicId(uuid::Uuid::from_u64_pair(
-                    0,
-                    last_id.fetch_add(1, Relaxed) + 1,
-                ))
-            }),
-            validate_topic_configs: Box::new(|_| Ok(())),
-            validate_broker_configs: Box::new(|_| Ok(())),
-        };
+        let context = ControllerContext::permissive(Defaults::default(), move || {
+            TopicId(uuid::Uuid::from_u64_pair(
+                0,
+                last_id.fetch_add(1, Relaxed) + 1,
+            ))
+        });
         let plane = ControlPlane::new(
             quorum,
             PlaneSettings {
@@ -157,14 +151,11 @@ impl Broker {
         let (plane, own) = (self.control.plane.borrow(), address(self.node));
         let image = Arc::clone(plane.image());
         self.world.observe_image(self.node, &image);
-        let identity = BrokerIdentity {
-            directory_id: plane.identity().unwrap().directory_id.clone(),
-            previous_epoch: self.world.machine(self.node).clean_stop.take(),
-            rack: None,
-            advertised: own.clone(),
-            listeners: Default::default(),
-            inter_broker: own,
-        };
+        let identity = BrokerIdentity::at(
+            own,
+            plane.identity().unwrap().directory_id.clone(),
+            self.world.machine(self.node).clean_stop.take(),
+        );
         self.spawn(async move |this| {
             this.recover(&image).await;
             this.handle(Event::ShardsStarted {

@@ -90,6 +90,15 @@ pub enum Command {
     AllocateProducerIds,
 }
 
+impl Command {
+    pub(crate) fn create_topics(topics: Vec<NewTopic>) -> Self {
+        Self::CreateTopics {
+            topics,
+            validate_only: false,
+        }
+    }
+}
+
 /// The answer to the command of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
@@ -155,6 +164,23 @@ pub struct ControllerContext {
     pub new_topic_id: Box<dyn FnMut() -> TopicId + Send>,
     pub validate_topic_configs: Box<ValidateConfigs>,
     pub validate_broker_configs: Box<ValidateConfigs>,
+}
+
+#[cfg(test)]
+impl ControllerContext {
+    /// Has no features, and accepts all settings.
+    pub(crate) fn permissive(
+        defaults: Defaults,
+        new_topic_id: impl FnMut() -> TopicId + Send + 'static,
+    ) -> Self {
+        Self {
+            defaults,
+            features: &[],
+            new_topic_id: Box::new(new_topic_id),
+            validate_topic_configs: Box::new(|_| Ok(())),
+            validate_broker_configs: Box::new(|_| Ok(())),
+        }
+    }
 }
 
 /// Decides a command. An error refuses the command as a whole; nothing is to be recorded then.

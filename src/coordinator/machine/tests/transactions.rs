@@ -10,10 +10,7 @@ use super::*;
 use crate::coordinator::messages::{Transaction, Verification};
 
 pub fn producer(id: i64) -> ProducerSession {
-    ProducerSession {
-        id: ProducerId(id),
-        epoch: ProducerEpoch(0),
-    }
+    ProducerSession::first(ProducerId(id))
 }
 
 pub fn result() -> impl Strategy<Value = TransactionResult> {
@@ -34,14 +31,11 @@ pub fn commit_as(
     offset: OffsetToCommit,
 ) -> Request {
     Request::CommitOffsets(CommitRequest {
-        topics_version: i64::MAX,
-        membership,
-        retention_ms: None,
-        offsets: vec![offset],
         transaction: Some(Transaction {
             producer,
             verification,
         }),
+        ..CommitRequest::plain(membership, vec![offset])
     })
 }
 
