@@ -4,6 +4,7 @@ pub(crate) mod compact;
 pub(crate) mod id_map;
 pub mod ids;
 pub mod limits;
+pub(crate) mod spares;
 pub(crate) mod sync;
 pub(crate) mod text;
 pub mod time;

@@ -188,47 +188,58 @@ impl BrokerService {
                 let body = frame.bytes.get(header.body_start..).unwrap_or_default();
                 match ShareRequest::decode(body, api, header.api_version) {
                     Ok(request) => {
-                        share::fetch::start(&self.0, context, header, request, charge).await
+                        Box::pin(share::fetch::start(
+                            &self.0, context, header, request, charge,
+                        ))
+                        .await
                     }
                     Err(error) => close(format!("a malformed {api:?} request: {error}")),
                 }
             }
             ApiKey::JoinGroup => {
-                self.start_join(&context, connection, header, frame, charge)
-                    .await
+                Box::pin(self.start_join(&context, connection, header, frame, charge)).await
             }
-            ApiKey::SyncGroup => self.start_sync(&context, header, frame, charge).await,
+            ApiKey::SyncGroup => Box::pin(self.start_sync(&context, header, frame, charge)).await,
             // The rest is rare and short: one at a time on a connection, as in Kafka.
-            _ => {
-                let call = Call {
-                    broker: &self.0,
-                    context: &context,
-                    connection,
-                    header: &header,
+            _ => Box::pin(self.start_other(api, context, connection, header, frame, charge)).await,
+        }
+    }
+
+    /// Boxed by the caller, or every Produce request would move the memory of the largest handler.
+    async fn start_other(
+        &self,
+        api: ApiKey,
+        context: RequestContext,
+        connection: &ConnectionContext,
+        header: RequestHeader,
+        frame: Frame,
+        charge: &Rc<ReplyCharge>,
+    ) -> BrokerStarted {
+        let call = Call {
+            broker: &self.0,
+            context: &context,
+            connection,
+            header: &header,
+        };
+        let request = Request::new(&header, frame, charge.trace());
+        match answer(api, call, &request).await {
+            Ok(response) if is_repeatable(api) && !charge.admit_repeatable(response.len()) => {
+                // A copy, which pins no shared buffer.
+                let body = Bytes::copy_from_slice(&request.body);
+                let postponed = Postponed {
+                    broker: Rc::clone(&self.0),
+                    context,
+                    connection: connection.clone(),
+                    header,
+                    body,
                 };
-                let request = Request::new(&header, frame, charge.trace());
-                match answer(api, call, &request).await {
-                    Ok(response)
-                        if is_repeatable(api) && !charge.admit_repeatable(response.len()) =>
-                    {
-                        // A copy, which pins no shared buffer.
-                        let body = Bytes::copy_from_slice(&request.body);
-                        let postponed = Postponed {
-                            broker: Rc::clone(&self.0),
-                            context,
-                            connection: connection.clone(),
-                            header,
-                            body,
-                        };
-                        Started::Alone(Box::pin(postponed.answer(
-                            api,
-                            response.len(),
-                            Rc::clone(charge),
-                        )))
-                    }
-                    response => response.map_or_else(close, done),
-                }
+                Started::Alone(Box::pin(postponed.answer(
+                    api,
+                    response.len(),
+                    Rc::clone(charge),
+                )))
             }
+            response => response.map_or_else(close, done),
         }
     }
 

@@ -85,6 +85,7 @@ pub struct Broker {
     fetch_sessions: Rc<RefCell<FetchSessionCache>>,
     kept_sessions: KeptSessions,
     producer_ids: Rc<ProducerIds>,
+    produce_buffers: Rc<produce::Buffers>,
     early_batches: EarlyBatches,
     redirections: cut_off::Redirections,
     /// Descriptions of thousands of topics take milliseconds and megabytes each: they are made one at a
@@ -110,6 +111,7 @@ impl Broker {
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             kept_sessions: KeptSessions::new(partitions_max),
             producer_ids: Rc::default(),
+            produce_buffers: Rc::default(),
             early_batches: Default::default(),
             redirections: Default::default(),
             describing: Semaphore::new(1),
@@ -134,6 +136,7 @@ impl Broker {
             fetch_sessions: Rc::clone(&self.fetch_sessions),
             kept_sessions: self.kept_sessions.clone(),
             producer_ids: Rc::clone(&self.producer_ids),
+            produce_buffers: Rc::clone(&self.produce_buffers),
             early_batches: Default::default(),
             redirections: Default::default(),
             describing: self.describing.clone(),

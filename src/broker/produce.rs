@@ -1,6 +1,9 @@
 //! Produce: batches go to their owners at once, the response when they are committed.
 
+use std::ops::Range;
 use std::rc::Rc;
+
+use bytes::BytesMut;
 
 use super::authorization::records::{may_produce, may_produce_transaction};
 use super::context::RequestContext;
@@ -9,13 +12,14 @@ use super::errors::{ResponseError, commit_code};
 use super::metadata::is_internal;
 use super::redirects::Redirects;
 use super::{Broker, find_topic, key_of};
-use crate::base::{Offset, TimestampMs};
+use crate::base::spares::{Spares, capacity_bytes};
+use crate::base::{Offset, TimestampMs, TopicId};
 use crate::coordinator::Text;
 use crate::io::executor;
-use crate::io::local::oneshot;
 use crate::net::{Frame, Outcome, Reply, ReplyCharge, Started};
 use crate::observability::request_log::Refused;
 use crate::observability::request_trace::{AppendTimes, RequestTrace};
+use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::{PartitionError, Produced};
 use crate::protocol::frame::RequestHeader;
@@ -24,12 +28,32 @@ use crate::protocol::produce::{
     ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_with_hints,
 };
 use crate::protocol::records::{RecordError, RecordsError};
-use crate::shard::calls::Replies;
-use crate::shard::commits::{Produce, ProduceReply, deadline_after};
+use crate::shard::commits::deadline_after;
 use crate::shard::messages::ProduceItem;
+use crate::shard::produce::{Produce, Producing, RequestState};
 
 #[allow(deprecated)]
 pub use super::compat::produce;
+
+/// The memory of earlier requests and responses, for the next ones.
+#[derive(Default)]
+pub(super) struct Buffers {
+    requests: Spares<(ProduceRequest, Vec<Range<usize>>)>,
+    responses: Spares<Vec<ProduceTopicResponse>>,
+    encoded: Spares<BytesMut>,
+}
+
+/// What a started request needs for its response.
+struct Response {
+    header: RequestHeader,
+    /// Those that are [`unanswered`] get the results, in their order.
+    topics: Vec<ProduceTopicResponse>,
+    wants_reply: bool,
+    redirects: Redirects,
+    throttle_ms: i32,
+    charge: Option<Rc<ReplyCharge>>,
+    buffers: Rc<Buffers>,
+}
 
 pub(super) async fn handle(
     broker: &Broker,
@@ -40,22 +64,78 @@ pub(super) async fn handle(
 ) -> BrokerStarted {
     // The connection yields by bytes read, but a few bytes of a compressed batch can take milliseconds.
     executor::yield_if_needed().await;
-    let Frame { bytes, permits } = frame;
-    let request = match ProduceRequest::decode(bytes, &header) {
-        Ok(request) => request,
-        Err(error) => {
-            return Started::Done(Outcome::Close(format!(
-                "a malformed Produce request: {error}"
-            )));
-        }
+    let buffers = Rc::clone(&broker.produce_buffers);
+    let (mut request, mut ranges) = buffers.requests.take();
+    if let Err(error) = request.decode_from(frame.bytes, &header, &mut ranges) {
+        return Started::Done(Outcome::Close(format!(
+            "a malformed Produce request: {error}"
+        )));
+    }
+    let (mut producing, mut topics) = (
+        Producing::new(Rc::clone(&broker.shard)),
+        buffers.responses.take(),
+    );
+    let call = Produce {
+        refused: admit(
+            broker,
+            context,
+            &header,
+            &mut request,
+            &producing,
+            &mut topics,
+        ),
+        transactional_id: request.transactional_id.take().map(Text::from),
+        deadline: deadline_after(request.timeout_ms),
     };
-    let is_transaction_allowed = may_produce_transaction(context, &request);
     let wants_reply = request.acks != 0;
-    let mut topics = Vec::with_capacity(request.topics.len());
-    let mut items = Vec::new();
+    let bytes = request
+        .topics
+        .iter()
+        .map(|it| it.topic.heap_bytes() + capacity_bytes(&it.partitions));
+    let bytes = bytes.sum::<usize>() + capacity_bytes(&request.topics) + capacity_bytes(&ranges);
+    buffers.requests.put((request, ranges), bytes);
+    if let Some(charge) = &charge {
+        broker.count_usage(
+            charge.usage(),
+            producing
+                .items()
+                .iter()
+                .map(|it| (it.key, it.records.len() as u64)),
+        );
+    }
+    producing.start(call, frame.permits).await;
+    let response = Response {
+        header,
+        topics,
+        wants_reply,
+        redirects: Redirects::new(broker),
+        throttle_ms: context.meter.as_ref().map_or(0, |it| it.throttle_ms()),
+        charge,
+        buffers,
+    };
+    Started::Pending(Box::pin(async move {
+        let request = producing.finished().await;
+        response.finish(&request)
+    }))
+}
+
+/// Moves each batch to `producing` or refuses it, and lists all in `topics`. Returns [`Produce::refused`].
+fn admit(
+    broker: &Broker,
+    context: &RequestContext,
+    header: &RequestHeader,
+    request: &mut ProduceRequest,
+    producing: &Producing,
+    topics: &mut Vec<ProduceTopicResponse>,
+) -> Vec<FirstBatch> {
+    let is_transaction_allowed = may_produce_transaction(context, request);
+    topics.resize_with(request.topics.len(), || ProduceTopicResponse {
+        topic: TopicRef::Id(TopicId::ZERO),
+        partitions: Vec::new(),
+    });
     let mut refused = Vec::new();
     let image = broker.image();
-    for topic in request.topics {
+    for (topic, response) in request.topics.iter_mut().zip(topics) {
         let known = find_topic(&image, &topic.topic);
         let is_internal = known.is_some_and(|known| is_internal(&known.name));
         let refusal = if !is_transaction_allowed {
@@ -66,11 +146,11 @@ pub(super) async fn handle(
             (!(-1..=1).contains(&request.acks)).then_some(ResponseError::InvalidRequiredAcks)
         };
         let as_mirror = known.and_then(|it| super::links::produce_refusal(&image, it.id));
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in topic.partitions {
+        response.partitions.reserve_exact(topic.partitions.len());
+        for partition in topic.partitions.drain(..) {
             let index = partition.index;
             let key = known.and_then(|known| key_of(known, index));
-            partitions.push(match (refusal, key) {
+            response.partitions.push(match (refusal, key) {
                 (Some(code), _) => failed(index, code, Vec::new(), None),
                 // Only coordinators write there: nobody else's records would be known to them.
                 (None, Some(_)) if is_internal => {
@@ -110,7 +190,7 @@ pub(super) async fn handle(
                             TimestampMs::now(),
                         ));
                     }
-                    items.push(ProduceItem {
+                    producing.push(ProduceItem {
                         key,
                         records: partition.records,
                         produce_version: header.api_version,
@@ -120,48 +200,9 @@ pub(super) async fn handle(
                 }
             });
         }
-        topics.push(ProduceTopicResponse {
-            topic: topic.topic,
-            partitions,
-        });
+        std::mem::swap(&mut response.topic, &mut topic.topic);
     }
-    if let Some(charge) = &charge {
-        let written = items.iter().map(|it| (it.key, it.records.len() as u64));
-        broker.count_usage(charge.usage(), written);
-    }
-    let call = Produce {
-        transactional_id: request.transactional_id.map(Text::from),
-        deadline: deadline_after(request.timeout_ms),
-        refused,
-    };
-    let replies = broker.shard.fan_out(call, items).await;
-    let throttle_ms = context.meter.as_ref().map_or(0, |it| it.throttle_ms());
-    let finishing = finish(
-        header,
-        topics,
-        replies,
-        wants_reply,
-        Redirects::new(broker),
-        throttle_ms,
-        charge,
-    );
-    if permits.is_empty() {
-        return Started::Pending(Box::pin(finishing));
-    }
-    // The request's share of the memory is given back when its records are committed, acks=0 or
-    // not, and even if the connection has gone by then.
-    let (sender, receiver) = oneshot();
-    executor::spawn_unboxed(async move {
-        let outcome = finishing.await;
-        drop(permits);
-        // The connection may have gone: then nobody needs the outcome.
-        let _ = sender.send(outcome);
-    })
-    .detach();
-    let abandoned = |_| Outcome::Close("the broker is stopping".to_owned());
-    Started::Pending(Box::pin(
-        async move { receiver.await.unwrap_or_else(abandoned) },
-    ))
+    refused
 }
 
 fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {
@@ -171,55 +212,66 @@ fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {
     }
 }
 
-/// Waits for the commits and writes the response. Those of `topics` that are [`unanswered`] get the answers, in
-/// their order.
-async fn finish(
-    header: RequestHeader,
-    mut topics: Vec<ProduceTopicResponse>,
-    replies: Replies<ProduceReply>,
-    wants_reply: bool,
-    redirects: Redirects,
-    throttle_ms: i32,
-    charge: Option<Rc<ReplyCharge>>,
-) -> BrokerOutcome {
-    let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-    let asked = partitions.filter(|one| one.error_code == 0);
-    let replies = replies.await;
-    let times = replies.iter().filter_map(|reply| reply.times);
-    let last = times.max_by_key(|times| times.ended_ns);
-    for (partition, reply) in asked.zip(replies) {
-        *partition = answered(header.api_version, partition.index, reply.result);
+impl Response {
+    fn finish(mut self, request: &RequestState) -> BrokerOutcome {
+        let partitions = self
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions);
+        for (partition, result) in partitions
+            .filter(|one| one.error_code == 0)
+            .zip(&request.results)
+        {
+            *partition = answered(self.header.api_version, partition.index, result.clone());
+        }
+        if let Some(charge) = &self.charge {
+            record(charge.trace(), request.times, &self.topics, &self.redirects);
+        }
+        let (outcome, mut bytes) = (self.outcome(), capacity_bytes(&self.topics));
+        for topic in &mut self.topics {
+            topic.partitions.clear();
+            bytes += topic.topic.heap_bytes() + capacity_bytes(&topic.partitions);
+        }
+        self.buffers.responses.put(self.topics, bytes);
+        outcome
     }
-    if let Some(charge) = charge {
-        record(charge.trace(), last, &topics, &redirects);
-    }
-    if wants_reply {
-        let partitions = topics.iter().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(|it| (&topic.topic, it.index, it.error_code))
-        });
-        let hints = (header.api_version >= PRODUCE_HINTS_FROM).then(|| redirects.hints(partitions));
-        return Outcome::Reply(Reply::from_bytes(encode_with_hints(
-            &header,
-            &topics,
-            &hints.unwrap_or_default(),
-            throttle_ms,
-        )));
-    }
-    // Without a reply the only way to tell of a failure is to close (as Kafka does).
-    let failure = topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .find(|one| one.error_code != 0);
-    match failure {
-        Some(one) => Outcome::Close(format!(
-            "a Produce request with acks=0 failed: code {} {}",
-            one.error_code,
-            one.error_message.as_deref().unwrap_or_default()
-        )),
-        None => Outcome::Nothing,
+
+    fn outcome(&self) -> BrokerOutcome {
+        let (header, topics, redirects) = (&self.header, &self.topics, &self.redirects);
+        if self.wants_reply {
+            let partitions = topics.iter().flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| (&topic.topic, it.index, it.error_code))
+            });
+            let hints =
+                (header.api_version >= PRODUCE_HINTS_FROM).then(|| redirects.hints(partitions));
+            let mut buffer = self.buffers.encoded.take();
+            let frame = encode_with_hints(
+                header,
+                topics,
+                &hints.unwrap_or_default(),
+                self.throttle_ms,
+                &mut buffer,
+            );
+            let bytes = buffer.capacity();
+            self.buffers.encoded.put(buffer, bytes);
+            return Outcome::Reply(Reply::from_bytes(frame));
+        }
+        // Without a reply the only way to tell of a failure is to close (as Kafka does).
+        let failure = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .find(|one| one.error_code != 0);
+        match failure {
+            Some(one) => Outcome::Close(format!(
+                "a Produce request with acks=0 failed: code {} {}",
+                one.error_code,
+                one.error_message.as_deref().unwrap_or_default()
+            )),
+            None => Outcome::Nothing,
+        }
     }
 }
 

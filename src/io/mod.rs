@@ -13,6 +13,7 @@ pub(crate) mod error;
 pub mod executor;
 pub(crate) mod features;
 pub(crate) mod folders;
+pub(crate) mod future_set;
 pub(crate) mod link;
 pub mod local;
 pub(crate) mod memlock;

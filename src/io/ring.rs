@@ -44,7 +44,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use super::executor;
@@ -233,9 +233,8 @@ impl Ring {
         drop(found.garbage);
         let has_waiters = self.turned.waiters() > 0;
         let has_work = found.has_submitted || has_waiters || !found.wakers.is_empty();
-        for waker in found.wakers {
-            waker.wake();
-        }
+        found.wakers.drain(..).for_each(Waker::wake);
+        self.state.borrow_mut().spare_wakers = found.wakers;
         if has_waiters {
             self.turned.notify_all();
         }

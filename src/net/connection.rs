@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use futures_lite::future::poll_once;
 use kafka_protocol::messages::ApiKey;
+use smallvec::SmallVec;
 use tracing::debug;
 
 use super::frame_reader::{Frame, FrameError, FrameReader};
@@ -227,7 +228,7 @@ struct Queued<S> {
 /// Replies that are sent together, with what they are charged with.
 struct Batch<S> {
     reply: Reply<S>,
-    charges: Vec<Rc<ReplyCharge>>,
+    charges: SmallVec<[Rc<ReplyCharge>; 8]>,
     /// Why the connection is to be closed then.
     close: Option<String>,
 }
@@ -336,7 +337,7 @@ impl<F: DiskFile> Outbound<F> {
     async fn gather(&self, first: (Outcome<F::Shared>, Rc<ReplyCharge>)) -> Batch<F::Shared> {
         let mut batch = Batch {
             reply: Reply { pieces: Vec::new() },
-            charges: Vec::new(),
+            charges: SmallVec::new(),
             close: None,
         };
         let mut gathered_bytes = 0;
@@ -345,7 +346,10 @@ impl<F: DiskFile> Outbound<F> {
             match outcome {
                 Outcome::Reply(mut reply) => {
                     gathered_bytes += reply.len();
-                    batch.reply.pieces.append(&mut reply.pieces);
+                    match batch.reply.pieces.is_empty() {
+                        true => batch.reply = reply,
+                        false => batch.reply.pieces.append(&mut reply.pieces),
+                    }
                     let is_last = charge.is_last();
                     batch.charges.push(charge);
                     if is_last {

@@ -26,6 +26,9 @@ mod tests;
 #[allow(deprecated)]
 pub use super::compat::send;
 
+/// So many small pieces in memory are sent as they are, without an allocation.
+const FEW_PIECES: usize = 8;
+
 /// The bytes of one response frame, its length prefix included, in order. `S` is a file that can
 /// cross cores ([`DiskFile::Shared`]).
 #[derive(Debug)]
@@ -109,6 +112,21 @@ async fn send_pieces<F: DiskFile>(
         spliced: 0,
         read: in_files.map(Extent::len).sum(),
     };
+    if sent_bytes.read == 0
+        && pieces.len() <= FEW_PIECES
+        && sent_bytes.all <= SEND_QUEUE_BYTES_MIN as u64
+    {
+        let mut slices: [&[u8]; FEW_PIECES] = Default::default();
+        for (slice, piece) in slices.iter_mut().zip(&pieces) {
+            if let Extent::Memory(bytes) = piece {
+                *slice = bytes;
+            }
+        }
+        transport
+            .write_all_gathered(&slices[..pieces.len()])
+            .await?;
+        return Ok(sent_bytes);
+    }
     let socket = transport.splice_target().filter(|_| sent_bytes.read > 0);
     let (mut splicer, mut spliced) = (Splicer::default(), Vec::new());
     for (at, source) in socket.map_or_else(Vec::new, |_| choose_spliced::<F>(&pieces)) {

@@ -15,7 +15,13 @@ use crate::base::{Offset, TimestampMs};
 /// Writes the whole response frame.
 #[deprecated(note = "lacks leader hints and the throttle time; use `broker::dispatch`")]
 pub fn encode_response(request: &RequestHeader, topics: &[ProduceTopicResponse]) -> Bytes {
-    encode_with_hints(request, topics, &LeaderHints::default(), 0)
+    encode_with_hints(
+        request,
+        topics,
+        &LeaderHints::default(),
+        0,
+        &mut Default::default(),
+    )
 }
 
 /// A valid batch with its records in another compression, at the level that `compress_at` takes.

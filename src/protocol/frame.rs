@@ -59,10 +59,7 @@ pub struct ResponseFrame {
 impl ResponseFrame {
     pub fn start(request: &RequestHeader) -> Self {
         let mut buffer = BytesMut::with_capacity(256);
-        buffer.put_i32(0);
-        buffer.put_i32(request.correlation_id);
-        let flexible = versions::response_header_is_flexible(request.api_key, request.api_version);
-        buffer.put_no_tags(flexible);
+        put_response_header(&mut buffer, request);
         Self { buffer }
     }
 
@@ -76,6 +73,14 @@ impl ResponseFrame {
         patch_length(&mut self.buffer, bytes_beside);
         self.buffer.freeze()
     }
+}
+
+/// With a length that has yet to be patched.
+pub(super) fn put_response_header(buffer: &mut BytesMut, request: &RequestHeader) {
+    buffer.put_i32(0);
+    buffer.put_i32(request.correlation_id);
+    let flexible = versions::response_header_is_flexible(request.api_key, request.api_version);
+    buffer.put_no_tags(flexible);
 }
 
 /// Writes the frame's length over its first four bytes.

@@ -1,9 +1,11 @@
 //! Produce, versions 3 to 13: our own codec, so that record batches are neither copied nor looked
 //! at here. From version 13 topics are named by id (KIP-516).
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::frame::{RequestHeader, ResponseFrame};
+use super::frame::{RequestHeader, patch_length, put_response_header};
 use super::leader_hints::LeaderHints;
 use super::wire::{Reader, WireError, Writer};
 use crate::base::{Offset, PartitionIndex, TimestampMs, TopicId};
@@ -42,11 +44,18 @@ impl TopicRef {
         }
     }
 
+    pub(crate) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Name(name) => name.capacity(),
+            Self::Id(_) => 0,
+        }
+    }
+
     /// The least that a topic of a request takes, in bytes: a length, and an empty array.
     pub(super) const BYTES_MIN: usize = 2;
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ProduceRequest {
     pub transactional_id: Option<String>,
     pub acks: i16,
@@ -69,37 +78,66 @@ pub struct ProducePartition {
 
 impl ProduceRequest {
     /// Takes the request from a frame whose header was read.
-    pub fn decode(mut frame: BytesMut, header: &RequestHeader) -> Result<Self, WireError> {
-        frame.advance(header.body_start.min(frame.len()));
-        let (mut request, ranges) = Self::read(&frame, header.api_version)?;
-        // The ranges ascend: each batch is cut off the front of what is left.
-        let mut cut_bytes = 0;
-        let mut ranges = ranges.into_iter();
-        for topic in &mut request.topics {
-            for (partition, range) in topic.partitions.iter_mut().zip(&mut ranges) {
-                frame.advance(range.start - cut_bytes);
-                partition.records = frame.split_to(range.len());
-                cut_bytes = range.end;
-            }
-        }
+    pub fn decode(frame: BytesMut, header: &RequestHeader) -> Result<Self, WireError> {
+        let mut request = Self::default();
+        request.decode_from(frame, header, &mut Vec::new())?;
         Ok(request)
     }
 
-    fn read(body: &[u8], version: i16) -> Result<(Self, Vec<std::ops::Range<usize>>), WireError> {
+    /// The same, into the memory of an earlier request.
+    pub(crate) fn decode_from(
+        &mut self,
+        mut frame: BytesMut,
+        header: &RequestHeader,
+        ranges: &mut Vec<Range<usize>>,
+    ) -> Result<(), WireError> {
+        frame.advance(header.body_start.min(frame.len()));
+        ranges.clear();
+        self.read(&frame, header.api_version, ranges)?;
+        // The ranges ascend: each batch is cut off the front of what is left.
+        let mut cut_bytes = 0;
+        let partitions = self.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        for (place, (partition, range)) in partitions.zip(&*ranges).enumerate() {
+            frame.advance(range.start - cut_bytes);
+            partition.records = match place + 1 == ranges.len() {
+                true => std::mem::take(&mut frame),
+                false => frame.split_to(range.len()),
+            };
+            partition.records.truncate(range.len());
+            cut_bytes = range.end;
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        body: &[u8],
+        version: i16,
+        ranges: &mut Vec<Range<usize>>,
+    ) -> Result<(), WireError> {
         let flexible = version >= FLEXIBLE_FROM;
         let mut reader = Reader::new(body);
-        let mut ranges = Vec::new();
-        let mut request = Self {
-            transactional_id: reader
-                .read_nullable_string_lossy(flexible)?
-                .map(String::from),
-            acks: reader.read_i16()?,
-            timeout_ms: reader.read_i32()?,
-            topics: Vec::new(),
-        };
-        for _ in 0..reader.read_count(flexible, TopicRef::BYTES_MIN)? {
-            let topic = TopicRef::read(&mut reader, flexible, version >= TOPIC_IDS_FROM)?;
-            let mut partitions = Vec::new();
+        self.transactional_id = reader
+            .read_nullable_string_lossy(flexible)?
+            .map(String::from);
+        (self.acks, self.timeout_ms) = (reader.read_i16()?, reader.read_i32()?);
+        let count = reader.read_count(flexible, TopicRef::BYTES_MIN)?;
+        self.topics.truncate(count);
+        for place in 0..count {
+            if place == self.topics.len() {
+                self.topics.push(ProduceTopic {
+                    topic: TopicRef::Id(TopicId::ZERO),
+                    partitions: Vec::new(),
+                });
+            }
+            let ProduceTopic { topic, partitions } = &mut self.topics[place];
+            match topic {
+                TopicRef::Name(name) if version < TOPIC_IDS_FROM => {
+                    (*reader.read_string_lossy(flexible)?).clone_into(name)
+                }
+                _ => *topic = TopicRef::read(&mut reader, flexible, version >= TOPIC_IDS_FROM)?,
+            }
+            partitions.clear();
             for _ in 0..reader.read_count(flexible, 5)? {
                 let index = reader.read_i32()?;
                 let len = reader.read_bytes_length(flexible)?.unwrap_or(0);
@@ -113,10 +151,8 @@ impl ProduceRequest {
                 });
             }
             reader.skip_tagged_fields(flexible)?;
-            request.topics.push(ProduceTopic { topic, partitions });
         }
-        reader.skip_tagged_fields(flexible)?;
-        Ok((request, ranges))
+        reader.skip_tagged_fields(flexible)
     }
 }
 
@@ -137,19 +173,20 @@ pub struct ProducePartitionResponse {
     pub error_message: Option<String>,
 }
 
-/// Writes the whole response frame.
+/// Writes the whole response frame. `buffer` is scratch space.
 pub(crate) fn encode_with_hints(
     request: &RequestHeader,
     topics: &[ProduceTopicResponse],
     hints: &LeaderHints,
     throttle_ms: i32,
+    buffer: &mut BytesMut,
 ) -> Bytes {
     const CURRENT_LEADER_TAG: u32 = 0;
     let mut places = 0..;
     let version = request.api_version;
     let flexible = version >= FLEXIBLE_FROM;
-    let mut frame = ResponseFrame::start(request);
-    let buffer = &mut frame.buffer;
+    buffer.clear();
+    put_response_header(buffer, request);
     buffer.put_count(topics.len(), flexible);
     for topic in topics {
         topic.topic.write(buffer, flexible);
@@ -162,7 +199,8 @@ pub(crate) fn encode_with_hints(
     }
     buffer.put_i32(throttle_ms);
     hints.put_endpoints(buffer, flexible);
-    frame.finish()
+    patch_length(buffer, 0);
+    Bytes::copy_from_slice(buffer)
 }
 
 fn put_partition(buffer: &mut BytesMut, partition: &ProducePartitionResponse, version: i16) {
@@ -259,7 +297,7 @@ mod tests {
                 error_message: Some("all of it".to_owned()),
             };
             let response = [ProduceTopicResponse { topic, partitions: vec![partition] }];
-            let mut bytes = encode_with_hints(&header(version), &response, &LeaderHints::default(), 0);
+            let mut bytes = encode_with_hints(&header(version), &response, &LeaderHints::default(), 0, &mut BytesMut::new());
             prop_assert_eq!(bytes.get_i32() as usize, bytes.len());
             prop_assert_eq!(bytes.get_i32(), 5);
             if version >= FLEXIBLE_FROM {

@@ -126,13 +126,15 @@ impl Shard {
     ) -> Appending {
         let now = TimestampMs::now();
         let started = (items.len() > 1).then(Instant::now);
-        let mut results = Vec::with_capacity(items.len());
+        let mut results = self.produces().spare_batches.take();
+        results.reserve_exact(items.len());
         let mut queued = Vec::new();
         let mut call: Option<CallPermits> = None;
         for (index, item) in items.enumerate() {
             results.push(item.and_then(|item| {
                 let must_wait = self.append_queues().is_busy(item.key)
-                    || started.is_some_and(|started| started.elapsed() > CALL_TIME_MAX);
+                    || started
+                        .is_some_and(|started| index > 0 && started.elapsed() > CALL_TIME_MAX);
                 let outcome = match must_wait {
                     true => {
                         self.writable(item.key, false)
@@ -328,7 +330,12 @@ impl Shard {
         });
         let is_replicating = produced.bytes > 0 && !partition.is_sole_replica();
         Ok(AppendedBatch {
-            flushed_ns: is_replicating.then(|| partition.time_flush(produced.last_offset.next())),
+            flushed_ns: is_replicating.then(|| {
+                partition.time_flush(
+                    produced.last_offset.next(),
+                    self.produces().spare_flush_times.take(),
+                )
+            }),
             leader_epoch: partition.leader_epoch(),
             partition,
             produced,

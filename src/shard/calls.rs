@@ -17,6 +17,7 @@ use slab::Slab;
 use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::PartitionKey;
+use super::produce::Part;
 use crate::base::ShardId;
 use crate::base::limits::CALLS_IN_FLIGHT_MAX;
 use crate::io::executor;
@@ -42,6 +43,9 @@ pub(super) enum Job {
         id: usize,
         reply: AnyReply,
     },
+    /// A call of [`Lane::Client`] and its reply, which are frequent enough for types of their own.
+    Produce(Box<Part>),
+    Produced(Box<Part>),
     /// Has no reply and no permit: the sender bounds their number.
     Run(Work<()>),
 }
@@ -371,6 +375,8 @@ impl Shard {
                 .detach();
             }
             Job::Reply { id, reply } => self.router().calls.complete(id, Some(reply)),
+            Job::Produce(part) => self.take_part(part),
+            Job::Produced(part) => self.take_results(part),
             Job::Run(run) => run(self),
         }
     }

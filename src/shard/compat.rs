@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Pending, merge, retry_after_moves};
-use super::commits::{Produce, deadline_after};
+use super::commits::deadline_after;
 use super::connections::{Acceptor, Connections, Places};
 use super::coordinators::{Coordinators, Kind};
 use super::core::Shard;
@@ -22,6 +22,7 @@ use super::messages::{
 };
 use super::offsets::{DeleteRecords, EndOfEpochs, Inspect, ListOffsets};
 use super::partitions::{Found, Partitions};
+use super::produce::{Produce, ProduceResult};
 use super::runtime::{Shards, ShardsSetup};
 use crate::base::{Offset, ShardId};
 use crate::cluster::placement;
@@ -351,10 +352,13 @@ impl Shard {
                 deadline: deadline_after(i32::MAX),
                 refused: Vec::new(),
             };
-            Started::new(call.start(shard, items), |replies| {
-                let results = replies.into_iter().map(|it| it.result.map_err(Into::into));
-                Reply::Produce(results.collect())
-            })
+            Started::new(
+                Box::pin(shard.produce_here(call, items)),
+                |replies: Vec<ProduceResult>| {
+                    let results = replies.into_iter().map(|it| it.map_err(Into::into));
+                    Reply::Produce(results.collect())
+                },
+            )
         };
         match call {
             Call::Produce(items) => produce(None, items),

@@ -18,6 +18,7 @@ use super::mailbox::Router;
 use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions, Replicas};
+use super::produce::Produces;
 use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
 use crate::base::ShardId;
@@ -54,6 +55,7 @@ pub struct Shard {
     openings: Openings,
     shares: Shares,
     append_queues: AppendQueues,
+    produces: Produces,
     jobs: Jobs,
     acceptors: Acceptors,
     layout: Layout,
@@ -103,6 +105,7 @@ impl Shard {
             openings: Openings::default(),
             shares: Shares::new(Rc::clone(&budget)),
             append_queues: AppendQueues::new(budgets.queued_batches),
+            produces: Produces::default(),
             jobs: Jobs::default(),
             acceptors: Acceptors::default(),
             layout: Layout::default(),
@@ -132,6 +135,10 @@ impl Shard {
 
     pub(super) fn strong(&self) -> Rc<Self> {
         self.this.upgrade().expect("a shard lives in its Rc")
+    }
+
+    pub(super) fn produces(&self) -> &Produces {
+        &self.produces
     }
 
     pub(super) fn jobs(&self) -> &Jobs {

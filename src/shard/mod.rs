@@ -31,6 +31,7 @@ pub mod openings;
 pub(crate) mod packing;
 pub mod partitions;
 pub(crate) mod patterns;
+pub(crate) mod produce;
 pub(crate) mod reads;
 mod replicas;
 mod replication;

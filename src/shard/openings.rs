@@ -79,19 +79,19 @@ impl Shard {
     pub(super) fn place_transactional(
         &self,
         transactional_id: Text,
-        items: Vec<ProduceItem>,
+        items: &mut Vec<ProduceItem>,
     ) -> Appending {
         let now = TimestampMs::now();
         let mut queues = self.openings().queues.borrow_mut();
         let queue = queues.get_mut(&transactional_id);
         if queue.is_none() && !items.iter().any(|item| self.guard(item, now).is_some()) {
             drop(queues);
-            return self.append_all(items.into_iter().map(Ok));
+            return self.append_all(items.drain(..).map(Ok));
         }
-        self.openings().expect(&items);
+        self.openings().expect(items);
         let (sender, receiver) = oneshot();
         let waiting = Waiting {
-            items,
+            items: std::mem::take(items),
             appended: sender,
         };
         match queue {

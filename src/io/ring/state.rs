@@ -18,6 +18,7 @@ pub(super) struct State {
     slots: Slab<Slot>,
     /// Empty between turns.
     completions: Vec<Completion>,
+    pub spare_wakers: Vec<Waker>,
 }
 
 enum Slot {
@@ -44,6 +45,7 @@ impl State {
             reactor,
             slots: Slab::new(),
             completions: Vec::new(),
+            spare_wakers: Vec::new(),
         }
     }
 
@@ -102,6 +104,7 @@ impl State {
     pub fn turn(&mut self) -> Found {
         let mut found = Found {
             has_submitted: self.reactor.turn(&mut self.completions),
+            wakers: std::mem::take(&mut self.spare_wakers),
             ..Found::default()
         };
         for Completion {

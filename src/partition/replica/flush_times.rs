@@ -17,13 +17,12 @@ pub(crate) type FlushTime = Rc<Cell<u64>>;
 pub(super) struct FlushTimes(RefCell<VecDeque<(Offset, FlushTime)>>);
 
 impl FlushTimes {
-    fn expect(&self, end: Offset) -> FlushTime {
+    fn expect(&self, end: Offset, time: FlushTime) -> FlushTime {
         let mut pending = self.0.borrow_mut();
         if pending.back().is_some_and(|(last, _)| *last >= end) {
             // The log was truncated.
             pending.clear();
         }
-        let time = FlushTime::default();
         pending.push_back((end, Rc::clone(&time)));
         time
     }
@@ -37,8 +36,8 @@ impl FlushTimes {
 }
 
 impl<D: Disk> Partition<D> {
-    /// For the batch that has just been appended below `end`.
-    pub(crate) fn time_flush(&self, end: Offset) -> FlushTime {
-        self.replication.flush_times.expect(end)
+    /// For the batch that has just been appended below `end`. Returns `time`, which is 0 and has no other user.
+    pub(crate) fn time_flush(&self, end: Offset, time: FlushTime) -> FlushTime {
+        self.replication.flush_times.expect(end, time)
     }
 }

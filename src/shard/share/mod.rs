@@ -7,9 +7,10 @@ pub(crate) mod sessions;
 
 use bytes::Bytes;
 
-use super::commits::{Produce, deadline_after};
+use super::commits::deadline_after;
 use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem};
+use super::produce::{Produce, Producing};
 use super::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
 use crate::base::NodeId;
 use crate::coordinator::Text;
@@ -72,7 +73,10 @@ impl Shard {
             produce_version: 13,
             requires_all: true,
         };
-        match self.call_one(call, item).await.result {
+        let mut producing = Producing::new(self.strong());
+        producing.push(item);
+        producing.start(call, Vec::new()).await;
+        match &producing.finished().await.results[0] {
             Ok(_) => Appended::Committed,
             Err(CommitError::Partition(
                 error @ (PartitionError::Records(_) | PartitionError::LargerThanSegment { .. }),

@@ -1,0 +1,49 @@
+//! Values whose memory is used again, so that a hot path need not allocate.
+
+use std::cell::{Cell, RefCell};
+
+/// What one list keeps. A burst or a huge request leaves no more behind.
+const BYTES_MAX: usize = 512 << 10;
+
+/// A free list of one thread.
+#[derive(Default)]
+pub(crate) struct Spares<T> {
+    values: RefCell<Vec<(T, usize)>>,
+    bytes: Cell<usize>,
+}
+
+impl<T: Default> Spares<T> {
+    /// As it was put back, or new.
+    pub fn take(&self) -> T {
+        let (value, bytes) = self.values.borrow_mut().pop().unwrap_or_default();
+        self.bytes.update(|it| it - bytes);
+        value
+    }
+
+    /// `heap_bytes` is the memory that the value points to.
+    pub fn put(&self, value: T, heap_bytes: usize) {
+        let bytes = heap_bytes + size_of::<(T, usize)>();
+        if self.bytes.get() + bytes <= BYTES_MAX {
+            self.bytes.update(|it| it + bytes);
+            self.values.borrow_mut().push((value, bytes));
+        }
+    }
+}
+
+pub(crate) fn capacity_bytes<T>(vector: &Vec<T>) -> usize {
+    vector.capacity() * size_of::<T>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_beyond_the_limit_are_dropped() {
+        let spares = Spares::default();
+        for _ in 0..2 {
+            (1..=3).for_each(|value| spares.put(value, BYTES_MAX / 3));
+            assert_eq!([(); 3].map(|()| spares.take()), [2, 1, 0]);
+        }
+    }
+}

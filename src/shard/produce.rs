@@ -1,0 +1,401 @@
+//! A Produce request between the connection's core and the owners of its partitions.
+//!
+//! ```text
+//!   Producing --Part--> owner: append, wait for the commit --Part--> results, and a wakeup of the connection
+//! ```
+//!
+//! A request has no task, and its memory is used again. One task of each core waits for the commits of all parts.
+
+use std::cell::{OnceCell, Ref, RefCell};
+use std::future::poll_fn;
+use std::rc::{Rc, Weak};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use slab::Slab;
+
+use super::appends::{Appended, Appending};
+use super::calls::{Job, Lane};
+use super::core::Shard;
+use super::messages::ProduceItem;
+use crate::base::spares::{Spares, capacity_bytes};
+use crate::base::{PartitionKey, ShardId, TimestampMs};
+use crate::coordinator::Text;
+use crate::io::executor;
+use crate::io::future_set::FutureSet;
+use crate::io::local::Permit;
+use crate::io::runtime::RealRuntime;
+use crate::observability::request_trace::{AppendTimes, now_ns};
+use crate::partition::admission::FirstBatch;
+use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
+use crate::partition::replica::flush_times::FlushTime;
+use crate::partition::{PartitionError, Produced};
+use crate::replica_manager::Store;
+
+pub(crate) type ProduceResult = Result<Produced, CommitError>;
+
+/// What the batches of a request share.
+#[derive(Clone, Default)]
+pub(crate) struct Produce {
+    pub transactional_id: Option<Text>,
+    pub deadline: Duration,
+    /// Earlier batches of these producers, which were refused because this node did not know their partition yet.
+    pub refused: Vec<FirstBatch>,
+}
+
+/// One owner's batches of a request. It comes back with their results.
+#[derive(Default)]
+pub(super) struct Part {
+    call: Produce,
+    /// The caller's core, and the key in its [`Produces::awaited`].
+    caller: (u16, usize),
+    items: Vec<ProduceItem>,
+    /// Of each batch, with its place in the request.
+    keys: Vec<(PartitionKey, usize)>,
+    results: Vec<ProduceResult>,
+    /// If a batch has reached its log.
+    times: Option<AppendTimes>,
+}
+
+/// A part whose batches are in their logs or queues.
+struct Started {
+    part: Box<Part>,
+    appending: Appending,
+    requires_all: bool,
+    at_ns: u64,
+}
+
+/// A request on its connection's core.
+#[derive(Default)]
+pub(crate) struct RequestState {
+    items: Vec<ProduceItem>,
+    /// By owner, until they are sent.
+    parts: Vec<(ShardId, Box<Part>)>,
+    awaited_parts: usize,
+    /// Of the frame. Kept until all batches are committed, acks=0 or not, and even if the connection has gone.
+    memory: Vec<Permit>,
+    waker: Option<Waker>,
+    /// In the order of the batches.
+    pub results: Vec<ProduceResult>,
+    /// Of the core that finished last.
+    pub times: Option<AppendTimes>,
+}
+
+type Request = Rc<RefCell<RequestState>>;
+
+/// The Produce requests of one core, as a caller and as an owner.
+#[derive(Default)]
+pub(super) struct Produces {
+    /// One for each part, with the permit of its call.
+    awaited: RefCell<Slab<(Request, Option<Permit>)>>,
+    /// On their way to [`await_commits`], with its waker.
+    started: RefCell<(Vec<Started>, Option<Waker>)>,
+    task: OnceCell<executor::Task<()>>,
+    spare_requests: Spares<Request>,
+    spare_parts: Spares<Box<Part>>,
+    pub spare_batches: Spares<Vec<Appended>>,
+    pub spare_flush_times: Spares<FlushTime>,
+}
+
+/// A request in progress. Dropping it cancels no append.
+pub(crate) struct Producing {
+    shard: Rc<Shard>,
+    request: Request,
+    /// This core's part, if only the response depends on its commit.
+    own: Option<Started>,
+}
+
+impl Producing {
+    pub fn new(shard: Rc<Shard>) -> Self {
+        Self {
+            request: shard.produces().spare_requests.take(),
+            shard,
+            own: None,
+        }
+    }
+
+    pub fn push(&self, item: ProduceItem) {
+        self.request.borrow_mut().items.push(item);
+    }
+
+    pub fn items(&self) -> Ref<'_, [ProduceItem]> {
+        Ref::map(self.request.borrow(), |it| &it.items[..])
+    }
+
+    /// Resolves when each batch is in its owner's log or mailbox, so that two requests keep their order in each partition.
+    pub async fn start(&mut self, call: Produce, memory: Vec<Permit>) {
+        let (shard, router) = (&self.shard, self.shard.router());
+        let _sending = router
+            .routes()
+            .send(|moving| self.items().iter().any(|it| it.key == moving))
+            .await;
+        let holds_memory = !memory.is_empty();
+        self.split(&call, memory);
+        let next = || self.request.borrow_mut().parts.pop();
+        while let Some((owner, mut part)) = next() {
+            let is_own = owner == shard.id();
+            if is_own && !holds_memory {
+                self.own = Some(shard.start_part(part));
+                continue;
+            }
+            let permit = match is_own {
+                true => None,
+                false => Some(router.calls.permit(owner, Lane::Client).await),
+            };
+            let id = shard
+                .produces()
+                .awaited
+                .borrow_mut()
+                .insert((Rc::clone(&self.request), permit));
+            part.caller = (shard.id().0, id);
+            if is_own {
+                shard.take_part(part);
+            } else if router.address(owner).send_job(Job::Produce(part)).is_err() {
+                shard.take_results(Box::new(Part {
+                    caller: (shard.id().0, id),
+                    ..Part::default()
+                }));
+            }
+        }
+    }
+
+    fn split(&self, call: &Produce, memory: Vec<Permit>) {
+        let (shard, request) = (&self.shard, &mut *self.request.borrow_mut());
+        for (place, item) in request.items.drain(..).enumerate() {
+            let owner = shard.owner_of(item.key);
+            let at = request
+                .parts
+                .iter()
+                .position(|it| it.0 == owner)
+                .unwrap_or_else(|| {
+                    let mut part = shard.produces().spare_parts.take();
+                    part.call = call.clone();
+                    request.parts.push((owner, part));
+                    request.parts.len() - 1
+                });
+            let part = &mut request.parts[at].1;
+            part.keys.push((item.key, place));
+            part.items.push(item);
+            // Stands unless the owner replies.
+            request.results.push(Err(PartitionError::Stopping.into()));
+        }
+        // The own part is taken last, so that the other cores work meanwhile.
+        if let Some(own) = request.parts.iter().position(|it| it.0 == shard.id()) {
+            request.parts.swap(0, own);
+        }
+        request.awaited_parts = request.parts.len();
+        if request.awaited_parts > 0 {
+            request.memory = memory;
+        }
+    }
+
+    /// Resolves when all batches are acknowledged or refused.
+    pub async fn finished(&mut self) -> Ref<'_, RequestState> {
+        if let Some(own) = self.own.take() {
+            let part = own.committed(Rc::clone(&self.shard)).await;
+            self.shard.produces().complete(&self.request, part);
+        }
+        poll_fn(|context| {
+            let mut request = self.request.borrow_mut();
+            if request.awaited_parts == 0 {
+                return Poll::Ready(());
+            }
+            request.waker = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+        self.request.borrow()
+    }
+}
+
+impl Drop for Producing {
+    fn drop(&mut self) {
+        let mut request = self.request.borrow_mut();
+        request.waker = None;
+        if request.awaited_parts == 0 && request.items.is_empty() {
+            request.results.clear();
+            request.times = None;
+            let bytes = size_of::<RequestState>()
+                + capacity_bytes(&request.items)
+                + capacity_bytes(&request.parts)
+                + capacity_bytes(&request.results);
+            self.shard
+                .produces()
+                .spare_requests
+                .put(Rc::clone(&self.request), bytes);
+        }
+    }
+}
+
+impl Produces {
+    fn complete(&self, request: &Request, mut part: Box<Part>) {
+        let mut request = request.borrow_mut();
+        for ((_, place), result) in part.keys.drain(..).zip(part.results.drain(..)) {
+            request.results[place] = result;
+        }
+        request.times = request
+            .times
+            .into_iter()
+            .chain(part.times.take())
+            .max_by_key(|it| it.ended_ns);
+        let bytes = size_of::<Part>()
+            + capacity_bytes(&part.items)
+            + capacity_bytes(&part.keys)
+            + capacity_bytes(&part.results);
+        self.spare_parts.put(part, bytes);
+        request.awaited_parts -= 1;
+        if request.awaited_parts == 0 {
+            request.memory = Vec::new();
+            request.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+impl Shard {
+    /// Appends batches whatever their owner, for the released `Shard::start`.
+    pub(super) fn produce_here(
+        &self,
+        call: Produce,
+        items: Vec<ProduceItem>,
+    ) -> impl Future<Output = Vec<ProduceResult>> + use<> {
+        let keys = items.iter().map(|it| it.key).zip(0..).collect();
+        let part = self
+            .start_part(Box::new(Part {
+                call,
+                items,
+                keys,
+                ..Part::default()
+            }))
+            .committed(self.strong());
+        async { part.await.results }
+    }
+
+    /// Appends a part's batches, and sends it back when they are committed.
+    pub(super) fn take_part(&self, part: Box<Part>) {
+        let (produces, started) = (self.produces(), self.start_part(part));
+        produces
+            .task
+            .get_or_init(|| executor::spawn_local(await_commits(self.weak())));
+        let (all, waker) = &mut *produces.started.borrow_mut();
+        all.push(started);
+        waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    pub(super) fn take_results(&self, part: Box<Part>) {
+        let awaited = self
+            .produces()
+            .awaited
+            .borrow_mut()
+            .try_remove(part.caller.1);
+        if let Some((request, _permit)) = awaited {
+            self.produces().complete(&request, part);
+        }
+    }
+
+    fn start_part(&self, mut part: Box<Part>) -> Started {
+        let at_ns = now_ns();
+        for first in std::mem::take(&mut part.call.refused) {
+            if self.owner_of(first.key) == self.id() {
+                self.replicas()
+                    .admission()
+                    .refused_early(first, TimestampMs::now());
+            }
+        }
+        let requires_all = part.items.iter().any(|item| item.requires_all);
+        let appending = match part.call.transactional_id.take() {
+            None => self.append_all(part.items.drain(..).map(Ok)),
+            Some(id) => self.place_transactional(id, &mut part.items),
+        };
+        Started {
+            part,
+            appending,
+            requires_all,
+            at_ns,
+        }
+    }
+}
+
+impl Started {
+    /// Returns the part with its results.
+    async fn committed(self, shard: Rc<Shard>) -> Box<Part> {
+        let (mut part, mut batches) = (
+            self.part,
+            self.appending.appended().await.unwrap_or_default(),
+        );
+        for batch in &batches {
+            let result = match batch {
+                Err(error) => Err(error.clone().into()),
+                Ok(batch) => {
+                    let (end, leader_epoch) =
+                        (batch.produced.last_offset.next(), batch.leader_epoch);
+                    let wait = CommitWait {
+                        target: CommitTarget::Records(end),
+                        leader_epoch,
+                        deadline: Some(part.call.deadline),
+                    };
+                    let waited = match self.requires_all {
+                        true => shard.wait_for_commit(&batch.partition, wait).await,
+                        false => batch
+                            .partition
+                            .wait_durable(end, leader_epoch)
+                            .await
+                            .map_err(Into::into),
+                    };
+                    waited.map(|()| batch.produced)
+                }
+            };
+            part.results.push(result);
+        }
+        part.results
+            .resize_with(part.keys.len(), || Err(PartitionError::Stopping.into()));
+        let (has_appended, mut flushed_ns) = (batches.iter().any(Result::is_ok), 0);
+        for time in batches.drain(..).filter_map(|it| it.ok()?.flushed_ns) {
+            flushed_ns = flushed_ns.max(time.take());
+            if Rc::strong_count(&time) == 1 {
+                shard
+                    .produces()
+                    .spare_flush_times
+                    .put(time, size_of::<[u64; 3]>());
+            }
+        }
+        let bytes = capacity_bytes(&batches);
+        shard.produces().spare_batches.put(batches, bytes);
+        let replication_ns =
+            (self.requires_all && flushed_ns > 0).then(|| now_ns().saturating_sub(flushed_ns));
+        // A producer that hears nothing sends no more than fits its share of the memory for requests. With several disks, a
+        // slow one delays only the requests that write to it.
+        let is_used =
+            |store: &Store<RealRuntime>| part.keys.iter().any(|it| store.logs.get(it.0).is_some());
+        shard.replicas().wait_for_room(is_used).await;
+        part.times = has_appended.then(|| AppendTimes {
+            started_ns: self.at_ns,
+            ended_ns: now_ns(),
+            replication_ns,
+        });
+        part
+    }
+}
+
+/// Sends each part back when its batches are committed.
+async fn await_commits(shard: Weak<Shard>) {
+    let mut waiting = FutureSet::new();
+    poll_fn(|context| {
+        let Some(shard) = shard.upgrade() else {
+            return Poll::Ready(());
+        };
+        {
+            let (started, waker) = &mut *shard.produces().started.borrow_mut();
+            started
+                .drain(..)
+                .for_each(|it| waiting.push(it.committed(Rc::clone(&shard))));
+            waker.get_or_insert_with(|| context.waker().clone());
+        }
+        waiting.poll(context, |part: Box<Part>| match ShardId(part.caller.0) {
+            caller if caller == shard.id() => shard.take_results(part),
+            // A caller that has stopped needs no reply.
+            caller => _ = shard.router().address(caller).send_job(Job::Produced(part)),
+        });
+        Poll::Pending
+    })
+    .await;
+}
