@@ -1,6 +1,7 @@
 //! Vocabulary that every layer shares: identifiers, offsets, time and limits. No I/O.
 
 pub(crate) mod compact;
+pub(crate) mod crc;
 pub(crate) mod id_map;
 pub mod ids;
 pub mod limits;

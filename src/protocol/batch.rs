@@ -21,7 +21,9 @@
 use bytes::BytesMut;
 
 use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use crate::base::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs, crc,
+};
 
 /// Bytes in front of what the batch length counts.
 pub const LOG_OVERHEAD_BYTES: usize = 12;
@@ -196,7 +198,7 @@ impl BatchHeader {
     /// Like [`BatchHeader::parse_whole`], for a batch that must have a right CRC, too.
     pub fn parse_checked(bytes: &[u8]) -> Result<Self, BatchError> {
         let header = Self::parse_whole(bytes)?;
-        header.check_crc(crc32c::crc32c(&bytes[CHECKED_FROM..header.total_bytes]))?;
+        header.check_crc(crc::crc32c(&bytes[CHECKED_FROM..header.total_bytes]))?;
         Ok(header)
     }
 
@@ -304,7 +306,7 @@ pub fn with_records(header: &[u8], compression: Compression, records: &[u8]) -> 
 
 /// Computes the CRC-32C of a batch and stores it.
 pub fn write_crc(batch: &mut [u8]) {
-    let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+    let crc = crc::crc32c(&batch[CHECKED_FROM..]);
     batch[CRC_AT..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
 }
 

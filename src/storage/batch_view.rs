@@ -10,7 +10,7 @@
 //! Big-endian. Source: Kafka protocol, record batch; KIP-98.
 
 use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, crc};
 
 /// Bytes before those that the length field counts.
 const LENGTH_OVERHEAD_BYTES: usize = 12;
@@ -79,7 +79,7 @@ impl<'a> BatchView<'a> {
         };
         let view = Self { bytes: own };
         let stored = u32::from_be_bytes(view.array_at(17));
-        let computed = crc32c::crc32c(&own[CRC_START..]);
+        let computed = crc::crc32c(&own[CRC_START..]);
         if stored != computed {
             return Err(BatchFault::Checksum { stored, computed });
         }
@@ -183,7 +183,7 @@ pub(super) mod testing {
         bytes[43..51].copy_from_slice(&(-1i64).to_be_bytes());
         bytes[57..61].copy_from_slice(&records.to_be_bytes());
         Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut bytes[BATCH_HEADER_BYTES..]);
-        let checksum = crc32c::crc32c(&bytes[CRC_START..]);
+        let checksum = crc::crc32c(&bytes[CRC_START..]);
         bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
         bytes
     }

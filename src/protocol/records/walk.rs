@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, BufReader};
 
 use super::RecordView;
+use crate::base::crc;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::protocol::batch::{self, BatchHeader};
 
@@ -277,14 +278,14 @@ impl<'a> SummedSource<'a> {
         {
             let len = self.unsummed.len().min(Self::WINDOW_BYTES);
             let (window, rest) = self.unsummed.split_at(len);
-            self.crc = crc32c::crc32c_append(self.crc, window);
+            self.crc = crc::crc32c_append(self.crc, window);
             self.unsummed = rest;
         }
     }
 
     /// The checksum of the whole batch.
     pub fn crc(&self) -> u32 {
-        crc32c::crc32c_append(self.crc, self.unsummed)
+        crc::crc32c_append(self.crc, self.unsummed)
     }
 }
 

@@ -23,7 +23,7 @@
 use bytes::Bytes;
 
 use crate::base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId};
+use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId, crc};
 use crate::protocol::wire::{Reader, WireError};
 
 #[allow(deprecated)]
@@ -89,7 +89,7 @@ impl FileHeader {
         block.extend_from_slice(&self.log_id.to_be_bytes());
         block.extend_from_slice(&self.shard.0.to_be_bytes());
         block.extend_from_slice(&self.shard_count.to_be_bytes());
-        let checksum = crc32c::crc32c(&block[12..]);
+        let checksum = crc::crc32c(&block[12..]);
         block[8..12].copy_from_slice(&checksum.to_be_bytes());
         block.resize(DISK_BLOCK_BYTES, 0);
         block
@@ -134,7 +134,7 @@ impl FileHeader {
             VERSION_WITHOUT_ID => FILE_HEADER_BYTES_WITHOUT_ID,
             other => return Err(HeaderFault::Version(other)),
         };
-        match checksum == crc32c::crc32c(&header[12..len]) {
+        match checksum == crc::crc32c(&header[12..len]) {
             true => Ok(parsed),
             false => Err(HeaderFault::Damaged),
         }
@@ -178,7 +178,7 @@ impl GroupHeader {
         let header = Self::decode(bytes)?;
         let group = bytes.get(..header.len)?;
         let stored = group.get(4..GROUP_BODY_START)?;
-        let computed = crc32c::crc32c(&group[GROUP_BODY_START..]);
+        let computed = crc::crc32c(&group[GROUP_BODY_START..]);
         (stored == computed.to_be_bytes()).then_some(header)
     }
 
@@ -421,7 +421,7 @@ impl<'a> GroupWriter<'a> {
         buffer[24..32].copy_from_slice(&flushed.to_be_bytes());
         buffer[32..36].copy_from_slice(&(len as u32).to_be_bytes());
         buffer[36..40].copy_from_slice(&entry_count.to_be_bytes());
-        let checksum = crc32c::crc32c(&buffer[GROUP_BODY_START..len]);
+        let checksum = crc::crc32c(&buffer[GROUP_BODY_START..len]);
         buffer[4..GROUP_BODY_START].copy_from_slice(&checksum.to_be_bytes());
         let end = len.next_multiple_of(DISK_BLOCK_BYTES);
         buffer[len..end].fill(0);
@@ -449,7 +449,7 @@ impl HeadersChecksum {
     /// `batch` is whole, or at least its header.
     pub fn add(&mut self, batch: &[u8]) {
         let header = batch.get(..BATCH_HEADER_BYTES).unwrap_or(batch);
-        self.0 = crc32c::crc32c_append(self.0, header);
+        self.0 = crc::crc32c_append(self.0, header);
     }
 
     pub fn value(self) -> u32 {
