@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::core_brokers::CoreBrokers;
 use super::errors::ResponseError;
 use super::view::ClusterView;
 use super::{Broker, find_topic};
@@ -15,6 +16,7 @@ use crate::shard::Shard;
 pub(super) struct Redirects {
     shard: Rc<Shard>,
     listener: Option<Rc<str>>,
+    core_brokers: CoreBrokers,
 }
 
 impl Redirects {
@@ -22,6 +24,7 @@ impl Redirects {
         Self {
             shard: Rc::clone(&broker.shard),
             listener: broker.listener.clone(),
+            core_brokers: broker.core_brokers,
         }
     }
 
@@ -61,11 +64,13 @@ impl Redirects {
                 && let Ok(leader) = view.leader(topic.key(index), partition)
                 && let Some(leader) = view.live_broker(leader)
             {
-                hints
-                    .leaders
-                    .insert(place, (leader.id, partition.leader_epoch));
+                let id = self
+                    .core_brokers
+                    .within(&view.image)
+                    .id_of(leader.id, topic.key(index));
+                hints.leaders.insert(place, (id, partition.leader_epoch));
                 hints.endpoints.insert(
-                    leader.id,
+                    id,
                     NodeEndpoint {
                         host: leader.host,
                         port: leader.port,
