@@ -12,6 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::thread;
+use std::time::Duration;
 
 use procfs_core::FromRead;
 use procfs_core::process::Status;
@@ -67,6 +68,7 @@ pub(crate) struct ScratchBroker {
     process: Process,
     dir: ScratchDir,
     bootstrap: String,
+    admin: String,
 }
 
 impl ScratchBroker {
@@ -104,7 +106,8 @@ impl ScratchBroker {
         let (process, stdout) = Process::spawn(command, cores)?;
         let mut ready = String::new();
         let _ = BufReader::new(stdout).read_line(&mut ready);
-        let Some(address) = ready.split(' ').find_map(|it| it.strip_prefix("kafka=")) else {
+        let field = |name| ready.split(' ').find_map(|it| it.strip_prefix(name));
+        let Some((address, admin)) = field("kafka=").zip(field("admin=")) else {
             let what = "the scratch broker did not start";
             return Err(failure_of(what, process.wait(), &dir.log()));
         };
@@ -112,7 +115,31 @@ impl ScratchBroker {
             process,
             dir,
             bootstrap: address.to_owned(),
+            admin: admin.to_owned(),
         })
+    }
+
+    /// These metrics, each summed over its labels.
+    pub fn metrics<const N: usize>(&self, names: [&str; N]) -> Result<[f64; N], Failure> {
+        let request = ureq::get(format!("http://{}/metrics", self.admin))
+            .config()
+            .proxy(None)
+            .timeout_global(Some(Duration::from_secs(30)))
+            .build();
+        let text = request
+            .call()
+            .and_then(|it| it.into_body().into_with_config().read_to_string());
+        let text = text.map_err(|error| {
+            Failure::run(format!("cannot read the scratch broker's metrics: {error}"))
+        })?;
+        Ok(names.map(|name| {
+            let series = text
+                .lines()
+                .filter_map(|it| it.strip_prefix(name)?.strip_prefix(['{', ' ']));
+            series
+                .filter_map(|it| it.rsplit(' ').next()?.parse::<f64>().ok())
+                .sum()
+        }))
     }
 
     /// Runs `ringmain bench WORDS --json` against this broker, in a process on `cores`, and returns what it prints.

@@ -100,6 +100,11 @@ pub fn usage() -> RingUsage {
     CURRENT.with_borrow(|ring| ring.as_ref().map(|ring| ring.usage()).unwrap_or_default())
 }
 
+/// How often another thread has woken this executor.
+pub(crate) fn wakeups() -> u64 {
+    CURRENT.with_borrow(|ring| ring.as_ref().map_or(0, |ring| ring.bell.wakeups()))
+}
+
 /// How long this executor waited in its ring, with all its tasks.
 pub fn waited() -> Duration {
     CURRENT.with_borrow(|ring| {

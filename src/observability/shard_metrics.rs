@@ -76,6 +76,7 @@ pub struct ShardMetrics {
     /// 1 while its partitions are packed onto another core.
     pub(super) is_guest: Count,
     pub(super) cross_core_messages: Count,
+    pub(super) wakeups: Count,
     pub(super) fetch_partition_reads: Count,
     pub(super) fetch_located_bytes: Count,
     pub(super) unsent_response_bytes: Count,
@@ -148,6 +149,7 @@ impl ShardMetrics {
             parked_fetches: Count::default(),
             is_guest: Count::default(),
             cross_core_messages: Count::default(),
+            wakeups: Count::default(),
             fetch_partition_reads: Count::default(),
             fetch_located_bytes: Count::default(),
             unsent_response_bytes: Count::default(),
@@ -367,6 +369,10 @@ impl ShardMetrics {
     /// Fetches that wait for data.
     pub fn set_parked_fetches(&self, fetches: u64) {
         self.parked_fetches.set(fetches);
+    }
+
+    pub(crate) fn set_wakeups(&self, count: u64) {
+        self.wakeups.set(count);
     }
 
     /// Counted by the receiver.

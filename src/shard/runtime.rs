@@ -283,6 +283,7 @@ impl Shards {
                     beating.heartbeat(beat.late_by);
                     beating.mailbox_depth(address.depth() as u64);
                     beating.set_executor(&beat.usage);
+                    beating.set_wakeups(ring::wakeups());
                     publish_load(&address, &mut published, beat.usage.time);
                 })),
                 on_stall: Some(Box::new(move |stall| report_stall(&stalling, &stall))),

@@ -64,6 +64,21 @@ fn load_grows_with_the_cores_and_a_shared_core_is_reported() {
             .iter()
             .all(|step| step["records_per_second"].as_f64() > Some(0.0))
     );
+    let (ratio, apart) = (
+        &steps[1]["independent"]["ratio"],
+        &steps[1]["independent"]["records_per_second"],
+    );
+    let [ratio, apart, together] =
+        [ratio, apart, &steps[1]["records_per_second"]].map(|it| it.as_f64().unwrap());
+    assert!((ratio - together / apart).abs() < 1e-9 && steps[0]["independent"].is_null());
+    assert_eq!(steps[0]["messages_per_record"], 0.0);
+    for count in [
+        "fsyncs_per_record",
+        "wakeups_per_record",
+        "messages_per_record",
+    ] {
+        assert!(steps[1][count].as_f64() > Some(0.0), "{count}: {found}");
+    }
     let warning = "At 2 cores, the load generator shares the broker";
     assert!(found["warnings"].to_string().contains(warning), "{found}");
     assert!(fs::read_to_string(page).unwrap().contains(warning));

@@ -1,4 +1,4 @@
-//! `bench scale`: a scratch broker on 1, 2, 4 ... cores, under a load in proportion.
+//! `bench scale`: a scratch broker on 1, 2, 4 ... cores, under a load in proportion, beside as many independent brokers.
 //!
 //! Reading order: [`plan`] (who gets which cores), [`results`], [`verdict`] (what limited a step), [`output`].
 
@@ -7,7 +7,9 @@ mod plan;
 pub mod results;
 mod verdict;
 
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use clap::Args;
 
@@ -20,19 +22,20 @@ use crate::base::text::counted;
 use crate::base::units::parse_seconds;
 use crate::command::{Failure, progress};
 use crate::config::CoreSelection;
+use crate::config::pools::CORES_MIN;
 use crate::io::cgroup::CgroupLimits;
 use crate::io::disk::Space;
 use crate::io::mounts;
 use crate::io::{backend, features};
 use plan::{Placement, Planner};
-use results::{Load, Sample, Scaling, Step};
+use results::{Counts, Load, Sample, Scaling, Step};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Starts its own brokers on loopback, and removes them and their data afterwards, also on Ctrl-C.
 The load generator runs on the cores that the broker does not use at a step. If there are none it
-shares the broker's, and the result says so: leave it about a quarter of the host. A step takes
-about 15 seconds.
+shares the broker's, and the result says so: leave it about a quarter of the host. Each step is compared with independent brokers of
+one core each, on the same cores, which is fair on a small host too. A step takes about 30 seconds.
 
 Examples:
   ringmain bench scale
@@ -90,19 +93,38 @@ pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
 
     let count = placements.len() as u64 * u64::from(args.rounds);
     let progress = progress::bar(count, "{bar:30} {pos}/{len} {msg}");
-    let mut samples = vec![Vec::new(); placements.len()];
+    let mut samples = vec![(Vec::new(), Vec::new()); placements.len()];
     // Round by round, so that a host that slows down does so for all steps.
     for round in 1..=args.rounds {
-        for (placement, samples) in placements.iter().zip(&mut samples) {
+        for (placement, (samples, independent)) in placements.iter().zip(&mut samples) {
             let cores = counted(placement.broker.len() as u64, "core");
             progress.set_message(format!("{cores}, round {round} of {}", args.rounds));
-            samples.push(sample(&dir, placement, &load, args.seconds)?);
+            samples.extend(sample_together(
+                &dir,
+                std::slice::from_ref(placement),
+                &load,
+                args.seconds,
+            )?);
+            if placement.broker.len() > 1 {
+                let alone = |core: &usize| Placement {
+                    broker: vec![*core],
+                    generator: placement.generator.clone(),
+                };
+                let apart: Vec<_> = placement.broker.iter().map(alone).collect();
+                let connections_per_core =
+                    (load.connections(apart.len()) / apart.len()).max(1) as u16;
+                let load = Load {
+                    connections_per_core,
+                    ..load.clone()
+                };
+                independent.push(sample_together(&dir, &apart, &load, args.seconds)?);
+            }
             progress.inc(1);
         }
     }
     if samples
         .iter()
-        .flatten()
+        .flat_map(|it| it.1.iter().flatten().chain(&it.0))
         .any(|it| it.seconds < 0.9 * args.seconds)
     {
         warnings
@@ -110,8 +132,15 @@ pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
     }
     let cpu_quota = CgroupLimits::read(Path::new("/")).cpus;
     let mut steps: Vec<Step> = Vec::new();
-    for (placement, samples) in placements.iter().zip(samples) {
-        let step = Step::new(placement, &load, samples, steps.first(), cpu_quota);
+    for (placement, (samples, independent)) in placements.iter().zip(samples) {
+        let step = Step::new(
+            placement,
+            &load,
+            samples,
+            &independent,
+            steps.first(),
+            cpu_quota,
+        );
         steps.push(step);
     }
     if let [first, _, ..] = &steps[..]
@@ -132,15 +161,48 @@ pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
     })
 }
 
-fn sample(dir: &Path, placement: &Placement, load: &Load, seconds: f64) -> Result<Sample, Failure> {
-    let broker = ScratchBroker::start(dir, &placement.broker, &load.settings)?;
-    let space = Space::of(dir).map_err(Failure::run)?;
+/// Starts a broker for each placement, and loads all at the same time.
+fn sample_together(
+    dir: &Path,
+    placements: &[Placement],
+    load: &Load,
+    seconds: f64,
+) -> Result<Vec<Sample>, Failure> {
+    // A step is about all of its cores, even if the disk leaves them little to do.
+    let mut settings = load.settings.clone();
+    if !settings.iter().any(|it| it.0 == CORES_MIN) {
+        settings.push((CORES_MIN.to_owned(), "all".to_owned()));
+    }
+    let brokers = placements
+        .iter()
+        .map(|it| ScratchBroker::start(dir, &it.broker, &settings));
+    let brokers = brokers.collect::<Result<Vec<_>, _>>()?;
+    let bytes_max = Space::of(dir).map_err(Failure::run)?.free_bytes / 4 / brokers.len() as u64;
+    thread::scope(|scope| {
+        let threads = brokers.iter().zip(placements).map(|(broker, placement)| {
+            scope.spawn(move || sample(broker, placement, load, seconds, bytes_max))
+        });
+        let threads: Vec<_> = threads.collect();
+        threads
+            .into_iter()
+            .map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    })
+}
+
+fn sample(
+    broker: &ScratchBroker,
+    placement: &Placement,
+    load: &Load,
+    seconds: f64,
+    bytes_max: u64,
+) -> Result<Sample, Failure> {
     let cores = placement.broker.len();
     let words = [
         "produce".to_owned(),
         format!("--seconds={seconds}"),
         format!("--warm-up-seconds={}", seconds / 3.0),
-        format!("--bytes={}", space.free_bytes / 4),
+        format!("--bytes={bytes_max}"),
         format!("--record-size={}", load.record_size_bytes),
         format!("--batch-bytes={}", load.batch_bytes),
         format!("--batches-per-request={}", load.batches_per_request),
@@ -148,7 +210,26 @@ fn sample(dir: &Path, placement: &Placement, load: &Load, seconds: f64) -> Resul
         format!("--connections={}", load.connections(cores)),
         format!("--in-flight={}", load.in_flight),
     ];
-    Sample::of(&broker.bench(&placement.generator, &words)?, placement).ok_or_else(|| {
+    let counters = || {
+        broker.metrics([
+            "ringmain_appended_records_total",
+            "ringmain_flushes_total",
+            "ringmain_core_wakeups_total",
+            "ringmain_cross_core_messages_total",
+        ])
+    };
+    let (before, produced, after) = (
+        counters()?,
+        broker.bench(&placement.generator, &words)?,
+        counters()?,
+    );
+    let [records, fsyncs, wakeups, messages] = std::array::from_fn(|at| after[at] - before[at]);
+    let counts = Counts {
+        fsyncs_per_record: fsyncs / records,
+        wakeups_per_record: wakeups / records,
+        messages_per_record: messages / records,
+    };
+    Sample::of(&produced, placement, counts).ok_or_else(|| {
         Failure::run(format!("no record was sent and acknowledged in {seconds} s; give more --seconds or fewer --in-flight"))
     })
 }
@@ -194,7 +275,7 @@ fn placement_warnings(planner: &Planner, placements: &[Placement]) -> Vec<String
     };
     let warnings = [
         warning(
-            "the load generator shares the broker's cores, which lowers throughput. CPU per record is the better guide there.",
+            "the load generator shares the broker's cores, which lowers throughput. The comparison with independent brokers is the better guide there.",
             &Placement::is_shared,
         ),
         warning(

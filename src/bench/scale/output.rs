@@ -25,6 +25,7 @@ pub fn text(scaling: &Scaling) -> String {
         Column::Number("MB/S"),
         Column::Number("SPEEDUP"),
         Column::Number("OF LINEAR"),
+        Column::Number("OF INDEPENDENT"),
         Column::Number("CPU µS/RECORD"),
         Column::Number("P99 MS"),
         Column::Text("BOTTLENECK"),
@@ -54,6 +55,13 @@ pub fn text(scaling: &Scaling) -> String {
     }));
     lines.push("\nBroker CPU per record in µs (constant under linear scaling)".to_owned());
     lines.extend(bars(&scaling.steps, CPU, |_| 0.0));
+    lines.push(String::new());
+    lines.extend(
+        scaling
+            .steps
+            .iter()
+            .map(|step| format!("{}: {}", cores(step), comparison(step))),
+    );
     lines.push(String::new());
     for step in scaling.steps.iter().filter(|step| !is_clean(step)) {
         let verdict = &step.verdict;
@@ -85,9 +93,34 @@ fn row(step: &Step) -> Vec<String> {
         number(median.megabytes_per_second),
         format!("{:.2}", step.speedup),
         percent(step.efficiency),
+        step.independent
+            .as_ref()
+            .map_or_else(|| "-".to_owned(), |it| percent(it.ratio)),
         number(median.cpu_us_per_record),
         number(median.latency_p99_ms),
     ]
+}
+
+/// The step's counts, and how it does against independent brokers.
+fn comparison(step: &Step) -> String {
+    let (counts, per_1000) = (step.median.counts, |it: f64| number(1000.0 * it));
+    let counts = format!(
+        "Per 1,000 records: {} fsyncs, {} wakeups, {} messages between cores.",
+        per_1000(counts.fsyncs_per_record),
+        per_1000(counts.wakeups_per_record),
+        per_1000(counts.messages_per_record)
+    );
+    let Some(it) = &step.independent else {
+        return counts;
+    };
+    let [low, high] = it.ratio_range.map(percent);
+    format!(
+        "{} ({low} to {high}) of the throughput of {} independent brokers, which took {} µs per record and {} fsyncs per 1,000. {counts}",
+        percent(it.ratio),
+        step.cores,
+        number(it.cpu_us_per_record),
+        per_1000(it.fsyncs_per_record)
+    )
 }
 
 fn bars(steps: &[Step], figure: fn(&Sample) -> f64, target: impl Fn(&Step) -> f64) -> Vec<String> {
@@ -166,6 +199,7 @@ pub fn page(scaling: &Scaling) -> Page {
         "MB/s",
         "Speedup",
         "Of linear",
+        "Of independent",
         "CPU (µs/record)",
         "p99 (ms)",
     ];
@@ -236,7 +270,10 @@ fn headlines(scaling: &Scaling) -> Html {
             "Speedup",
             &format!("{:.2}", last.speedup),
             "times",
-            format!("{} of linear", percent(last.efficiency)),
+            match &last.independent {
+                Some(it) => format!("{} of independent brokers", percent(it.ratio)),
+                None => format!("{} of linear", percent(last.efficiency)),
+            },
         ),
         cpu(format!(
             "{} µs on 1 core",
@@ -252,7 +289,8 @@ fn step_card(step: &Step) -> Html {
         .copied()
         .zip(step.median.broker_core_busy_shares.iter().copied());
     let text = html!(
-        "<p>{}</p>{}<p class='muted'>Broker on {}, generator on {}; {} and {}.</p>",
+        "<p>{}</p><p>{}</p>{}<p class='muted'>Broker on {}, generator on {}; {} and {}.</p>",
+        comparison(step),
         step.verdict.text,
         next_step(&step.verdict),
         core_list(&step.broker_cores),

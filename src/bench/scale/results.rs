@@ -112,6 +112,8 @@ pub struct Step {
     pub speedup: f64,
     /// The speedup over the number of cores.
     pub efficiency: f64,
+    /// `None` on one core.
+    pub independent: Option<Independent>,
     pub verdict: Verdict,
     /// In rising order of throughput.
     pub samples: Vec<Sample>,
@@ -123,9 +125,11 @@ impl Step {
         placement: &Placement,
         load: &Load,
         mut samples: Vec<Sample>,
+        independent: &[Vec<Sample>],
         first: Option<&Self>,
         cpu_quota: Option<f64>,
     ) -> Self {
+        let independent = Independent::of(&samples, independent);
         samples.sort_compact_by(|a, b| a.records_per_second.total_cmp(&b.records_per_second));
         let median = samples
             .get(samples.len().saturating_sub(1) / 2)
@@ -145,6 +149,7 @@ impl Step {
             speedup,
             efficiency: speedup / cores as f64,
             verdict: verdict(placement, &median, cpu_quota),
+            independent,
             median,
             samples,
         }
@@ -156,6 +161,59 @@ impl Step {
         let range = values.clone().reduce(f64::min).zip(values.reduce(f64::max));
         range.filter(|_| self.samples.len() > 1)
     }
+}
+
+/// Brokers of one core each that share nothing, on a step's cores and with its load in all. They meet the same disk and
+/// generator, so they are the limit for one broker on this host.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Independent {
+    /// Of all together, in the round with the median ratio.
+    pub records_per_second: f64,
+    pub cpu_us_per_record: f64,
+    pub fsyncs_per_record: f64,
+    /// The one broker's throughput over theirs, in the same round.
+    pub ratio: f64,
+    /// The lowest and the highest of all rounds.
+    pub ratio_range: [f64; 2],
+}
+
+impl Independent {
+    /// Both are by round.
+    fn of(together: &[Sample], apart: &[Vec<Sample>]) -> Option<Self> {
+        let rounds = together.iter().zip(apart).map(|(together, apart)| {
+            let rate: f64 = apart.iter().map(|it| it.records_per_second).sum();
+            let per_record = |of: fn(&Sample) -> f64| {
+                apart
+                    .iter()
+                    .map(|it| of(it) * it.records_per_second / rate)
+                    .sum()
+            };
+            Self {
+                records_per_second: rate,
+                cpu_us_per_record: per_record(|it| it.cpu_us_per_record),
+                fsyncs_per_record: per_record(|it| it.counts.fsyncs_per_record),
+                ratio: together.records_per_second / rate,
+                ..Self::default()
+            }
+        });
+        let mut rounds: Vec<Self> = rounds.collect();
+        rounds.sort_compact_by(|a, b| a.ratio.total_cmp(&b.ratio));
+        Some(Self {
+            ratio_range: [rounds.first()?.ratio, rounds.last()?.ratio],
+            ..rounds.swap_remove((rounds.len() - 1) / 2)
+        })
+    }
+}
+
+/// Over the creation of the topic, the warm-up and the sample.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    pub fsyncs_per_record: f64,
+    pub wakeups_per_record: f64,
+    /// Between cores.
+    pub messages_per_record: f64,
 }
 
 /// One measurement of one scratch broker.
@@ -177,11 +235,13 @@ pub struct Sample {
     pub busiest_generator_thread_share: f64,
     pub disk_busy_share: f64,
     pub steal_share: f64,
+    #[serde(flatten)]
+    pub counts: Counts,
 }
 
 impl Sample {
     /// From the JSON form of `bench produce`; none if no record was acknowledged.
-    pub fn of(produced: &Value, placement: &Placement) -> Option<Self> {
+    pub fn of(produced: &Value, placement: &Placement, counts: Counts) -> Option<Self> {
         let number = |pointer: &str| produced.pointer(pointer).and_then(Value::as_f64);
         let resource = |name: &str| number(&format!("/usage/resources/{name}")).unwrap_or_default();
         let busy = |cores: &[usize]| -> Vec<f64> {
@@ -204,10 +264,33 @@ impl Sample {
             busiest_generator_thread_share: resource("client_thread_busy_share"),
             disk_busy_share: resource("busiest_disk/busy_share").min(1.0),
             steal_share: number("/steal_share")?,
+            counts,
         })
     }
 }
 
 pub fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len().max(1) as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn independent_brokers_are_compared_round_by_round() {
+        let sample = |records_per_second, cpu_us_per_record| Sample {
+            records_per_second,
+            cpu_us_per_record,
+            ..Sample::default()
+        };
+        let apart = [1.0, 2.0, 4.0].map(|it| vec![sample(25.0 * it, 8.0), sample(75.0 * it, 4.0)]);
+        let found =
+            Independent::of(&[75.0, 180.0, 200.0].map(|it| sample(it, 0.0)), &apart).unwrap();
+        assert_eq!((found.ratio, found.ratio_range), (0.75, [0.5, 0.9]));
+        assert_eq!(
+            (found.records_per_second, found.cpu_us_per_record),
+            (100.0, 5.0)
+        );
+    }
 }

@@ -34,6 +34,7 @@ struct Shared {
     woken: Vec<Waker>,
     /// `None` once it has ended.
     driver: Option<Driver>,
+    wakeups: u64,
 }
 
 #[derive(Debug)]
@@ -51,6 +52,7 @@ impl Bell {
             shared: Mutex::new(Shared {
                 woken: Vec::new(),
                 driver: Some(Driver::Awake),
+                wakeups: 0,
             }),
             owner: thread::current().id(),
         })
@@ -58,6 +60,11 @@ impl Bell {
 
     pub fn descriptor(&self) -> io::Result<OwnedFd> {
         self.eventfd.try_clone()
+    }
+
+    /// How often another thread has ended the driver's sleep.
+    pub fn wakeups(&self) -> u64 {
+        self.lock().wakeups
     }
 
     /// Moves the queued wakers to `wakers`. The driver counts as awake from now on.
@@ -104,7 +111,8 @@ impl Bell {
     pub fn ring(&self, task: &Waker) {
         let mut shared = self.lock();
         let driver = shared.driver.take();
-        if driver.is_some() {
+        if let Some(driver) = &driver {
+            shared.wakeups += u64::from(!matches!(driver, Driver::Awake));
             shared.woken.push(task.clone());
             shared.driver = Some(Driver::Awake);
         }

@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 39] = [
+const COUNTERS: [(&str, &str, Read); 40] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -158,6 +158,11 @@ const COUNTERS: [(&str, &str, Read); 39] = [
         "cross_core_messages",
         "Calls, replies and notifications that the core has received from other cores",
         |m| m.cross_core_messages.get(),
+    ),
+    (
+        "core_wakeups",
+        "Times that another thread has ended the core's sleep",
+        |m| m.wakeups.get(),
     ),
     (
         "fetch_partition_reads",
