@@ -94,6 +94,8 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
     let mut signal = executor::poll_when_woken(read_signal(Rc::clone(&file)));
     let mut looked_at = Instant::now();
     let mut is_idle = false;
+    // After housekeeping alone, a wait in the ring would only end in another wakeup.
+    let mut expects_work = true;
     let timers = Timers::take_over();
     while !ring.ends.get() {
         let now = Instant::now();
@@ -102,12 +104,16 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
             looked_at = now;
         }
         let has_work = ring.turn();
+        expects_work |= has_work;
         // After the completions, so that a timeout does not overtake what it waits for.
         timers.fire(now);
         is_idle = !executor::let_others_run().await && !has_work;
-        if !is_idle || (!executor::uses_runtime() && ring.wait(timers.next_due(), WAIT_MAX)) {
+        if !is_idle
+            || (expects_work && !executor::uses_runtime() && ring.wait(timers.next_due(), WAIT_MAX))
+        {
             continue;
         }
+        expects_work &= executor::uses_runtime();
         let entered = ring.entered.notified();
         ring.driver_sleeps.set(true);
         // What completed until now gives no signal, and who wakes a driver that is awake does nothing.
