@@ -25,6 +25,7 @@ use times::TimeAccount;
 use watchdog::{OnStall, Pulse};
 
 use super::backend;
+use super::runtime::{RealRuntime, Runtime};
 use crate::config::io::IoBackend;
 use crate::observability::ExecutorUsage;
 
@@ -532,11 +533,7 @@ pub async fn timeout<T>(
     duration: Duration,
     future: impl Future<Output = T>,
 ) -> Result<T, TimedOut> {
-    futures_lite::future::or(async { Ok(future.await) }, async {
-        sleep(duration).await;
-        Err(TimedOut(duration))
-    })
-    .await
+    RealRuntime::timeout(duration, future).await
 }
 
 /// Processor time that the calling thread has used since it began.
