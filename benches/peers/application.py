@@ -15,6 +15,8 @@ RATES = [500, 5000]
 # Low enough for a fetch per record. A consumer that falls behind would make a large session look cheap.
 SESSION_RATES = [50]
 WARM_UP_RUN_SECONDS_MAX = 15
+# A node with several shards has settled on its cores by then.
+PACKING_SECONDS = 45
 
 
 def ordinary(lineup: Lineup) -> None:
@@ -78,5 +80,6 @@ def prepare(lineup: Lineup, clients: JavaClients, system: System, shapes: list[S
                 clients.run(system, shape, seconds)
             lineup.warm_jvm(system, lambda: clients.run(system, heaviest, seconds), RECORD_CPU)
         else:
-            clients.run(system, heaviest, lineup.options.lead_in)
+            has_shards = system.name.endswith(" shards")
+            clients.run(system, heaviest, PACKING_SECONDS if has_shards else lineup.options.lead_in)
     os.sync()

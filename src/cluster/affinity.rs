@@ -232,6 +232,25 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_connection_with_several_owners_follows_its_core_to_a_host_and_back() {
+        let (spread, packed) = (
+            layout(&[]),
+            layout(&[]).with_hosts([(ShardId(2), ShardId(0))].into()),
+        );
+        let mut affinity = Affinity::new(ShardId(2), Duration::ZERO);
+        for (layout, here, bytes, to) in [
+            (&spread, 2, [1, 1, 1], None),
+            (&packed, 2, [2, 1, 0], Some(0)),
+            (&packed, 0, [2, 1, 0], None),
+            (&spread, 0, [1, 1, 1], Some(2)),
+            (&spread, 2, [1, 1, 1], None),
+        ] {
+            let found = affinity.end_window(at(layout, ShardId(here)), &bytes, |_| 30, WINDOW_MIN);
+            assert_eq!(found, to.map(ShardId));
+        }
+    }
+
     /// Runs a connection that shard 0 accepted. `window` gives the bytes by owner and how busy each shard is, from the
     /// window's number and the connection's shard. Returns the moves as window and destination.
     fn moves(windows: u32, window: impl Fn(u32, u16) -> ([u64; 3], [u8; 3])) -> Vec<(u32, u16)> {

@@ -12,7 +12,6 @@ use crate::base::{LeaderEpoch, Offset};
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{Partition, PartitionError, Produced};
-use crate::replica_manager::Store;
 
 /// When a request with this timeout stops waiting for followers.
 pub(crate) fn deadline_after(timeout_ms: i32) -> Duration {

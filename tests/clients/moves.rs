@@ -227,3 +227,28 @@ fn a_skewed_load_evens_out_by_itself() {
         producer.join().expect("a producing thread");
     }
 }
+
+#[test]
+fn a_set_moves_with_the_messages_of_one_partition() {
+    let Some(cores) = pair_of_cores() else { return };
+    if lacks_own_process("a_set_moves_with_the_messages_of_one_partition") {
+        return;
+    }
+    let broker = Settings::default()
+        .config("ringmain.placement.interval.ms = 0\n")
+        .start();
+    let (mut wire, mut moves) = (broker.wire(), 0);
+    let messages = [1, 100].map(|count| {
+        let topic = unique_topic("set");
+        create_topic(&mut wire, &topic, 2 * count as i32);
+        let before = broker.metric("cross_core_messages_total");
+        pin(&mut wire, &topic, &vec![cores[0]; 2 * count]);
+        moves += count as u64;
+        eventually("half of them have moved", PATIENCE, || {
+            broker.metric("partition_moves_total") == moves
+        });
+        broker.metric("cross_core_messages_total") - before
+    });
+    // A slow disk may leave some for further sets.
+    assert!((1..=4 * messages[0]).contains(&messages[1]), "{messages:?}");
+}
