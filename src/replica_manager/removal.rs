@@ -178,6 +178,8 @@ impl<R: Runtime> Store<R> {
         let (mut is_any_here, mut starts) = (false, Vec::new());
         let mut stuck_bytes = None;
         for key in keys {
+            // Its entry has the new start too.
+            is_any_here |= self.logs.has_departed(*key);
             if let Some(Slot::Online(partition)) = self.logs.get(*key) {
                 is_any_here = true;
                 if partition.has_old_segments() {

@@ -556,6 +556,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     recovered_snapshot: Option<(Offset, Vec<u8>)>,
     /// The derived state has changed without an append since the last checkpoint.
     is_snapshot_stale: bool,
+    /// Another core has the log and its derived state.
+    has_moved: bool,
     /// It is closed only for the moment, and can be read: see [`Log::freeze`].
     is_frozen: bool,
     /// How many segments were removed since the log was opened.
@@ -617,6 +619,7 @@ impl<S: DerivedState> OpenedLog<S> {
             dropped_below: flushed.dropped_below,
             recovered_snapshot: None,
             is_snapshot_stale: false,
+            has_moved: false,
             is_frozen: false,
             removed_segments: 0,
             integrity: Default::default(),

@@ -177,6 +177,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
+    pub fn has_departed(&self, key: PartitionKey) -> bool {
+        self.departed.borrow().contains_key(&key)
+    }
+
     /// Takes a log from another core, after [`expect_guests`](Self::expect_guests).
     pub fn adopt(&self, key: PartitionKey, log: L) {
         self.departed.borrow_mut().remove(&key);

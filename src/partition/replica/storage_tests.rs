@@ -182,6 +182,10 @@ impl Node {
         let _kept = self.partition.keep_segments().await;
         let parts = self.partition.take_apart().await?;
         self.core().logs.depart(KEY);
+        // A checkpoint of the core that began before the move reaches this log only now.
+        self.partition.log.renew_snapshot();
+        let at_departure = self.partition.log.last_checkpoint();
+        assert_eq!(self.partition.log.checkpoint().await, at_departure);
         (self.owner, self.moves) = (next, self.moves + 1);
         self.partition = Rc::new(Part::of_parts(
             storage,

@@ -75,7 +75,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             };
         }
         let _permit = inner.checkpointing.acquire(1).await;
-        if self.is_broken() {
+        if self.is_broken() || inner.state.borrow().has_moved {
             return self.last_checkpoint();
         }
         inner.tagged(self.untagged_checkpoint().await)

@@ -84,7 +84,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             if !is_flushed || mark.offset != state.log_end || is_saving {
                 return Err(io::Error::other("the log is in use"));
             }
-            state.condition = Condition::Closed;
+            (state.condition, state.has_moved) = (Condition::Closed, true);
             inner.core.tail.release(state.tail.drain(..));
             let snapshot = inner.derived.borrow().encode_snapshot();
             let former = state.last_checkpoint.snapshot.take();
