@@ -145,20 +145,33 @@ where
 
     /// Verifies all records that the replicated logs have now. Nothing else looks at those that consumers get by splice.
     pub async fn scrub(&self, pace: impl AsyncFn(u64)) {
-        let ends: Vec<_> = self
-            .logs
-            .online()
-            .into_iter()
-            .map(|(key, it)| (key, it.log_end()))
-            .collect();
-        for (key, end) in ends {
-            let mut next = Some(Offset::ZERO);
-            while let Some(offset) = next.filter(|offset| *offset < end)
-                && let Some(Slot::Online(replica)) = self.logs.get(key)
+        for (_, replica) in self.logs.online() {
+            replica
+                .log()
+                .set_unscrubbed(Offset::ZERO..replica.log_end());
+        }
+        self.finish_scrub(pace).await;
+    }
+
+    /// Verifies what is left of a pass, also of one that began on another core.
+    pub async fn finish_scrub(&self, pace: impl AsyncFn(u64)) {
+        let keys: Vec<_> = self.logs.online().into_iter().map(|it| it.0).collect();
+        for key in keys {
+            while let Some(Slot::Online(replica)) = self.logs.get(key)
+                && let rest = replica.log().unscrubbed()
+                && !rest.is_empty()
             {
-                next = verify(&replica, offset.max(replica.log_start()), &pace).await;
+                let next = verify(&replica, rest.start.max(replica.log_start()), &pace).await;
+                replica
+                    .log()
+                    .set_unscrubbed(next.unwrap_or(rest.end)..rest.end);
             }
         }
+    }
+
+    /// Whether a damaged copy waits to be compared with the rebuilt replica.
+    pub fn has_copy(&self, key: PartitionKey) -> bool {
+        self.copies.borrow().get(&key).is_some_and(Option::is_some)
     }
 
     /// The replicas to rebuild. `image` has this process's registration, all replicas have followed it, and they follow

@@ -80,6 +80,8 @@ pub(crate) enum MoveRefusal {
     Unwritable,
     #[error("it is damaged")]
     Damaged,
+    #[error("it is being rebuilt")]
+    Rebuilding,
     #[error("it is moving to another disk")]
     BeingCopied,
     #[error("that core does not serve its disk")]
@@ -248,6 +250,9 @@ fn check_movable<R: Runtime>(
     }
     if log.is_damaged() {
         return Err(MoveRefusal::Damaged);
+    }
+    if replicas.stores().iter().any(|it| it.repairs.has_copy(key)) {
+        return Err(MoveRefusal::Rebuilding);
     }
     if log.is_being_copied() {
         return Err(MoveRefusal::BeingCopied);

@@ -16,6 +16,8 @@ use crate::io::disk::local_task;
 use crate::io::runtime::{Runtime, Task};
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Between two passes, the scrubber looks so often for replicas that have come from another core.
+const ARRIVALS_INTERVAL: Duration = Duration::from_secs(60);
 /// The rate at which a core verifies suspect segments.
 const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
 
@@ -87,9 +89,17 @@ impl<R: Runtime> ReplicaManager<R> {
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
         let rate = config.scrub_bytes_per_second() as f64 / stores as f64;
         if rate > 0.0 {
+            let pace = async |bytes| paced::<R>(rate * self.hosted_cores() as f64)(bytes).await;
             loop {
-                store.repairs.scrub(paced::<R>(rate)).await;
-                R::sleep(config.scrub_interval()).await;
+                store.repairs.scrub(&pace).await;
+                let next_at = R::now().saturating_add(config.scrub_interval());
+                loop {
+                    R::sleep(next_at.saturating_sub(R::now()).min(ARRIVALS_INTERVAL)).await;
+                    if R::now() >= next_at {
+                        break;
+                    }
+                    store.repairs.finish_scrub(&pace).await;
+                }
             }
         }
     }

@@ -479,6 +479,7 @@ impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
             snapshots,
             compaction: state.compaction,
             dropped_below: state.dropped_below,
+            integrity: Default::default(),
             checkpoint: tag_checkpoint(count, checkpoint),
         }
     }

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use super::lifecycle::embedded_snapshot;
 use super::segment::{Segment, SegmentParts};
+use super::verify::Integrity;
 use super::{Condition, CoreStorage, FlushedLog, Log, LogInner, LogSetup, Mark, OpenedLog};
 use crate::base::{FilePosition, Offset};
 use crate::io::disk::Disk;
@@ -32,6 +33,7 @@ pub struct LogParts {
     pub(super) snapshots: Vec<Offset>,
     pub(super) compaction: CompactionMark,
     pub(super) dropped_below: Offset,
+    pub(super) integrity: Integrity,
     /// What a start has to know of it.
     pub checkpoint: PartitionCheckpoint,
 }
@@ -104,6 +106,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 snapshots: state.snapshots.clone(),
                 compaction: state.compaction,
                 dropped_below: state.dropped_below,
+                integrity: state.integrity.clone(),
                 checkpoint: inner.tagged(state.last_checkpoint.clone()),
             }
         };
@@ -140,6 +143,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             report: Default::default(),
         };
         let log = log.with(core, flushed);
+        log.inner.state.borrow_mut().integrity = parts.integrity;
         let has_markers = &log.inner.core.backlog.has_markers;
         has_markers.set(has_markers.get() || log.has_markers());
         log

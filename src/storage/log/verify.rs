@@ -2,6 +2,7 @@
 //! replaced or descriptors run out. A scan of the segment decides.
 
 use std::io;
+use std::ops::Range;
 
 use super::scan::Found;
 use super::segment::Segment;
@@ -15,19 +16,29 @@ use crate::storage::{DerivedState, ReadError};
 /// A scan pauses after so many bytes, and a smaller segment counts as this large.
 const STEP_BYTES: u64 = 128 << 10;
 
-/// Kept in memory only.
-#[derive(Default)]
+/// Kept in memory only. It moves with the log between cores.
+#[derive(Debug, Clone, Default)]
 pub(super) struct Integrity {
     suspect: Option<Offset>,
     /// The base of the last damaged segment.
     damaged: Option<Offset>,
     is_broken: bool,
+    /// What the current pass of the scrubber has yet to verify.
+    unscrubbed: Range<Offset>,
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Asks for a scan of the segment with this offset.
     pub(crate) fn suspect(&self, offset: Offset) {
         self.inner.suspect(offset);
+    }
+
+    pub(crate) fn unscrubbed(&self) -> Range<Offset> {
+        self.inner.state.borrow().integrity.unscrubbed.clone()
+    }
+
+    pub(crate) fn set_unscrubbed(&self, offsets: Range<Offset>) {
+        self.inner.state.borrow_mut().integrity.unscrubbed = offsets;
     }
 
     pub(crate) fn take_suspect(&self) -> Option<Offset> {
