@@ -47,7 +47,7 @@ const LOGGER: &str = "ringmain::shard::runtime";
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// How long compaction or retention may keep a partition before a move of it is put off.
-const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The same for a batch whose transaction its coordinator has to confirm: it may itself wait for a marker in this
 /// partition.
@@ -189,10 +189,12 @@ impl MoveStep {
     }
 }
 
-/// Moves partitions of this core. When it resolves, all cores know their owners. The caller holds the image lock.
+/// Moves partitions of this core. When it resolves, all cores know their owners. The caller holds the image lock, also
+/// for up to `patience` while compaction or retention keep all of them.
 pub(crate) async fn move_to_cores<R: Runtime>(
     core: &impl Core<Runtime = R>,
     mut moves: Owners,
+    patience: Duration,
 ) -> Handover {
     let (replicas, mut outcome) = (core.replicas(), Handover::default());
     outcome.refuse(&mut moves, |key, to| check_movable(replicas, key, to).err());
@@ -202,7 +204,7 @@ pub(crate) async fn move_to_cores<R: Runtime>(
         .map(async |to| Some((to, prepare_target(core, to, &moves).await.err()?)));
     let unprepared: BTreeMap<_, _> = join_all(prepared).await.into_iter().flatten().collect();
     outcome.refuse(&mut moves, |_, to| unprepared.get(&to).cloned());
-    let kept = keep_segments(replicas, &moves).await;
+    let kept = keep_segments(replicas, &moves, patience).await;
     outcome.refuse(&mut moves, |key, _| {
         (!kept.contains_key(&key)).then_some(MoveRefusal::Compacting)
     });
@@ -296,6 +298,7 @@ async fn prepare_target(core: &impl Core, to: ShardId, moves: &Owners) -> Result
 async fn keep_segments<R: Runtime>(
     replicas: &ReplicaManager<R>,
     moves: &Owners,
+    patience: Duration,
 ) -> BTreeMap<PartitionKey, [Permit; 2]> {
     let is_any_ready = Gate::closed();
     let keep = async |key: &PartitionKey| {
@@ -305,7 +308,7 @@ async fn keep_segments<R: Runtime>(
             Some((*key, permits))
         };
         let given_up = async {
-            let _ = R::timeout(MAINTENANCE_PATIENCE, is_any_ready.pass()).await;
+            let _ = R::timeout(patience, is_any_ready.pass()).await;
             R::sleep(SET_PATIENCE).await;
             None
         };

@@ -12,7 +12,7 @@ use crate::cluster::MetadataImage;
 use crate::io::runtime::RealRuntime;
 use crate::partition::tier::Tiering;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::move_to_cores;
+use crate::replica_manager::core_moves::{MAINTENANCE_PATIENCE, move_to_cores};
 use crate::replica_manager::share::ShareHost;
 
 impl Shard {
@@ -26,7 +26,7 @@ impl Shard {
         key: PartitionKey,
         to: ShardId,
     ) -> Result<Duration, String> {
-        let handover = move_to_cores(&*self, [(key, to)].into()).await;
+        let handover = move_to_cores(&*self, [(key, to)].into(), MAINTENANCE_PATIENCE).await;
         handover
             .refused
             .get(&key)

@@ -143,11 +143,16 @@ impl ShardsHandle {
     }
 
     /// Moves a set of one shard's partitions. None may be under way when the shards are stopped.
-    pub(crate) async fn move_partitions(&self, from: ShardId, moves: Owners) -> Option<Handover> {
-        let handover = self.spawn_on(from, |shard| {
+    pub(crate) async fn move_partitions(
+        &self,
+        from: ShardId,
+        moves: Owners,
+        patience: Duration,
+    ) -> Option<Handover> {
+        let handover = self.spawn_on(from, move |shard| {
             Box::pin(async move {
                 let _lock = shard.replicas().image_lock().acquire(1).await;
-                move_to_cores(&*shard, moves).await
+                move_to_cores(&*shard, moves, patience).await
             })
         });
         handover.recv_async().await.ok()

@@ -6,7 +6,9 @@ use super::broker::Broker;
 use super::disks::{FIRST, SECOND};
 use crate::base::{PartitionKey, ShardId};
 use crate::io::local::join_all;
-use crate::replica_manager::core_moves::{MoveRefusal, Owners, move_to_cores};
+use crate::replica_manager::core_moves::{
+    MAINTENANCE_PATIENCE, MoveRefusal, Owners, move_to_cores,
+};
 
 impl Broker {
     /// To any other core of its disk, along with some other replicas of any core. `None` if it stays.
@@ -34,7 +36,9 @@ impl Broker {
     async fn move_set(&self, from: ShardId, mut set: Owners) -> Owners {
         let (world, owner) = (&self.world, self.shard(from));
         let _lock = owner.replicas.image_lock().acquire(1).await;
-        let refused = move_to_cores(&**owner, set.clone()).await.refused;
+        let refused = move_to_cores(&**owner, set.clone(), MAINTENANCE_PATIENCE)
+            .await
+            .refused;
         set.retain(|key, _| {
             let event = match refused.get(key) {
                 None if world.is_internal(*key) => "core move of a coordinator",

@@ -12,6 +12,7 @@ use super::{Balancer, Memory};
 use crate::admin::state::MovedPartition;
 use crate::base::{PartitionKey, ShardId};
 use crate::partition::PartitionError;
+use crate::replica_manager::core_moves::MAINTENANCE_PATIENCE;
 
 const LOGGER: &str = "ringmain::admin::balancer";
 
@@ -22,7 +23,7 @@ pub(super) struct Move {
     pub key: PartitionKey,
     pub to: ShardId,
     pub reason: Arc<str>,
-    /// Its decision is logged, and the move only at debug level.
+    /// It does not wait for compaction, and is logged only at debug level.
     pub is_routine: bool,
 }
 
@@ -47,10 +48,12 @@ impl Balancer {
         }
         let mut handovers = Vec::new();
         for (from, set) in &sets {
-            handovers.push(
-                self.shards
-                    .move_partitions(*from, set.iter().map(|it| (it.key, it.to)).collect()),
-            );
+            let patience = match set.iter().all(|it| it.is_routine) {
+                true => Duration::ZERO,
+                false => MAINTENANCE_PATIENCE,
+            };
+            let owners = set.iter().map(|it| (it.key, it.to)).collect();
+            handovers.push(self.shards.move_partitions(*from, owners, patience));
         }
         let handovers = join_all(handovers).await;
         for ((from, set), handover) in sets.into_iter().zip(handovers) {

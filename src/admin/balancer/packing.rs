@@ -19,6 +19,8 @@ use crate::config::pools::CORES_MIN;
 use crate::config::{BrokerConfig, format_cores};
 use crate::shard::packing::{Hosting, Reading};
 
+const RETRY_ROUNDS_MAX: u32 = 32;
+
 #[derive(Default)]
 pub(super) struct Packer {
     policy: Packing,
@@ -30,6 +32,8 @@ pub(super) struct Packer {
     due: Vec<PartitionKey>,
     /// Those that could not leave a former host.
     refused: BTreeSet<PartitionKey>,
+    /// Rounds since the hosts changed.
+    rounds: u32,
     /// What the shards were told.
     hosting: Hosting,
     /// At the end of the last window.
@@ -162,7 +166,11 @@ impl Balancer {
     }
 
     async fn measure_round(&self, packer: &mut Packer) {
-        packer.due.extend(std::mem::take(&mut packer.refused));
+        // Ever more rarely, since each attempt may hold their requests.
+        packer.rounds += 1;
+        if packer.rounds.is_power_of_two() || packer.rounds.is_multiple_of(RETRY_ROUNDS_MAX) {
+            packer.due.extend(std::mem::take(&mut packer.refused));
+        }
         let shards: Vec<_> = (0..).map(ShardId).take(packer.hosts.len()).collect();
         let readings = self.shards.read_load(&shards).await;
         let loads: Vec<_> = readings
@@ -243,7 +251,7 @@ impl Balancer {
                 reason, "the cores in use have changed"
             );
         }
-        packer.reason = reason.as_str().into();
+        (packer.reason, packer.rounds) = (reason.as_str().into(), 0);
         self.state.set_cores_in_use(CoresInUse { cores, reason });
         let misplaced = packer
             .packed
