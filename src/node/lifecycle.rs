@@ -214,6 +214,7 @@ impl Lifecycle {
             isr_changes: self.quorum.isr_changes.clone(),
             quorum_contact: Arc::clone(&self.quorum.contact),
             follower_contacts: Arc::new(Contacts::new(self.cluster.session_timeout).into()),
+            leader_contacts: Arc::new(Contacts::new(self.cluster.session_timeout).into()),
             peer_listener: self
                 .cluster
                 .is_clustered()

@@ -13,10 +13,10 @@ use crate::base::time::monotonic_now;
 use crate::cluster::reports::QuorumContact;
 use crate::partition::{Partition, cut_off};
 
-/// How often a core adds a follower to the node's contacts.
-const SHARING_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a core adds a peer to the node's contacts.
+pub(super) const SHARING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The followers that any core has heard: a follower's connection need not be on the core that owns its partitions.
+/// The peers that any core has heard: a connection need not be on the core that owns its partitions.
 pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
 
 /// Written by the quorum's thread. It holds a time and no verdict, so it also lapses while that thread or the whole

@@ -7,9 +7,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Replies};
+use super::contacts::{NodeContacts, SHARING_INTERVAL};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem};
 use crate::base::NodeId;
+use crate::base::sync::lock;
+use crate::base::time::monotonic_now;
 use crate::partition::replica::ReadInfo;
 
 /// Three pings of a replication connection.
@@ -17,7 +20,20 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 impl Shard {
     pub(super) fn hears_leader(&self, leader: NodeId) -> bool {
+        // A follower that has just come to this core has no connection yet.
+        let of_node = |it: &NodeContacts| lock(it).is_within(leader, SILENCE_MAX, monotonic_now());
         self.peers().leader_contacts.is_within(leader, SILENCE_MAX)
+            || self.peers().node_leader_contacts.get().is_some_and(of_node)
+    }
+
+    pub(super) fn record_leader_contact(&self, leader: NodeId) {
+        let peers = self.peers();
+        if !peers.leader_contacts.is_within(leader, SHARING_INTERVAL) {
+            peers.leader_contacts.record(leader);
+            if let Some(of_node) = peers.node_leader_contacts.get() {
+                lock(of_node).record(leader, monotonic_now());
+            }
+        }
     }
 }
 

@@ -457,6 +457,7 @@ impl ShardSeed {
             shard.set_security(Arc::clone(&link.security));
             (shard.shares().sessions).get_or_init(|| Arc::clone(&link.share_sessions));
             (shard.peers().node_contacts).get_or_init(|| Arc::clone(&link.follower_contacts));
+            (shard.peers().node_leader_contacts).get_or_init(|| Arc::clone(&link.leader_contacts));
             if let Some(tier) = &link.tier {
                 shard.set_tier_link(tier.clone());
             }

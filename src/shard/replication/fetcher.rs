@@ -241,7 +241,7 @@ impl Fetcher {
                 self.unless_stopped(reader.next::<Vec<Fetched>>()),
             );
             let (responses, mut batches) = next.await.map_err(|_| PeerError::TimedOut)??;
-            self.shard.peers().leader_contacts.record(self.leader);
+            self.shard.record_leader_contact(self.leader);
             self.has_response.set(true);
             for fetched in responses {
                 let length = usize::try_from(fetched.batch_bytes)

@@ -51,6 +51,7 @@ pub(crate) struct ClusterLink {
     pub isr_changes: flume::Sender<Vec<IsrChange>>,
     pub quorum_contact: Arc<SharedQuorumContact>,
     pub follower_contacts: NodeContacts,
+    pub leader_contacts: NodeContacts,
     /// The index of the inter-broker listener; `None` on a node that takes no peers.
     pub peer_listener: Option<usize>,
     pub security: Arc<NodeSecurity>,
@@ -67,6 +68,7 @@ pub(super) struct Peers {
     /// Opens when requests see an image with this process's registration. Older images may be of any age.
     pub registered: Gate,
     pub leader_contacts: Contacts,
+    pub node_leader_contacts: OnceCell<NodeContacts>,
     /// On this core's connections.
     pub follower_contacts: Contacts,
     pub node_contacts: OnceCell<NodeContacts>,
@@ -91,6 +93,7 @@ impl Peers {
             leader_contacts: Contacts::new(session_timeout),
             follower_contacts: Contacts::new(session_timeout),
             node_contacts: OnceCell::new(),
+            node_leader_contacts: OnceCell::new(),
             quorum_contact: OnceCell::new(),
             has_cut_off_changed: Cell::new(false),
             stopping: Gate::closed(),
