@@ -20,7 +20,9 @@ pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 const WINDOW_MIN: Duration = Duration::from_secs(10);
 const WINDOW_MAX: Duration = Duration::from_secs(20 * 60);
-/// Two spreads that are further apart are unrelated.
+/// It can take so many windows to pack a node, since each pack lowers the load.
+const PACKING_WINDOWS: u32 = 4;
+/// Two spreads that are further apart, not counting those windows, are unrelated.
 const RECURRENCE_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Cores are packed if their peaks add up to no more than this. Packed, they need less than their sum.
@@ -262,7 +264,7 @@ impl Packing {
                 .spread_at
                 .replace(now)
                 .map(|at| now - at)
-                .filter(|it| *it <= RECURRENCE_MAX);
+                .filter(|it| *it <= RECURRENCE_MAX + PACKING_WINDOWS * self.window);
             self.window = interval.map_or(WINDOW_MIN, |it| (2 * it).clamp(WINDOW_MIN, WINDOW_MAX));
         }
     }
