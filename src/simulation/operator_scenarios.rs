@@ -100,7 +100,10 @@ fn start_without_a_file(seed: u64) -> Cluster {
     }
     // A start with fewer cores removes the folders of the others, and recovery makes a segment anew if the commit log has all of it.
     let names = block_on(cluster.disk(node, FIRST).list_dir(path.parent().unwrap()));
-    if names.is_ok_and(|names| !names.iter().any(|name| path.ends_with(name))) {
+    if names.is_ok_and(|names| {
+        let has = |path: &Path| names.iter().any(|name| path.ends_with(name));
+        has(&hidden) && !has(path)
+    }) {
         rename(&cluster.disk(node, FIRST), &hidden, path);
     }
     cluster.machine(node).lacks_file.set(false);

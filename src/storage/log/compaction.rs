@@ -297,7 +297,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     keys.end = last_offset.next();
                     Ok(ControlFlow::Continue(()))
                 };
-                self.inner.visit_batches(&candidate.segment, noting).await?;
+                self.inner.visit_batches(candidate, noting).await?;
             }
             if is_full {
                 break;
@@ -340,7 +340,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Gives `visit` each batch of a segment with its last offset, until it breaks off.
     async fn visit_batches(
         &self,
-        segment: &Segment<D::File>,
+        Candidate { segment, end }: &Candidate<D::File>,
         mut visit: impl AsyncFnMut(&[u8], Offset) -> io::Result<ControlFlow<()>>,
     ) -> io::Result<()> {
         let open = self.open_for_reading(segment).await;
@@ -350,7 +350,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let commit_log = self.core.commit_log();
         let gate = commit_log.map_or_else(Gate::opened, |log| log.between_groups());
         let mut scanner = open.walk(size_bytes).through(gate);
-        let (mut position, mut turn_bytes) = (0, 0);
+        let (mut position, mut turn_bytes, mut next) = (0, 0, *end);
         loop {
             let batch = match scanner
                 .batch_at(position, None)
@@ -358,6 +358,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 .inspect_err(|_| self.suspect(segment.base))?
             {
                 Found::Batch(batch) => batch,
+                // Compaction would close the gap, and hide the loss for good.
+                Found::End if next < *end => {
+                    let reason = format!(
+                        "it ends before offset {next}; it was shortened, or the next segment is missing"
+                    );
+                    return Err(io::Error::other(self.corrupt(segment, position, reason)));
+                }
                 Found::End => return self.give_way(turn_bytes).await,
                 Found::Bad(fault) => {
                     return Err(io::Error::other(self.corrupt(segment, position, fault)));
@@ -365,6 +372,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             };
             position += batch.len() as u64;
             turn_bytes += batch.len();
+            next = batch.last_offset().next();
             if visit(batch.bytes(), batch.last_offset()).await?.is_break() {
                 return Ok(());
             }
@@ -489,7 +497,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let mut output = Output::new(&file);
         let mut index = SegmentIndex::new(base);
         for candidate in group {
-            self.visit_batches(&candidate.segment, async |batch, last_offset| {
+            self.visit_batches(candidate, async |batch, last_offset| {
                 let remains = rewriting.remains(self, batch, last_offset).await;
                 let remains = match &remains {
                     Remains::All => batch,

@@ -342,6 +342,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         spans: &Spans,
     ) -> Result<Recovered<D::File>, OpenError> {
         self.finish_compaction().await?;
+        Box::pin(self.set_superseded_aside()).await?;
         if checkpoint.is_none() && self.truncation.is_none() {
             self.check_first_segment(&logged)?;
         }

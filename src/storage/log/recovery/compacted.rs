@@ -13,6 +13,7 @@ use crate::storage::dropped::{
 use crate::storage::error::OpenError;
 use crate::storage::log::scan::Found;
 use crate::storage::log::segment::Segment;
+use crate::storage::names::FileKind;
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, decode_compaction_mark, replace_file,
 };
@@ -59,6 +60,39 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             Err(error) => {
                 // After a clean stop nobody needs it, but to know what was compacted.
                 tracing::warn!(file = %path.display(), %error, "the log is compacted anew");
+            }
+        }
+        Ok(())
+    }
+
+    /// A segment that was put back, after compaction had merged its records into the one before it, gets another name.
+    /// Such a segment has no indexes.
+    pub(super) async fn set_superseded_aside(&mut self) -> Result<(), OpenError> {
+        let bases = self
+            .folder
+            .logs
+            .range(..self.compaction.gaps_below)
+            .map(|it| *it.0);
+        let suspects: Vec<_> = bases.filter(|it| !self.folder.has_indexes(*it)).collect();
+        for base in suspects {
+            let Some((before, size_bytes)) = self.folder.logs.range(..base).next_back() else {
+                continue;
+            };
+            let segment = self.existing_segment(*before, *size_bytes);
+            let open = self.open_segment(&segment).await?;
+            let (mut scanner, mut position, mut end) = (open.walk(*size_bytes), 0, *before);
+            while let Found::Batch(batch) = self.io(scanner.batch_at(position, None).await)? {
+                (position, end) = (position + batch.len() as u64, batch.last_offset().next());
+            }
+            if end > base
+                && (end == self.compaction.gaps_below || self.folder.logs.contains_key(&end))
+            {
+                let (disk, path) = (&self.core.disk, self.path(base, FileKind::Log));
+                let aside = path.with_extension("superseded");
+                self.io(disk.rename(&path, &aside).await)?;
+                self.io(disk.sync_dir(self.dir).await)?;
+                self.folder.logs.remove(&base);
+                tracing::warn!(file = %aside.display(), "compaction has replaced this segment, so it was renamed; remove it");
             }
         }
         Ok(())
