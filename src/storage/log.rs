@@ -558,6 +558,8 @@ struct LogState<F: crate::io::disk::DiskFile> {
     is_snapshot_stale: bool,
     /// Another core has the log and its derived state.
     has_moved: bool,
+    /// The last segment that is known to have a durable index file.
+    indexed_base: Option<Offset>,
     /// It is closed only for the moment, and can be read: see [`Log::freeze`].
     is_frozen: bool,
     /// How many segments were removed since the log was opened.
@@ -620,6 +622,7 @@ impl<S: DerivedState> OpenedLog<S> {
             recovered_snapshot: None,
             is_snapshot_stale: false,
             has_moved: false,
+            indexed_base: None,
             is_frozen: false,
             removed_segments: 0,
             integrity: Default::default(),

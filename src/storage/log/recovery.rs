@@ -357,11 +357,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let last_base = last_base.map(|base| base.max(self.compaction.gaps_below));
         self.finish_deletion(log_start.min(snapshot_end), last_base)
             .await?;
+        let is_startup = matches!(spans, Spans::Startup);
+        if is_startup {
+            self.check_last_segment(last_base.unwrap_or(log_start).max(log_start))?;
+        }
         // Those in between stay as evidence until the log is known to be whole.
         let inner = log_start..checkpoint.map_or(log_start, |it| it.segment_base);
         self.remove_orphan_indexes(|base| !inner.contains(base))
             .await?;
-        let is_startup = matches!(spans, Spans::Startup);
+
         if is_startup {
             Box::pin(self.check_backlog_files(key, log_start)).await?;
             self.check_checkpoint_segment(checkpoint, log_start)?;

@@ -86,7 +86,11 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
         }
         self.report.rebuilt_indexes += 1;
-        self.index_is_stale = self.folder.offset_indexes.contains(&segment.base)
+        self.index_is_stale = self
+            .folder
+            .index_bytes
+            .get(&segment.base)
+            .is_some_and(|it| it.0 > 0)
             || self.folder.time_indexes.contains(&segment.base);
         let mut index = SegmentIndex::new(segment.base);
         match self

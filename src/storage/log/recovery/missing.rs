@@ -140,6 +140,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         })
     }
 
+    /// A segment from `from` on that follows all others may have acknowledged writes of which only its index file tells.
+    pub(super) fn check_last_segment(&self, from: Offset) -> Result<(), OpenError> {
+        let mut bases = self.folder.offset_indexes.range(from..);
+        let missing = bases.find(|base| Some(**base) > self.last_base());
+        missing.map_or(Ok(()), |base| {
+            Err(self.corrupt(*base, 0, "the file is missing"))
+        })
+    }
+
     /// Due before runs and commit log entries are applied, which would create or lengthen the segment.
     pub(super) fn check_checkpoint_segment(
         &self,
