@@ -513,3 +513,43 @@ fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
     });
     assert_eq!(left, Some(vec![1, 2]));
 }
+
+#[test]
+fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside() {
+    let disk = SimDisk::new(3);
+    let mut life = Life::new(disk.clone(), 3);
+    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let finished = executor.run(async {
+        let log = filled(&mut life).await;
+        let path = log
+            .dir()
+            .join(format!("{:020}.log", log.segments()[1].base.0));
+        let checkpoint = log.close().await.unwrap();
+        let bytes = disk.read_file(&path).await.unwrap();
+        let files = ["log", "index", "timeindex"].map(|it| path.with_extension(it));
+        disk.remove_files(files.into()).await.unwrap();
+        let open = async || {
+            life.open_from(large_segments(), Some(checkpoint.clone()))
+                .await
+                .unwrap()
+                .log
+        };
+        for is_back in [false, true] {
+            let log = open().await;
+            let compacted = log
+                .compact(&rules(1000), log.log_end_offset(), &HashSet::new(), NOW)
+                .await;
+            assert_eq!(compacted.is_ok(), is_back, "{compacted:?}");
+            log.close().await.unwrap();
+            disk.write_file(&path, &bytes).await.unwrap();
+        }
+        check(&open().await).await.unwrap();
+        assert_eq!(
+            disk.read_file(&path.with_extension("superseded"))
+                .await
+                .unwrap(),
+            bytes
+        );
+    });
+    assert!(finished.is_some());
+}

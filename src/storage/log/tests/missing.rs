@@ -311,3 +311,28 @@ fn a_first_segment_is_missed_without_a_checkpoint() {
     put_back(&disk, path, &files);
     assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
 }
+
+#[test]
+fn a_segment_is_missed_before_the_commit_log_knows_of_its_direct_writes() {
+    let disk = SimDisk::new(7);
+    let lived = live(&disk, async |node| {
+        let (held, log) = (&node.partitions[0], node.partitions[0].log());
+        while log.inner.state.borrow().commit.references.is_empty() {
+            log.wait_durable(held.append().unwrap()).await.unwrap();
+        }
+        (ends(node), log.segments().last().unwrap().base)
+    });
+    let (disk, (expected, base)) = (disk.crash(1), lived.unwrap());
+    let path = PathBuf::from(format!("/data/t-0/{:020}.log", base.0));
+    let files = take(&disk, &path);
+    for _ in 0..2 {
+        assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    }
+    assert!(
+        !entries(&disk, Path::new("/data/t-0"))
+            .unwrap()
+            .contains(&path)
+    );
+    put_back(&disk, &path, &files);
+    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+}
