@@ -97,6 +97,10 @@ pub fn text_of(setting: &Setting, value: &DeValue<'_>) -> Result<String, Problem
                 )),
             }
         }
+        // It takes a number or a word.
+        (Kind::String, DeValue::Integer(number)) if setting.name == super::pools::CORES_MIN => {
+            Ok(number.to_string())
+        }
         (Kind::Double, DeValue::Integer(number)) => Ok(number.to_string()),
         (Kind::Double, DeValue::Float(number)) => Ok(number.as_str().to_owned()),
         (Kind::List, DeValue::Array(items)) => {
