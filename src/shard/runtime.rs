@@ -37,7 +37,9 @@ use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{CoreTime, ShardMetrics};
 use crate::replica_manager::ManagerParts;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::{Handover, MoveStep, Owners, move_to_cores};
+use crate::replica_manager::core_moves::{
+    Handover, MAINTENANCE_PATIENCE, MoveStep, Owners, move_to_cores,
+};
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use crate::security::node::NodeSecurity;
@@ -147,8 +149,13 @@ impl ShardsHandle {
         &self,
         from: ShardId,
         moves: Owners,
-        patience: Duration,
+        awaits_maintenance: bool,
     ) -> Option<Handover> {
+        let patience = if awaits_maintenance {
+            MAINTENANCE_PATIENCE
+        } else {
+            Duration::ZERO
+        };
         let handover = self.spawn_on(from, move |shard| {
             Box::pin(async move {
                 let _lock = shard.replicas().image_lock().acquire(1).await;

@@ -11,8 +11,6 @@ use tracing::{debug, info, warn};
 use super::{Balancer, Memory};
 use crate::admin::state::MovedPartition;
 use crate::base::{PartitionKey, ShardId};
-use crate::partition::PartitionError;
-use crate::replica_manager::core_moves::MAINTENANCE_PATIENCE;
 
 const LOGGER: &str = "ringmain::admin::balancer";
 
@@ -48,12 +46,12 @@ impl Balancer {
         }
         let mut handovers = Vec::new();
         for (from, set) in &sets {
-            let patience = match set.iter().all(|it| it.is_routine) {
-                true => Duration::ZERO,
-                false => MAINTENANCE_PATIENCE,
-            };
+            let awaits_maintenance = set.iter().any(|it| !it.is_routine);
             let owners = set.iter().map(|it| (it.key, it.to)).collect();
-            handovers.push(self.shards.move_partitions(*from, owners, patience));
+            handovers.push(
+                self.shards
+                    .move_partitions(*from, owners, awaits_maintenance),
+            );
         }
         let handovers = join_all(handovers).await;
         for ((from, set), handover) in sets.into_iter().zip(handovers) {
@@ -63,7 +61,7 @@ impl Balancer {
                         .refused
                         .get(&planned.key)
                         .map_or(Ok(it.pause), |it| Err(it.to_string())),
-                    None => Err(PartitionError::Stopping.to_string()),
+                    None => Err("the node is stopping".to_owned()),
                 };
                 if !self.record(from, planned, outcome, memory) {
                     stayed.insert(planned.key);

@@ -246,7 +246,6 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         truncation,
         fencing,
         missing: Vec::new(),
-
         core: &core,
         dir: &dir,
         config: &config,
