@@ -57,3 +57,7 @@ mod transacting;
 mod waiting;
 mod warnings;
 mod world;
+
+/// The broker's allocator, for all unit tests. A simulation spends much of its time allocating.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
