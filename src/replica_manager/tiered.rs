@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use slab::Slab;
 use tracing::error;
 
@@ -18,6 +19,7 @@ use crate::io::runtime::Runtime;
 use crate::observability::rate_limit::RateLimit;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber, Subscription};
 use crate::partition::tier::{TierHost, Tiering};
+use crate::tier::writers::Access;
 
 const LOGGER: &str = "ringmain::shard::partitions::tiered";
 
@@ -65,17 +67,24 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Starts the replicas' work with the object store until the task is dropped.
     pub async fn run_tiering(&self, tiering: &Rc<Tiering<impl TierHost>>) {
         let (tiered, mut timers) = (&self.0.tiered, Timers::default());
+        // Those that were looked at while the node could not write to the store.
+        let mut blocked = BTreeSet::new();
         loop {
             let mut keys = tiered.take_changed();
             if !keys.is_empty() {
                 tiering.cache.repeat_lookups();
             }
             keys.extend(std::iter::from_fn(|| timers.pop_due(R::instant())));
+            if tiering.host.access() > Access::Read {
+                keys.append(&mut blocked);
+            }
             for key in keys {
                 if let Some(replica) = self.get_tiered(key) {
                     replica.subscribe(tiered.subscribe(key));
-                    let this = self.clone();
-                    if let Some(wait) = tiering.start_work(&replica, move || this.0.tiered.add(key))
+                    let (this, access) = (self.clone(), tiering.host.access());
+                    blocked.extend((access == Access::Read).then_some(key));
+                    if let Some(wait) =
+                        tiering.start_work(&replica, access, move || this.0.tiered.add(key))
                     {
                         timers.set(key, R::instant() + wait.min(TIMER_MAX));
                     }
@@ -84,7 +93,13 @@ impl<R: Runtime> ReplicaManager<R> {
             }
             tiering.cache.trim();
             R::sleep(ROUND_PAUSE).await;
-            let changed = tiered.subscriber.changed();
+            let changed = or(tiered.subscriber.changed(), async {
+                match blocked.is_empty() {
+                    true => std::future::pending().await,
+                    false => tiering.host.writable().await,
+                }
+                None
+            });
             if tiered.slots.borrow().is_empty() && tiering.cache.used_bytes() == 0 {
                 changed.await;
             } else {

@@ -125,6 +125,10 @@ impl TierHost for ShardHost {
         self.store().guard().access()
     }
 
+    async fn writable(&self) {
+        self.store().guard().writable().await;
+    }
+
     fn request_upload(&self) -> bool {
         self.store().guard().request_upload()
     }

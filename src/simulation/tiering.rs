@@ -64,6 +64,8 @@ impl TierHost for SimHost {
         Access::Delete
     }
 
+    async fn writable(&self) {}
+
     fn request_upload(&self) -> bool {
         true
     }

@@ -138,7 +138,7 @@ pub(crate) struct Permission {
 
 /// Shares a node's [`Permission`] between its threads.
 #[derive(Debug, Default)]
-pub(crate) struct WriteGuard(Mutex<Guarded>);
+pub(crate) struct WriteGuard(Mutex<Guarded>, tokio::sync::Notify);
 
 #[derive(Debug, Default)]
 struct Guarded {
@@ -149,6 +149,15 @@ struct Guarded {
 impl WriteGuard {
     pub fn set(&self, permission: Permission) {
         lock(&self.0).permission = permission;
+        self.1.notify_waiters();
+    }
+
+    pub async fn writable(&self) {
+        let mut changed = self.1.notified();
+        while self.access() == Access::Read {
+            changed.await;
+            changed = self.1.notified();
+        }
     }
 
     pub fn access(&self) -> Access {

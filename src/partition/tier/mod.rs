@@ -54,6 +54,8 @@ pub(crate) trait TierHost: Host {
     /// After `Ok`, the replicas have an image that shows whether it was accepted. After an error it may be at any time.
     async fn commit(&self, commit: TierCommit) -> Result<(), String>;
     fn access(&self) -> Access;
+    /// Resolves once the access is more than [`Access::Read`].
+    async fn writable(&self);
     /// Whether the node may add keys to a partition. If not, it may soon.
     fn request_upload(&self) -> bool;
     /// Whether keys that were listed before this call cannot be another writer's.
@@ -105,10 +107,11 @@ impl<H: TierHost> Tiering<H> {
     pub fn start_work<D: Disk>(
         self: &Rc<Self>,
         replica: &Rc<Partition<D>>,
+        access: Access,
         on_end: impl FnOnce() + 'static,
     ) -> Option<Duration> {
         let (key, now) = (replica.key(), H::Runtime::now());
-        let due = replica.tier_work_at(now)?;
+        let due = replica.tier_work_at(now, access)?;
         if due > now {
             return Some(due - now);
         }
@@ -126,7 +129,8 @@ impl<H: TierHost> Tiering<H> {
                 {
                     warn!(target: LOGGER, dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
                 }
-                if result != Ok(true) || replica.tier_work_at(now).is_none_or(|due| due > now) {
+                let due = || replica.tier_work_at(now, this.host.access());
+                if result != Ok(true) || due().is_none_or(|due| due > now) {
                     break;
                 }
                 H::Runtime::yield_to_ring().await;

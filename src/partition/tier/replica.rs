@@ -23,6 +23,7 @@ use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::{Manifest, Object};
 use crate::tier::rebuild::Rebuild;
 use crate::tier::store::{Store, StoreError};
+use crate::tier::writers::Access;
 
 const LOGGER: &str = "ringmain::partition::replica::tiered";
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -208,12 +209,12 @@ impl<D: Disk> Partition<D> {
     }
 
     /// When the next step is due, unless the replica [notifies](Partition::subscribe) before.
-    pub(super) fn tier_work_at(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn tier_work_at(&self, now: Duration, access: Access) -> Option<Duration> {
         let (retry_at, awaits_reset) = self.with_tiered(|it| (it.retry_at, it.awaits_reset))?;
         let has_follower_work =
             || awaits_reset || self.restart().is_some() || self.unread_tier().is_some();
         let due = match self.is_leader() {
-            true => self.leader_work_at(now),
+            true => self.leader_work_at(now, access),
             false => has_follower_work().then_some(now),
         };
         Some(due?.max(retry_at))

@@ -41,7 +41,11 @@ struct Step<'a, D: Disk, H> {
 }
 
 impl<D: Disk> Partition<D> {
-    pub(super) fn leader_work_at(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn leader_work_at(&self, now: Duration, access: Access) -> Option<Duration> {
+        let tier_end = self.tier().map_or(Offset::ZERO, |it| it.end.offset);
+        if access == Access::Read && tier_end < self.log_start() {
+            return None;
+        }
         let Some(tier) = self.tier() else {
             return Some(now);
         };
@@ -55,6 +59,7 @@ impl<D: Disk> Partition<D> {
             it.lagging_since = is_due.then(|| it.lagging_since.unwrap_or(now));
             let is_outdated = it.manifest.as_ref().is_some_and(|it| it.start < tier.start);
             match is_due || is_outdated || it.needs_manifest {
+                _ if access == Access::Read && it.backoff.is_zero() => it.check_at,
                 true => now,
                 false => it.check_at.min(it.sweep_at),
             }
