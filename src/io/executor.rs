@@ -39,6 +39,7 @@ mod watchdog;
 pub use running::{Named, TaskName, named, named_as};
 pub(super) use timers::Timers;
 pub use timers::sleep;
+pub(crate) use timers::tick;
 pub use watchdog::Stall;
 pub(crate) use watchdog::was_paused_within;
 
@@ -245,7 +246,7 @@ fn spawn_boxed<T: Send + 'static>(
 /// Decides how often the heart beats: a beat costs an idle core about 0.9 % at 10 ms and 0.2 % at
 /// 100 ms, so it is quick only while there is work.
 ///
-/// Work is counted as runs of other tasks in a window of a second. A handful of them is the
+/// Work is counted as I/O operations and wakeups by other cores in a window of a second. A handful of them is the
 /// housekeeping of an idle broker.
 #[derive(Debug)]
 pub struct HeartbeatPace {
@@ -274,8 +275,7 @@ impl HeartbeatPace {
         }
     }
 
-    /// The period until the next beat. `task_runs` counts every run of every task so far, the
-    /// heartbeat's included.
+    /// The period until the next beat. `task_runs` counts all work so far, and one for each beat.
     pub fn next_period(&mut self, now: Instant, task_runs: u64) -> Duration {
         self.own_beats += 1;
         let runs = task_runs
@@ -304,7 +304,6 @@ struct RuntimeStats {
     busy: Duration,
     /// In tasks and between them.
     active: Duration,
-    task_runs: u64,
 }
 
 /// Unless `needs_times`, part of the time may be left for the next call.
@@ -320,7 +319,6 @@ async fn take_runtime_stats(needs_times: bool) -> RuntimeStats {
     RuntimeStats {
         busy: stats.executor_runtime(),
         active: stats.total_runtime(),
-        task_runs: stats.tasks_executed(),
     }
 }
 
@@ -328,18 +326,22 @@ async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
     let mut now = Instant::now();
     let mut pace = HeartbeatPace::new(now);
     let mut time = TimeAccount::new();
-    loop {
-        let is_account_due = time.is_due();
+    for beats in 1.. {
+        let period = pace.next_period(
+            now,
+            beats + super::ring::usage().operations + super::ring::wakeups(),
+        );
+        let is_account_due = time.is_due(period == HeartbeatPace::PERIOD_IDLE);
         let stats = take_runtime_stats(is_account_due).await;
         time.add(stats.busy, stats.active);
         if is_account_due {
             time.update(super::ring::waited());
         }
-        let period = pace.next_period(now, stats.task_runs);
-        timers::sleep_even_if_parked(now + period).await;
+        let due = timers::next_tick(now, period);
+        timers::sleep_even_if_parked(due).await;
         pulse.beat();
         let woken = Instant::now();
-        let late_by = woken.duration_since(now).saturating_sub(period);
+        let late_by = woken.duration_since(due);
         if let Some(report) = &mut *on_heartbeat.borrow_mut() {
             let usage = ExecutorUsage {
                 time: time.total(),

@@ -32,6 +32,10 @@ pub(crate) trait Runtime: 'static {
     /// Starts detached tasks, also from destructors.
     fn spawner() -> Spawn;
     async fn sleep(duration: Duration);
+    /// The pause of periodic work, which may be half a period shorter or longer.
+    async fn tick(period: Duration) {
+        Self::sleep(period).await;
+    }
     async fn yield_if_needed();
     async fn yield_to_ring();
     async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T;
@@ -91,6 +95,10 @@ impl Runtime for RealRuntime {
 
     async fn sleep(duration: Duration) {
         executor::sleep(duration).await;
+    }
+
+    async fn tick(period: Duration) {
+        executor::tick(period).await;
     }
 
     async fn yield_if_needed() {

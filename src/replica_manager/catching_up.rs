@@ -18,7 +18,7 @@ pub(super) async fn run_catch_up<R: Runtime>(core: Rc<impl Core<Runtime = R>>) {
 
 async fn watch_store<R: Runtime>(core: Rc<impl Core<Runtime = R>>, store: Rc<Store<R>>) {
     loop {
-        R::sleep(INTERVAL).await;
+        R::tick(INTERVAL).await;
         if !core.replicas().can_catch_up(&store).await {
             continue;
         }

@@ -61,7 +61,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let shared = async {
             let mut since_expiry_ms = 0;
             loop {
-                R::sleep(Duration::from_millis(store::TICK_MS)).await;
+                R::tick(Duration::from_millis(store::TICK_MS)).await;
                 since_expiry_ms += store::TICK_MS;
                 self.tick_shared(R::timestamp());
                 if since_expiry_ms >= PRODUCER_EXPIRY_CHECK_MS {

@@ -76,7 +76,7 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
     let mut wait_ms = interval_ms.min(FIRST_LOOK_MS);
     loop {
         let step_ms = wait_ms.min(STEP_MS);
-        R::sleep(Duration::from_millis(step_ms)).await;
+        R::tick(Duration::from_millis(step_ms)).await;
         wait_ms -= step_ms;
         let is_urgent = store.storage.is_short_of_space();
         if wait_ms == 0 || is_urgent {

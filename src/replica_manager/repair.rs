@@ -77,7 +77,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 let repaired = repairs.release_copies(&self.image()).await;
                 self.0.metrics.count_repairs(repaired);
                 if !self.start_rebuilds(&store).await {
-                    R::sleep(INTERVAL).await;
+                    R::tick(INTERVAL).await;
                 }
             }
         };

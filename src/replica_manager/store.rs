@@ -241,7 +241,7 @@ impl<R: Runtime> ReplicaManager<R> {
     pub(super) async fn keep_store_up(self, store: Rc<Store<R>>, checkpoint_interval_ms: u64) {
         let mut since_checkpoint_ms = 0;
         loop {
-            R::sleep(Duration::from_millis(TICK_MS)).await;
+            R::tick(Duration::from_millis(TICK_MS)).await;
             since_checkpoint_ms += TICK_MS;
             store.report_need();
             if store.is_first() {
@@ -274,7 +274,7 @@ impl<R: Runtime> ReplicaManager<R> {
             let free_share = |it: &DiskSpace| it.free_bytes as f64 / it.total_bytes.max(1) as f64;
             let fullest = spaces.min_by(|one, other| free_share(one).total_cmp(&free_share(other)));
             self.0.metrics.node().set_disk_space(fullest);
-            R::sleep(Duration::from_millis(TICK_MS)).await;
+            R::tick(Duration::from_millis(TICK_MS)).await;
         }
     }
 }

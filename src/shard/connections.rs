@@ -222,7 +222,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
         const SILENCE_MAX: Duration = Duration::from_millis(FRAME_BUDGET_WAIT_MS_MAX / 2);
         let budget = self.budget.clone();
         loop {
-            executor::sleep(LOOK_EVERY).await;
+            executor::tick(LOOK_EVERY).await;
             if !budget.is_short() {
                 continue;
             }

@@ -29,7 +29,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             partitions: partitions.snapshots().await,
         };
         metrics.snapshots().publish(snapshot);
-        executor::sleep(INTERVAL).await;
+        executor::tick(INTERVAL).await;
     }
 }
 

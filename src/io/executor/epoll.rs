@@ -29,8 +29,7 @@ pub(super) struct Scheduler {
     inbox: Arc<Inbox>,
     preempt_period: Duration,
     slice_start: Cell<Instant>,
-    /// Both since the last [`Self::take_stats`].
-    task_runs: Cell<u64>,
+    /// The last [`Self::take_stats`].
     stats_start: Cell<Instant>,
 }
 
@@ -59,7 +58,6 @@ pub(super) fn run(preempt_period: Duration, main: LocalFuture<()>) -> io::Result
         }),
         preempt_period,
         slice_start: Cell::new(Instant::now()),
-        task_runs: Cell::new(0),
         stats_start: Cell::new(Instant::now()),
     });
     CURRENT.set(Some(Rc::clone(&scheduler)));
@@ -70,7 +68,6 @@ pub(super) fn run(preempt_period: Duration, main: LocalFuture<()>) -> io::Result
         // After the turn, which has taken the wakeups so far. A later one keeps the next turn from sleeping.
         scheduler.take_inbox();
         let count = scheduler.runnable.borrow().len();
-        scheduler.task_runs.update(|runs| runs + count as u64);
         for task in std::iter::from_fn(|| scheduler.pop()).take(count) {
             task.run();
         }
@@ -121,7 +118,6 @@ impl Scheduler {
         RuntimeStats {
             busy: elapsed,
             active: elapsed,
-            task_runs: self.task_runs.take(),
         }
     }
 

@@ -16,6 +16,8 @@ type Key = (Instant, u64);
 thread_local! {
     static DUE: RefCell<BTreeMap<Key, Waker>> = const { RefCell::new(BTreeMap::new()) };
     static NEXT_ID: Cell<u64> = const { Cell::new(0) };
+    /// All ticks of this thread are whole periods after it.
+    static TICK_ORIGIN: Instant = Instant::now();
     /// The id of the [`Timers`] that exists.
     static DRIVER: Cell<Option<u64>> = const { Cell::new(None) };
     /// Of a driver that sleeps in the runtime. A new first timer wakes it.
@@ -23,12 +25,25 @@ thread_local! {
 }
 
 pub async fn sleep(duration: Duration) {
-    let Some(at) = Instant::now().checked_add(duration) else {
-        return std::future::pending().await;
-    };
-    if duration.is_zero() {
-        return;
+    match Instant::now().checked_add(duration) {
+        Some(_) if duration.is_zero() => {}
+        Some(at) => sleep_until(at).await,
+        None => std::future::pending().await,
     }
+}
+
+/// For periodic work: sleeps for `period`, give or take half of it. A core's ticks coincide, so they share one wakeup.
+pub(crate) async fn tick(period: Duration) {
+    sleep_until(next_tick(Instant::now(), period)).await;
+}
+
+pub(super) fn next_tick(now: Instant, period: Duration) -> Instant {
+    let latest = now + period + period / 2;
+    let since_origin = TICK_ORIGIN.with(|origin| latest - *origin);
+    latest - Duration::from_nanos((since_origin.as_nanos() % period.as_nanos().max(1)) as u64)
+}
+
+async fn sleep_until(at: Instant) {
     if let Some(driver) = DRIVER.get() {
         Timer::new(at).fired().await;
         if DRIVER.get() == Some(driver) {
@@ -212,5 +227,19 @@ mod tests {
             ring::end().await;
             beyond_driver.await;
         });
+    }
+
+    #[test]
+    fn ticks_of_different_periods_coincide() {
+        let (origin, ms) = (TICK_ORIGIN.with(|it| *it), Duration::from_millis);
+        for (now, period, at) in [
+            (3, 1000, 1000),
+            (499, 1000, 1000),
+            (501, 1000, 2000),
+            (902, 100, 1000),
+            (7, 0, 7),
+        ] {
+            assert_eq!(next_tick(origin + ms(now), ms(period)), origin + ms(at));
+        }
     }
 }

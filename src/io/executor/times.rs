@@ -46,6 +46,8 @@ impl ThreadTimes {
 /// How often the account is brought up to date. What runs at that moment is in the next part only, so
 /// that parts much shorter than this would be wrong.
 const PART_MIN: Duration = Duration::from_millis(250);
+/// An update costs an idle executor a wakeup. This is still one for each second's sample.
+const IDLE_PART_MIN: Duration = Duration::from_millis(850);
 
 /// The account of the executor that it is made on.
 #[derive(Debug)]
@@ -90,8 +92,8 @@ impl TimeAccount {
         self.active += active;
     }
 
-    pub fn is_due(&self) -> bool {
-        self.last.at.elapsed() >= PART_MIN
+    pub fn is_due(&self, is_idle: bool) -> bool {
+        self.last.at.elapsed() >= if is_idle { IDLE_PART_MIN } else { PART_MIN }
     }
 
     /// `waited` is the time in the ring since the start, which the runtime takes for work of the ring's driver.

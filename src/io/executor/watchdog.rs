@@ -92,10 +92,9 @@ fn watch_forever() {
             if std::mem::replace(&mut watched.beats_seen, beats) == beats {
                 watched.heart.wake_by_ref();
             }
-            let scheduled = watched.thread.read();
-            let stall = watched
-                .stalls
-                .look(elapsed, watched.running.now(), scheduled);
+            let running = watched.running.now();
+            let scheduled = running.map(|_| watched.thread.read()).unwrap_or_default();
+            let stall = watched.stalls.look(elapsed, running, scheduled);
             if let Some((stall, on_stall)) = stall.zip(watched.on_stall.as_mut()) {
                 on_stall(stall);
             }

@@ -54,7 +54,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
                 }
             }
             (self.shard.metrics()).set_unsent_response_bytes(unsent.held_bytes() as u64);
-            executor::sleep(Duration::from_millis(stall_max.map_or(1_000, |_| 250))).await;
+            executor::tick(Duration::from_millis(stall_max.map_or(1_000, |_| 250))).await;
         }
     }
 

@@ -94,7 +94,7 @@ pub(in crate::shard) async fn publish_lag(shard: Rc<Shard>) {
     let mut topics = HashMap::new();
     let mut pause = PAUSE_MIN;
     loop {
-        executor::sleep(pause).await;
+        executor::tick(pause).await;
         let started = Instant::now();
         measure(&shard, &mut topics, started).await;
         pause = (10 * started.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX);

@@ -67,7 +67,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             // Leaders repeat what gets no result.
             let _ = link.isr_changes.try_send(isr_changes);
         }
-        or(image_changed, executor::sleep(TICK)).await;
+        or(image_changed, executor::tick(TICK)).await;
     }
 }
 
