@@ -77,6 +77,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.wait_durable(end).await.map_err(io::Error::other)?;
         self.save_epochs().await?;
         inner.wait_for(|state| state.is_idle()).await?;
+        // A checkpoint in progress would go on to write the log's files.
+        while inner.checkpointing.try_acquire(1).is_none() {
+            drop(inner.checkpointing.acquire(1).await);
+            inner.wait_for(|state| state.is_idle()).await?;
+        }
         let parts = {
             let mut state = inner.state.borrow_mut();
             state.check_condition().map_err(io::Error::other)?;
