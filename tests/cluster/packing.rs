@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::Message;
 use rdkafka::consumer::BaseConsumer;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::clients;
 use crate::harness::{Cluster, PATIENCE, wait_equal};
@@ -14,6 +14,10 @@ use crate::support::calls::{PRODUCE_BY_NAME, describe_topic, produce_ok, produce
 use crate::support::wire::Wire;
 
 const PARTITIONS: i32 = 48;
+
+fn status(cluster: &Cluster, node: i32) -> Value {
+    serde_json::from_str(&cluster[node].get("/v1/status").1).unwrap()
+}
 
 /// A producer that sends one request to each leader, as Java's does, and tolerates no error. librdkafka consumes.
 struct Application {
@@ -81,21 +85,29 @@ impl Application {
     fn run_until(&mut self, is_reached: impl Fn(&mut Self) -> bool) {
         let end = Instant::now() + 2 * PATIENCE;
         while !is_reached(self) {
-            assert!(Instant::now() < end, "{}", self.cluster[1].status());
+            assert!(Instant::now() < end, "{}", status(&self.cluster, 1));
             (0..10).for_each(|_| self.round());
         }
     }
 
-    /// Whether each node has partitions on so many cores.
-    fn runs_on(&self, cores: usize) -> bool {
-        self.cluster.up().all(|node| {
-            let status = node.status();
-            let shards = status["shards"].as_array().unwrap().iter();
-            shards
-                .filter(|it| it["partitions"].as_u64() > Some(0))
-                .count()
-                == cores
-        })
+    /// Whether each node appends on so many cores.
+    fn runs_on(&mut self, cores: usize) -> bool {
+        let appended = |cluster: &Cluster| -> Vec<Value> {
+            let shards = cluster
+                .up()
+                .flat_map(|it| status(cluster, it.id)["shards"].as_array().unwrap().clone());
+            shards.map(|it| it["appended_records"].clone()).collect()
+        };
+        let before = appended(&self.cluster);
+        // A follower has appended each round's records by its end.
+        self.round();
+        let after = appended(&self.cluster);
+        before
+            .iter()
+            .zip(&after)
+            .filter(|(old, new)| old != new)
+            .count()
+            == cores * self.leaders.len()
     }
 
     /// Of all nodes, per record.
@@ -128,7 +140,10 @@ fn packs_and_spreads(nodes: i32, shards: u32) {
     );
     assert!(wakeups <= 1.0, "{wakeups}");
     let node = &application.cluster[1];
-    assert_eq!(node.status()["cores_in_use"]["cores"], json!([0]));
+    assert_eq!(
+        status(&application.cluster, 1)["cores_in_use"]["cores"],
+        json!([0])
+    );
     assert_eq!(node.metric("core_in_use"), 1.0);
 
     application
@@ -158,7 +173,7 @@ fn packing_keeps_pins_and_pools_and_refuses_no_producer() {
     ];
     let mut application = Application::start(1, 6, &settings);
     application.run_until(|it| it.runs_on(2));
-    let in_use = |it: &Application| it.cluster[1].status()["cores_in_use"]["cores"].clone();
+    let in_use = |it: &Application| status(&it.cluster, 1)["cores_in_use"]["cores"].clone();
     assert_eq!(in_use(&application), json!([0, 4, 5]));
 
     // In one request, more than one core has room for.
@@ -179,7 +194,9 @@ fn packing_keeps_pins_and_pools_and_refuses_no_producer() {
             .iter()
             .all(|it| it.error_code == 0)
     );
-    wait_equal("that it has spread", true, || application.runs_on(5));
+    wait_equal("the cores in use", json!([0, 1, 2, 3, 4, 5]), || {
+        in_use(&application)
+    });
 
     application.cluster[1].kill();
     application.cluster.revive();
