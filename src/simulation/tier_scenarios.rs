@@ -11,7 +11,7 @@ use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
 use super::seeds::run_seeds;
 use super::world::{Cluster, World};
-use crate::base::NodeId;
+use crate::base::{LeaderEpoch, NodeId};
 use crate::partition::flaws::Flaw;
 
 const SEEDS: u64 = 80;
@@ -135,6 +135,28 @@ fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
     }
     scenario();
     assert_caught(Flaw::NoTieredProducers, "it is forgotten", scenario);
+}
+
+#[test]
+fn a_follower_that_begins_at_an_object_joins_a_leader_that_lost_its_epochs() {
+    let script = start(2, true);
+    script.power_off(2);
+    script.wait_for(1, &[1]);
+    script.write_into_the_tier();
+    script.run_for(5_000);
+    script.power_off(1);
+    let (disk, folder) = script.locate(NodeId(1), script.key);
+    disk.damage(&folder.join("leader-epoch-checkpoint"), 0, b"junk")
+        .unwrap();
+    script.start_node(NodeId(1));
+    script.run_for(5_000);
+    let leader = script.replica(1);
+    assert_eq!(
+        leader.epoch_before(leader.log_start()),
+        LeaderEpoch::UNKNOWN
+    );
+    script.start_node(NodeId(2));
+    script.finish_tiered();
 }
 
 #[test]

@@ -161,6 +161,16 @@ impl<D: Disk> Partition<D> {
         is_follower && is_registered && position.leader_epoch == self.leader_epoch()
     }
 
+    /// Whether an empty follower begins at the local log start, with an epoch from the object store that this log has lost
+    /// with its epoch file. Another reset would only lead to the same position.
+    fn continues_tier(&self, position: &Position) -> bool {
+        let (start, end) = (self.log_start(), position.end);
+        (position.saved_log_start, end.offset) == (start, start)
+            && self.earliest_offset() < start
+            && self.epoch_before(start) == LeaderEpoch::UNKNOWN
+            && Some(end.epoch) <= self.replayed.borrow().epochs.epoch_at(start)
+    }
+
     /// Passes if the follower's log is a prefix of this one, and can be continued from it.
     fn check_position(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
         let position = message.position;
@@ -182,7 +192,9 @@ impl<D: Disk> Partition<D> {
             return Err(reset());
         }
         if end.offset > self.log_end()
-            || (self.end_at(end.offset) != end && !flaw!(NoDivergenceCheck))
+            || (self.end_at(end.offset) != end
+                && !self.continues_tier(position)
+                && !flaw!(NoDivergenceCheck))
         {
             if end.offset == self.log_start() {
                 return Err(reset());
