@@ -948,6 +948,16 @@ fn a_data_directory_is_verified_offline_and_damage_is_found() {
     let found = verify(&dir);
     assert_eq!(found.code, Some(1), "{}", found.text());
     std::fs::rename(&lost, &first).expect("the segment is back");
+    // A later segment is lost, of which only its index tells.
+    let orphan = partition.join("00000000000000120000.index");
+    std::fs::write(&orphan, b"").expect("an index");
+    let found = verify(&dir).json();
+    assert_eq!(
+        found["damages"][0]["file"],
+        json!(orphan.with_extension("log")),
+        "{found}"
+    );
+    std::fs::remove_file(orphan).expect("the index is removed");
     verify(&dir).ok();
     assert_eq!(listing(&data), before, "nothing was changed");
 }

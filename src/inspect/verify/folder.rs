@@ -43,7 +43,7 @@ impl Verification {
         }
         let mut truncation = None;
         let mut segments: BTreeMap<Offset, PathBuf> = BTreeMap::new();
-        let mut replacements = Vec::new();
+        let (mut replacements, mut last_index) = (Vec::new(), None);
         let mut gaps_below = Offset::ZERO;
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
@@ -61,6 +61,9 @@ impl Verification {
                 })?,
                 Some((_, FileKind::TransactionIndex)) => {
                     self.derived_file(&path, |bytes| decode_aborted(bytes).map(drop))?
+                }
+                Some((base, FileKind::OffsetIndex)) => {
+                    last_index = last_index.max(Some((base, path)))
                 }
                 Some(_) => {}
                 None if name == LEADER_EPOCH_CHECKPOINT => self.derived_file(&path, |bytes| {
@@ -125,6 +128,15 @@ impl Verification {
         if let (Some(truncation), Some(promise)) = (&truncation, &mut promise) {
             promise.truncated(truncation, segments.keys().next().copied());
         }
+        // The rule of `check_last_segment` in recovery.
+        let checkpoint = promise.as_ref().and_then(|it| it.checkpoint.as_ref());
+        if let Some((base, index)) = last_index
+            && Some(&base) > segments.keys().next_back()
+            && checkpoint.is_none_or(|it| base >= it.segment_base.max(it.log_start).max(gaps_below))
+        {
+            let what = "the file is missing, and its index is there; restore it from a backup";
+            self.add(&index.with_extension("log"), None, what, true);
+        }
         self.segments(folder, &segments, gaps_below, promise.as_ref())
     }
 
@@ -157,6 +169,15 @@ impl Verification {
             let is_last = Some(*base) == last;
             if self.is_only_marked && !is_last && !view.has_marker(*base) {
                 is_end_known = false;
+                continue;
+            }
+            if is_end_known
+                && *base < end.min(gaps_below)
+                && (end == gaps_below || segments.contains_key(&end))
+                && !path.with_extension("index").exists()
+            {
+                let what = "compaction has replaced this segment; the next start renames it";
+                self.add(path, None, what, false);
                 continue;
             }
             if std::mem::replace(&mut is_end_known, true) && *base != end && Some(*base) != first {
