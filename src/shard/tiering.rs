@@ -16,6 +16,7 @@ use crate::cluster::{ControlHandle, MetadataImage};
 use crate::config::tier::is_tiered;
 use crate::io::executor;
 use crate::io::local::{Notify, OneshotSender, oneshot};
+use crate::io::ring::across_threads;
 use crate::io::runtime::RealRuntime;
 use crate::observability::tier::Scope;
 use crate::partition::replication::ReplicaId;
@@ -126,7 +127,7 @@ impl TierHost for ShardHost {
     }
 
     async fn writable(&self) {
-        self.store().guard().writable().await;
+        across_threads(self.store().guard().writable()).await;
     }
 
     fn request_upload(&self) -> bool {
