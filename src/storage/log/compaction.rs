@@ -350,7 +350,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let commit_log = self.core.commit_log();
         let gate = commit_log.map_or_else(Gate::opened, |log| log.between_groups());
         let mut scanner = open.walk(size_bytes).through(gate);
-        let (mut position, mut turn_bytes, mut next) = (0, 0, *end);
+        let (mut position, mut turn_bytes, mut next) = (0, 0, segment.base);
         loop {
             let batch = match scanner
                 .batch_at(position, None)

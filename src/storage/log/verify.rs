@@ -24,7 +24,7 @@ pub(super) struct Integrity {
     damaged: Option<Offset>,
     is_broken: bool,
     /// What the current pass of the scrubber has yet to verify.
-    unscrubbed: Range<Offset>,
+    pub(super) unscrubbed: Range<Offset>,
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {

@@ -124,13 +124,16 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// an earlier one with recent writes is missing. Where a checkpoint may have been lost, its index has to confirm that.
     pub(super) fn check_first_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
         let first = self.folder.logs.keys().next();
+        let is_new =
+            self.core.found_all_checkpoints.get() && self.compaction.gaps_below == Offset::ZERO;
         let is_missing = |base: &Offset| {
             Some(base) < first
                 && (logged.iter().any(|it| it.place.segment_base == *base)
-                    || self.folder.markers.iter().any(|it| it.0 == *base))
+                    || self.folder.markers.iter().any(|it| it.0 == *base)
+                    || (is_new
+                        && *base == Offset::ZERO
+                        && self.folder.offset_indexes.contains(base)))
         };
-        let is_new =
-            self.core.found_all_checkpoints.get() && self.compaction.gaps_below == Offset::ZERO;
         let mut bases = is_new
             .then_some(Offset::ZERO)
             .into_iter()

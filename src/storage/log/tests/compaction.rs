@@ -526,20 +526,24 @@ fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside
             .join(format!("{:020}.log", log.segments()[1].base.0));
         let checkpoint = log.close().await.unwrap();
         let bytes = disk.read_file(&path).await.unwrap();
-        let files = ["log", "index", "timeindex"].map(|it| path.with_extension(it));
-        disk.remove_files(files.into()).await.unwrap();
         let open = async || {
             life.open_from(large_segments(), Some(checkpoint.clone()))
                 .await
                 .unwrap()
                 .log
         };
-        for is_back in [false, true] {
+        for state in ["empty", "missing", "back"] {
+            let files = ["log", "index", "timeindex"].map(|it| path.with_extension(it));
+            match state {
+                "empty" => disk.write_file(&path, &[]).await.unwrap(),
+                "missing" => disk.remove_files(files.into()).await.unwrap(),
+                _ => {}
+            }
             let log = open().await;
             let compacted = log
                 .compact(&rules(1000), log.log_end_offset(), &HashSet::new(), NOW)
                 .await;
-            assert_eq!(compacted.is_ok(), is_back, "{compacted:?}");
+            assert_eq!(compacted.is_ok(), state == "back", "{state}: {compacted:?}");
             log.close().await.unwrap();
             disk.write_file(&path, &bytes).await.unwrap();
         }
