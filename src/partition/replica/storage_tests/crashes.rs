@@ -290,8 +290,10 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
         disk.crash_at(disk.operations() + 1 + work.random.below(700));
         let cores = 1 + work.below(3) as u16;
         match executor.run(async {
-            work.live(Node::start(&disk, &executor, cores, flaw).await?)
-                .await
+            let node = Node::start(&disk, &executor, cores, flaw).await?;
+            // A rebuild of the leader epochs reads extents too, which reach no socket.
+            disk.forget_fetches();
+            work.live(node).await
         }) {
             Some(lived) => lived.map_err(|error| format!("life {life}: {error}"))?,
             None if disk.has_crashed() => {}
