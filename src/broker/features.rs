@@ -18,14 +18,13 @@ use crate::protocol::versions::{APIS, ApiRange, FEATURES, METADATA_VERSION};
 
 /// ApiVersions, which has rules of its own (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
-    let ids: Vec<_> = broker.core_brokers.ids_of(broker.node_id()).collect();
-    handshake_for(&broker.image(), Some(&ids), APIS, header, frame)
+    handshake_for(&broker.image(), Some(broker.node_id()), APIS, header, frame)
 }
 
-/// For a listener that serves `apis`. With the node's broker `ids`, a client that means another node or cluster is refused.
+/// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.
 pub(crate) fn handshake_for(
     image: &MetadataImage,
-    ids: Option<&[NodeId]>,
+    node: Option<NodeId>,
     apis: &[ApiRange],
     header: &RequestHeader,
     frame: &[u8],
@@ -46,9 +45,8 @@ pub(crate) fn handshake_for(
         version = request.software.version,
         "a client introduces itself"
     );
-    if let (Some(ids), Some(cluster_id)) = (ids, request.cluster_id.as_deref())
-        && (cluster_id != &**image.cluster_id()
-            || !ids.iter().any(|it| request.node_id == Some(it.0)))
+    if let (Some(node), Some(cluster_id)) = (node, request.cluster_id.as_deref())
+        && (cluster_id != &**image.cluster_id() || request.node_id != Some(node.0))
     {
         // The client's metadata has given this address to another broker (KIP-1242).
         let code = ResponseError::RebootstrapRequired.code();

@@ -90,7 +90,7 @@ pub(super) async fn handle_metadata(
     // After a restart of the whole cluster, all brokers are fenced for a moment. An empty list makes
     // librdkafka 2.12 forget every address, its bootstrap servers too, and never reconnect.
     let all_are_fenced = view.brokers().all(|node| node.fenced);
-    let mut response = MetadataResponse::default()
+    MetadataResponse::default()
         .with_brokers(
             view.brokers()
                 .filter(|node| all_are_fenced || !node.fenced)
@@ -106,12 +106,7 @@ pub(super) async fn handle_metadata(
         .with_cluster_id(Some(text(view.image.cluster_id())))
         .with_controller_id(BrokerId(view.admin_broker(broker.node_id()).0))
         .with_topics(topics)
-        .with_cluster_authorized_operations(cluster_operations);
-    broker
-        .core_brokers
-        .within(&view.image)
-        .show_in(&mut response);
-    response
+        .with_cluster_authorized_operations(cluster_operations)
 }
 
 /// The topics that the request names, each once; `None` means all.

@@ -14,7 +14,6 @@ pub mod committed;
 pub mod configs;
 pub mod consumers;
 mod context;
-mod core_brokers;
 mod cut_off;
 pub mod dispatch;
 pub mod errors;
@@ -65,7 +64,6 @@ use crate::protocol::fetch::TopicRef;
 use crate::security::acl::{Authorizer, Rules};
 use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
-use core_brokers::CoreBrokers;
 use fetch_session::FetchSessionCache;
 use fetch_session::kept::KeptSessions;
 use producer_ids::ProducerIds;
@@ -79,7 +77,6 @@ pub struct Broker {
     link_calls: Option<flume::Sender<links::LinkCall>>,
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
-    core_brokers: CoreBrokers,
     has_rack_selector: bool,
     /// This core's own copy, so that requests share no reference count with other cores.
     authorizer: Option<Arc<Authorizer>>,
@@ -111,7 +108,6 @@ impl Broker {
             control,
             link_calls: None,
             listener: None,
-            core_brokers: CoreBrokers::OFF,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             kept_sessions: KeptSessions::new(partitions_max),
             producer_ids: Rc::default(),
@@ -133,7 +129,6 @@ impl Broker {
             shard: Rc::clone(&self.shard),
             control: self.control.clone(),
             link_calls: self.link_calls.clone(),
-            core_brokers: CoreBrokers(self.config().core_brokers(&name)),
             listener: Some(name.into()),
             has_rack_selector: self.has_rack_selector,
             authorizer: self.authorizer.clone(),

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::core_brokers::CoreBrokers;
 use super::errors::ResponseError;
 use super::view::ClusterView;
 use super::{Broker, find_topic};
@@ -16,7 +15,6 @@ use crate::shard::Shard;
 pub(super) struct Redirects {
     shard: Rc<Shard>,
     listener: Option<Rc<str>>,
-    core_brokers: CoreBrokers,
 }
 
 impl Redirects {
@@ -24,7 +22,6 @@ impl Redirects {
         Self {
             shard: Rc::clone(&broker.shard),
             listener: broker.listener.clone(),
-            core_brokers: broker.core_brokers,
         }
     }
 
@@ -64,13 +61,11 @@ impl Redirects {
                 && let Ok(leader) = view.leader(topic.key(index), partition)
                 && let Some(leader) = view.live_broker(leader)
             {
-                let id = self
-                    .core_brokers
-                    .within(&view.image)
-                    .id_of(leader.id, topic.key(index));
-                hints.leaders.insert(place, (id, partition.leader_epoch));
+                hints
+                    .leaders
+                    .insert(place, (leader.id, partition.leader_epoch));
                 hints.endpoints.insert(
-                    id,
+                    leader.id,
                     NodeEndpoint {
                         host: leader.host,
                         port: leader.port,

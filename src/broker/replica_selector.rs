@@ -53,8 +53,7 @@ pub(super) async fn select(broker: &Broker, access: &Access, parts: &mut [Part])
     let selected = broker.shard.fan_out(call, items).await.await;
     for (part, selected) in parts.into_iter().zip(selected) {
         if let Some((node, info)) = selected {
-            let brokers = broker.core_brokers.within(&image);
-            part.preferred_replica = part.item.map(|it| brokers.id_of(node, it.key));
+            part.preferred_replica = Some(node);
             part.found = Some(Ok(CountedRead::empty(
                 info,
                 Isolation::HighWatermark,

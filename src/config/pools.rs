@@ -15,8 +15,6 @@ pub(crate) const TOPIC_POOL: &str = "ringmain.pool";
 pub(crate) const PINNED: &str = "ringmain.placement.pinned";
 
 pub(crate) const CORES_MIN: &str = "ringmain.placement.cores.min";
-pub(crate) const CORE_BROKERS: &str = "ringmain.placement.core.brokers";
-pub(crate) const CORE_BROKERS_MAX: u16 = 1000;
 const PREFIX: &str = "ringmain.pool.";
 const NAME_BYTES_MAX: usize = 64;
 const NAME_RULE: &str = "a pool's name has 1 to 64 lower-case letters, digits, `_` and `-`";
@@ -83,14 +81,6 @@ pub(super) fn check_value(setting: &str, value: &Value) -> Result<(), InvalidVal
         Value::Text(text) if setting == CORES_MIN && parse_cores_min(text).is_none() => {
             Some("give a number of cores from 1 up, or `all`".to_owned())
         }
-        Value::List(items)
-            if setting == CORE_BROKERS
-                && !items.iter().all(|it| parse_core_brokers(it).is_some()) =>
-        {
-            Some(format!(
-                "give each listener as NAME:CORES, such as FAST:8, with 1 to {CORE_BROKERS_MAX} cores"
-            ))
-        }
         Value::List(items) if setting == ROWS[PoolKey::Cores as usize].name => {
             parse_cores(&items.join(",")).err()
         }
@@ -153,34 +143,7 @@ fn parse_cores_min(text: &str) -> Option<usize> {
     }
 }
 
-fn parse_core_brokers(item: &str) -> Option<(String, u16)> {
-    let (listener, count) = item.split_once(':')?;
-    let count = count
-        .trim()
-        .parse()
-        .ok()
-        .filter(|it| (1..=CORE_BROKERS_MAX).contains(it))?;
-    Some((listener.trim().to_ascii_uppercase(), count))
-}
-
 impl BrokerConfig {
-    /// The listeners that show several brokers for each node, with their number.
-    pub(crate) fn core_broker_listeners(&self) -> impl Iterator<Item = (String, u16)> {
-        let items = self
-            .settings
-            .static_entries
-            .get(CORE_BROKERS)
-            .into_iter()
-            .flat_map(|it| it.split(','));
-        items.filter_map(parse_core_brokers)
-    }
-
-    pub(crate) fn core_brokers(&self, listener: &str) -> u16 {
-        self.core_broker_listeners()
-            .find(|it| it.0 == listener)
-            .map_or(1, |it| it.1)
-    }
-
     pub(crate) fn cores_in_use_min(&self) -> usize {
         let text = self
             .settings

@@ -20,7 +20,6 @@ mod cleanup;
 mod commands;
 mod controller;
 mod coordinators;
-mod core_brokers;
 mod cross_core;
 mod cut_off;
 mod dedicated;

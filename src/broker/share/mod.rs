@@ -19,12 +19,6 @@ const MEMBER_ID_UNITS_MAX: usize = 36;
 pub(super) type Refusal = (ResponseError, String);
 
 pub(super) fn check_served(broker: &Broker) -> Result<(), Refusal> {
-    if broker.core_brokers.is_on() {
-        // A member has one share session on each node, and would open one for each core.
-        let message =
-            "This listener shows each core as a broker. Use another listener for share groups.";
-        return Err((ResponseError::InvalidRequest, message.to_owned()));
-    }
     let message = "Share groups are off: share.version is 0, or a node runs an earlier release.";
     match broker.image().feature_level(SHARE_VERSION.name) {
         0 => Err((ResponseError::UnsupportedVersion, message.to_owned())),

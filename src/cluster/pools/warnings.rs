@@ -11,7 +11,7 @@ use crate::base::text::nearest_name;
 use crate::base::{NodeId, PartitionIndex};
 use crate::cluster::log_dirs::Homes;
 use crate::cluster::{MetadataImage, TopicImage};
-use crate::config::pools::{CORE_BROKERS, PINNED, PoolSettings, pool_of_topic};
+use crate::config::pools::{PINNED, PoolSettings, pool_of_topic};
 use crate::config::{BrokerConfig, format_cores};
 
 /// Finding the nearest name reads all topics, so further warnings are left out.
@@ -45,17 +45,7 @@ pub(crate) fn of_node(
     let listeners: Vec<&str> = listeners.iter().map(|it| it.name.as_str()).collect();
     let of_pools = pools.iter();
     let of_pools = of_pools.flat_map(|(name, pool)| of_pool(name, pool, &listeners));
-    let of_core_brokers = config.core_broker_listeners().filter_map(|(name, count)| {
-let (is_known, name, cores) = (listeners.contains(&&*name), name.escape_debug(), layout.cores.len());
-if !is_known {
-return Some(format!("`{CORE_BROKERS}`: there is no client listener `{name}`; choose among {}", listeners.join(", ")));
-}
-(usize::from(count) != cores).then(|| format!("`{CORE_BROKERS}`: listener `{name}` shows {count} brokers for {cores} cores; give the number of cores"))
-});
-    let of_settings = errors
-        .chain(of_pools)
-        .chain(of_core_brokers)
-        .map(|text| Warning::new(text, &[]));
+    let of_settings = errors.chain(of_pools).map(|text| Warning::new(text, &[]));
     let of_settings = of_settings.take_while(|_| only.is_none());
     let pins = layout
         .pins

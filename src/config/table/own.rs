@@ -64,9 +64,6 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.placement.connections.enable", Boolean, "true", Any, Low, ReadOnly, Effective,
       "Whether a client's connection moves to the core that owns the partitions of most of its produced \
        and fetched bytes. If false, it stays on the core that accepted it."],
-    ["ringmain.placement.core.brokers", List, "", Any, Low, ReadOnly, Effective,
-      "Listeners that show each core as a broker, each as NAME:CORES, such as FAST:8. Clients then \
-       send each batch to the core that owns it. Give all nodes the same value."],
     ["ringmain.placement.cores.min", String, "1", Any, Medium, ClusterWide, Effective,
       "The least number of cores in use, or `all`. Under a light load a node runs its partitions on fewer \
        cores, which saves CPU and fsyncs."],
