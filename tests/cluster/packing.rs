@@ -198,6 +198,15 @@ fn packing_keeps_pins_and_pools_and_refuses_no_producer() {
         in_use(&application)
     });
 
+    // The offsets topic's three partitions were never packed.
+    wait_equal("the cores with partitions of the topic", 5, || {
+        let status = status(&application.cluster, 1);
+        let shards = status["shards"].as_array().unwrap().iter();
+        shards
+            .filter(|it| it["partitions"].as_u64() > Some(3))
+            .count()
+    });
+
     application.cluster[1].kill();
     application.cluster.revive();
     let mut wire = application.cluster[1].wire();
