@@ -21,6 +21,7 @@ mod contacts;
 pub mod coordinators;
 pub mod core;
 pub(crate) mod follower_reads;
+mod handle;
 mod layout;
 pub mod mailbox;
 pub mod markers;

@@ -5,25 +5,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_lite::StreamExt;
 use tracing::{info, warn};
 
-use super::calls::Job;
 use super::compaction::DiskShare;
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
 use super::coordinators::publish_lag;
 use super::core::Shard;
+pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
 use super::markers::send_markers;
-use super::messages::{Answer, PartitionKey, Request, ShardCosts, ShardDisk};
+use super::messages::{Answer, Request, ShardDisk};
 use super::partitions::{Partitions, Replicas};
-use super::replication::status::ReplicaStatus;
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
 use super::tiering::keep_tiering;
 use crate::base::ShardId;
-use crate::cluster::log_dirs::{DirIndex, LogDirs};
-use crate::cluster::{MetadataImage, placement};
+use crate::cluster::MetadataImage;
+use crate::cluster::log_dirs::LogDirs;
 use crate::config::BrokerConfig;
 use crate::io::disk::Disk;
 use crate::io::executor::{
@@ -37,14 +35,11 @@ use crate::net::connection_quotas::ConnectionQuotas;
 use crate::observability::{CoreTime, ShardMetrics};
 use crate::replica_manager::ManagerParts;
 use crate::replica_manager::core::Core;
-use crate::replica_manager::core_moves::{
-    Handover, MAINTENANCE_PATIENCE, MoveStep, Owners, move_to_cores,
-};
+use crate::replica_manager::core_moves::MoveStep;
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
 use crate::security::node::NodeSecurity;
 use crate::storage::backlog::BacklogSetup;
-use crate::storage::log_manager::StartupReader;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -69,184 +64,6 @@ pub struct Shards {
     ended: flume::Receiver<Result<bool, String>>,
     log_dirs: Arc<LogDirs>,
     connection_quotas: Arc<ConnectionQuotas>,
-}
-
-/// Reaches all shards from another thread.
-#[derive(Clone)]
-pub struct ShardsHandle(Vec<Address>);
-
-impl ShardsHandle {
-    pub(super) fn shard_count(&self) -> u16 {
-        self.0.len() as u16
-    }
-
-    /// Gives all shards a new image; resolves when all of them act on it.
-    pub async fn publish(&self, image: Arc<MetadataImage>) {
-        let (applied, heard) = flume::bounded(self.0.len());
-        let (opened, opening) = flume::bounded(1);
-        let (waiting, others) = flume::bounded(1);
-        for address in &self.0 {
-            let request = Request::Image {
-                image: Arc::clone(&image),
-                opened: opened.clone(),
-                others: others.clone(),
-                applied: applied.clone(),
-            };
-            // A shard that is gone has nothing to act on.
-            let _ = address.send_control(request).await;
-        }
-        drop((opened, applied));
-        let _ = opening.recv_async().await;
-        drop(waiting);
-        while heard.recv_async().await.is_ok() {}
-    }
-
-    /// Has all shards accept connections; resolves when they do, or with false when one of them
-    /// ended.
-    pub async fn start(&self) -> bool {
-        self.ask_all(|saved| Request::Save { saved }).await
-            && self.ask_all(|started| Request::Start { started }).await
-    }
-
-    /// True where all shards answered.
-    async fn ask_all(&self, request: impl Fn(flume::Sender<ShardId>) -> Request) -> bool {
-        let (answers, heard) = flume::bounded(self.0.len());
-        for address in &self.0 {
-            let _ = address.send_control(request(answers.clone())).await;
-        }
-        drop(answers);
-        let mut count = 0;
-        while heard.recv_async().await.is_ok() {
-            count += 1;
-        }
-        count == self.0.len()
-    }
-
-    /// Moves a partition between shards, while it is used. Returns for how long its clients waited at most. One
-    /// move at a time may be under way, and none when the shards are stopped.
-    ///
-    /// # Errors
-    /// One line that says why it stays.
-    pub async fn move_partition(
-        &self,
-        key: PartitionKey,
-        from: ShardId,
-        to: ShardId,
-    ) -> Result<Duration, String> {
-        let gone = |_| "the broker is stopping".to_owned();
-        let (moved, answer) = flume::bounded(1);
-        let address = self.0.get(usize::from(from.0)).ok_or("no such core")?;
-        let request = Request::Move { key, to, moved };
-        address
-            .send_control(request)
-            .await
-            .map_err(|error| error.to_string())?;
-        answer.recv_async().await.map_err(gone)?
-    }
-
-    /// Moves a set of one shard's partitions. None may be under way when the shards are stopped.
-    pub(crate) async fn move_partitions(
-        &self,
-        from: ShardId,
-        moves: Owners,
-        awaits_maintenance: bool,
-    ) -> Option<Handover> {
-        let patience = if awaits_maintenance {
-            MAINTENANCE_PATIENCE
-        } else {
-            Duration::ZERO
-        };
-        let handover = self.spawn_on(from, move |shard| {
-            Box::pin(async move {
-                let _lock = shard.replicas().image_lock().acquire(1).await;
-                move_to_cores(&*shard, moves, patience).await
-            })
-        });
-        handover.recv_async().await.ok()
-    }
-
-    /// What the partitions cost since this was asked last, by shard.
-    pub async fn take_costs(&self) -> Vec<ShardCosts> {
-        let (costs, answers) = flume::bounded(self.0.len());
-        for address in &self.0 {
-            let costs = costs.clone();
-            let _ = address.send_control(Request::Costs { costs }).await;
-        }
-        drop(costs);
-        let mut found: Vec<ShardCosts> = answers.into_stream().collect().await;
-        found.sort_by_key(|costs| costs.shard);
-        found
-    }
-
-    /// Resolves when every core has answered, which shows that none is stuck. `None` if the shards are stopping.
-    pub(crate) async fn replica_status(&self) -> Option<ReplicaStatus> {
-        let (sender, answers) = flume::bounded(self.0.len());
-        for address in &self.0 {
-            let sender = sender.clone();
-            let report = move |shard: &Rc<Shard>| drop(sender.try_send(ReplicaStatus::of(shard)));
-            address.send_job(Job::Run(Box::new(report))).ok()?;
-        }
-        drop(sender);
-        let mut status = ReplicaStatus::default();
-        for _ in &self.0 {
-            status.merge(answers.recv_async().await.ok()?);
-        }
-        Some(status)
-    }
-
-    /// Resolves when the shards of a directory that replaces a forgotten one have started their stores in it.
-    pub(crate) async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
-        let (path, count) = (&dirs.get(dir).path, dirs.get(dir).shard_count());
-        let reader = Arc::new(StartupReader::new(path, count, placement::shard_of));
-        let (running, ended) = flume::bounded::<()>(0);
-        for address in &self.0 {
-            let (dirs, reader, running) = (Arc::clone(&dirs), Arc::clone(&reader), running.clone());
-            let add = move |shard: &Rc<Shard>| {
-                // The map is without the directory's replicas now, so this ends the routes of those that had migrated.
-                shard.router().routes().follow_dirs(&dirs);
-                let partitions = shard.replicas().clone();
-                executor::spawn_local(async move {
-                    partitions.add_store(dir, reader).await;
-                    drop(running);
-                })
-                .detach();
-            };
-            let _ = address.send_job(Job::Run(Box::new(add)));
-        }
-        drop(running);
-        let _ = ended.recv_async().await;
-    }
-
-    /// Runs a task on the first shard. The caller bounds their number. There is no result if the shard stops.
-    pub(super) fn spawn<T: Send + 'static>(
-        &self,
-        task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,
-    ) -> flume::Receiver<T> {
-        self.spawn_on(ShardId(0), task)
-    }
-
-    pub(super) fn spawn_on<T: Send + 'static>(
-        &self,
-        shard: ShardId,
-        task: impl FnOnce(Rc<Shard>) -> super::calls::Pending<T> + Send + 'static,
-    ) -> flume::Receiver<T> {
-        let (sender, result) = flume::bounded(1);
-        let start = move |shard: &Rc<Shard>| {
-            let task = task(Rc::clone(shard));
-            executor::spawn_local(async move { drop(sender.try_send(task.await)) }).detach();
-        };
-        if let Some(address) = self.0.get(usize::from(shard.0)) {
-            let _ = address.send_job(Job::Run(Box::new(start)));
-        }
-        result
-    }
-
-    /// Asks all shards to flush and end.
-    pub async fn stop(&self) {
-        for address in &self.0 {
-            let _ = address.send_control(Request::Stop).await;
-        }
-    }
 }
 
 impl Shards {
