@@ -18,8 +18,10 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use futures_lite::future::or;
 use rustix::time::{ClockId, clock_gettime};
 
+use dormancy::Dormancy;
 use threads::ExecutorThread;
 use times::TimeAccount;
 use watchdog::{OnStall, Pulse};
@@ -29,6 +31,7 @@ use super::runtime::{RealRuntime, Runtime};
 use crate::config::io::IoBackend;
 use crate::observability::ExecutorUsage;
 
+mod dormancy;
 mod epoll;
 mod running;
 mod threads;
@@ -36,6 +39,7 @@ mod timers;
 mod times;
 mod watchdog;
 
+pub(super) use dormancy::count_turn;
 pub use running::{Named, TaskName, named, named_as};
 pub(super) use timers::Timers;
 pub use timers::sleep;
@@ -325,23 +329,32 @@ async fn take_runtime_stats(needs_times: bool) -> RuntimeStats {
 async fn beat(pulse: Pulse, on_heartbeat: Rc<RefCell<Option<OnHeartbeat>>>) {
     let mut now = Instant::now();
     let mut pace = HeartbeatPace::new(now);
+    let mut dormancy = Dormancy::new(now);
     let mut time = TimeAccount::new();
     for beats in 1.. {
         let period = pace.next_period(
             now,
             beats + super::ring::usage().operations + super::ring::wakeups(),
         );
-        let is_account_due = time.is_due(period == HeartbeatPace::PERIOD_IDLE);
-        let stats = take_runtime_stats(is_account_due).await;
+        let is_idle = period == HeartbeatPace::PERIOD_IDLE;
+        let is_dormant = dormancy.update(now) && is_idle;
+        let period = if is_dormant { dormancy::PERIOD } else { period };
+        let due = timers::next_tick(now, period);
+        pulse.set_dormant(is_dormant);
+        match is_dormant {
+            true => or(timers::sleep_even_if_parked(due), dormancy.ended()).await,
+            false => timers::sleep_even_if_parked(due).await,
+        }
+        pulse.beat();
+        let woken = Instant::now();
+        let late_by = woken.duration_since(due);
+        let is_account_due = is_dormant || time.is_due(is_idle);
+        // A dormant executor has just been parked, so its times are added up.
+        let stats = take_runtime_stats(is_account_due && !is_dormant).await;
         time.add(stats.busy, stats.active);
         if is_account_due {
             time.update(super::ring::waited());
         }
-        let due = timers::next_tick(now, period);
-        timers::sleep_even_if_parked(due).await;
-        pulse.beat();
-        let woken = Instant::now();
-        let late_by = woken.duration_since(due);
         if let Some(report) = &mut *on_heartbeat.borrow_mut() {
             let usage = ExecutorUsage {
                 time: time.total(),

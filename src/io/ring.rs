@@ -243,6 +243,9 @@ impl Ring {
         if has_waiters {
             self.turned.notify_all();
         }
+        if has_work {
+            super::executor::count_turn();
+        }
         has_work
     }
 

@@ -247,7 +247,11 @@ impl<R: Runtime> ReplicaManager<R> {
             if store.is_first() {
                 store.adjust_ballast().await;
             }
-            store.storage.check_space(&store.path, 0).await;
+            // The disk's first core measures anyway, and each call costs two wakeups.
+            let measured = self.log_dirs().get(store.dir).space();
+            if !measured.is_some_and(|it| store.storage.is_space_still_ample(it.free_bytes)) {
+                store.storage.check_space(&store.path, 0).await;
+            }
             store.tick(R::timestamp());
             self.start_saving_producer_expiry(&store);
             if since_checkpoint_ms >= checkpoint_interval_ms {

@@ -122,6 +122,8 @@ pub(super) struct CoreCounters {
     snapshot: Option<(Instant, Traffic, DiskWrites)>,
     /// Snapshots have their own timer, so a tick may find the same one again. It then repeats this, once.
     repeat: Option<(Rates, Option<f32>)>,
+    /// Likewise: a dormant core reports its time only once a second.
+    repeat_time: Option<CoreShares>,
     /// Bytes written to each directory, and their rate in the last sample.
     dir_bytes: Vec<(u16, u64)>,
     dir_rates: Vec<(u16, f32)>,
@@ -141,11 +143,12 @@ impl CoreCounters {
             self.dir_rates.clear();
         }
         let (rates, flush_seconds) = fresh.or(repeated).unwrap_or_default();
+        let time = (total > 0.0).then(|| CoreShares {
+            busy: busy / total,
+            idle: idle / total,
+        });
         CoreSample {
-            time: (total > 0.0).then(|| CoreShares {
-                busy: busy / total,
-                idle: idle / total,
-            }),
+            time: time.or(std::mem::replace(&mut self.repeat_time, time)),
             flush_seconds,
             has_stalled: now.stalls > before.stalls,
             rates,

@@ -427,6 +427,10 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
         grown(|it| it.delayed_ns),
         grown(|it| it.parked_ns),
     ];
+    // A dormant core reports only once a second.
+    let parked = parked.max(
+        (heartbeats == 0 && grown(|it| it.stalls) == 0 && grown(|it| it.requests) == 0).into(),
+    );
     let percent = |time| 100.0 * per(time, busy + polling + delayed + parked);
     CoreRow {
         core: now.core,

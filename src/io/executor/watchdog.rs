@@ -5,8 +5,9 @@
 //! its turn, as happens to a thread that was off its core for so long. The heartbeat's timer ends such a
 //! sleep, unless the heartbeat is itself the task that can run: then no timer is left, and an executor
 //! that nobody sends anything slept for good. Waking a task from another thread always ends the sleep.
+//! A [dormant](super::dormancy) executor's timer is far off, so it is also woken whenever it has waited long for its core.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::task::Waker;
 use std::thread;
@@ -15,19 +16,29 @@ use std::time::{Duration, Instant};
 use super::running::{Running, TaskName};
 use super::times::{Scheduled, ThreadTimes};
 
-/// Twice the longest pause between two beats. Who runs at two looks without a pause between them stalls
+/// Twice the pause between two beats of an idle executor. Who runs at two looks without a pause between them stalls
 /// its executor.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
+
+/// They last longer than a dormant executor's pause between two beats.
+const DORMANT_LOOKS: u32 = 8;
 
 /// The last look, and the last one that came late because the whole process did not run.
 static LOOKS: Mutex<Option<(Instant, Option<Instant>)>> = Mutex::new(None);
 
 static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
 
+#[derive(Default)]
+struct Beats {
+    count: AtomicU64,
+    is_dormant: AtomicBool,
+}
+
 struct Watched {
-    beats: Arc<AtomicU64>,
+    beats: Arc<Beats>,
     /// At the last look.
     beats_seen: u64,
+    looks_without_beat: u32,
     heart: Waker,
     running: &'static Running,
     thread: ThreadTimes,
@@ -88,12 +99,30 @@ fn watch_forever() {
         }
         *LOOKS.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, late));
         for watched in &mut *WATCHED.lock().unwrap_or_else(PoisonError::into_inner) {
-            let beats = watched.beats.load(Ordering::Relaxed);
-            if std::mem::replace(&mut watched.beats_seen, beats) == beats {
+            let beats = watched.beats.count.load(Ordering::Relaxed);
+            let is_dormant = watched.beats.is_dormant.load(Ordering::Relaxed);
+            watched.looks_without_beat =
+                match std::mem::replace(&mut watched.beats_seen, beats) == beats {
+                    true => watched.looks_without_beat.saturating_add(1),
+                    false => 0,
+                };
+            let running = watched.running.now();
+            let scheduled = match is_dormant || running.is_some() {
+                true => watched.thread.read(),
+                false => Scheduled::default(),
+            };
+            let delay = scheduled
+                .delayed
+                .saturating_sub(watched.stalls.scheduled.delayed);
+            let may_be_parked = match is_dormant {
+                true => {
+                    watched.looks_without_beat > DORMANT_LOOKS || delay >= super::PREEMPT_PERIOD / 2
+                }
+                false => watched.looks_without_beat > 0,
+            };
+            if may_be_parked {
                 watched.heart.wake_by_ref();
             }
-            let running = watched.running.now();
-            let scheduled = running.map(|_| watched.thread.read()).unwrap_or_default();
             let stall = watched.stalls.look(elapsed, running, scheduled);
             if let Some((stall, on_stall)) = stall.zip(watched.on_stall.as_mut()) {
                 on_stall(stall);
@@ -149,16 +178,17 @@ impl StallWatch {
 }
 
 /// An executor that is watched as long as this lives.
-pub struct Pulse(Arc<AtomicU64>);
+pub struct Pulse(Arc<Beats>);
 
 impl Pulse {
     /// To be made on the executor's thread. `heart` wakes any of its tasks; which task
     /// [beats](Self::beat), at least twice a look, does not matter.
     pub fn new(heart: Waker, on_stall: Option<OnStall>) -> Self {
-        let beats = Arc::new(AtomicU64::new(0));
+        let beats = Arc::<Beats>::default();
         let watched = Watched {
             beats: Arc::clone(&beats),
             beats_seen: 0,
+            looks_without_beat: 0,
             heart,
             running: Running::of_this_thread(),
             thread: ThreadTimes::of_this_thread(),
@@ -171,7 +201,11 @@ impl Pulse {
     }
 
     pub fn beat(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.0.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn set_dormant(&self, is_dormant: bool) {
+        self.0.is_dormant.store(is_dormant, Ordering::Relaxed);
     }
 }
 

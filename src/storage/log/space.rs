@@ -111,6 +111,16 @@ impl<D: Disk> CoreStorage<D> {
         is_used
     }
 
+    /// Whether the last look found ample space, and a new one that found `free_bytes` would change nothing.
+    pub(crate) fn is_space_still_ample(&self, free_bytes: u64) -> bool {
+        let reserves_bytes = self.reserve.bytes.get().saturating_mul(HASTE_RESERVES);
+        let is_current = |spare: u64| {
+            spare.abs_diff(free_bytes.saturating_sub(reserves_bytes)) <= spare / PREALLOCATED_PART
+        };
+        self.preallocation_limit().is_none()
+            && self.reserve.spare_bytes.get().is_some_and(is_current)
+    }
+
     /// As many whole blocks of `wanted_bytes` as the last look allows.
     pub(super) fn claim_preallocation(&self, wanted_bytes: u64) -> Claim<'_> {
         let reserve = &self.reserve;
