@@ -56,6 +56,13 @@ pub struct PartitionCheckpoint {
     pub snapshot: Option<(Offset, Vec<u8>)>,
 }
 
+impl PartitionCheckpoint {
+    /// Then the partition's folder is durable.
+    pub(crate) fn has_segments(&self) -> bool {
+        self.flushed_offset > Offset::ZERO || self.position.0 > 0
+    }
+}
+
 /// A partition's checkpoint in its core's file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointEntry {

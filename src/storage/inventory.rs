@@ -4,16 +4,24 @@
 //! ```text
 //! commit.GENERATION.SHARD              the core's commit log is in use; removed by a clean stop
 //! backlog.GENERATION.NUMBER.ID.SIZE    a backlog file, and its size until it is sealed
+//! log.GENERATION.HIGH.LOW.INDEX.OWNER  a partition has direct writes, and none in a checkpoint yet: the halves of its
+//!                                      topic id, its index and its ownership
 //! ```
 //! All numbers are decimal. The generation is that of the run that wrote the file.
 //!
 //! Invariant: an entry is durable after its file and before the file's first record, and is removed before the file.
 //! Release 0.2.0 ignores the folder, so an entry can be stale and a file unlisted. Neither alone takes a log offline.
+//! A partition's entry counts as one in the commit log of its run, and is removed after the next checkpoint.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::base::ShardId;
+use uuid::Uuid;
+
+use super::LogIdentity;
+use super::commit::format::{Entry, EntryKind, Reference};
+use super::log::place;
+use crate::base::{LeaderEpoch, Offset, ShardId, TopicId};
 use crate::io::disk::{Disk, OpenMode};
 
 const INVENTORY_DIR: &str = "inventory";
@@ -32,6 +40,7 @@ pub(crate) enum RequiredFile {
         id: u64,
         size_bytes: u64,
     },
+    Log(LogIdentity),
 }
 
 impl InventoryEntry {
@@ -48,6 +57,13 @@ impl InventoryEntry {
                 id,
                 size_bytes,
             } => format!("backlog.{generation}.{number}.{id}.{size_bytes}"),
+            RequiredFile::Log(log) => {
+                let (high, low) = log.topic_id.0.as_u64_pair();
+                format!(
+                    "log.{generation}.{high}.{low}.{}.{}",
+                    log.partition, log.ownership
+                )
+            }
         }
     }
 
@@ -63,6 +79,11 @@ impl InventoryEntry {
                 id,
                 size_bytes,
             },
+            ("log", &[high, low, partition, ownership]) => RequiredFile::Log(LogIdentity {
+                topic_id: TopicId(Uuid::from_u64_pair(high, low)),
+                partition: partition.try_into().ok()?,
+                ownership,
+            }),
             _ => return None,
         };
         Some(Self { generation, file }).filter(|it| it.name() == name)
@@ -72,8 +93,24 @@ impl InventoryEntry {
     pub fn shard(&self) -> Option<ShardId> {
         match self.file {
             RequiredFile::CommitLog(shard) => Some(shard),
-            RequiredFile::Backlog { .. } => None,
+            RequiredFile::Backlog { .. } | RequiredFile::Log(_) => None,
         }
+    }
+
+    /// A partition's entry as an empty reference: it says that there is a segment, but not what that holds.
+    pub fn to_reference(self) -> Option<Entry> {
+        let RequiredFile::Log(log) = self.file else {
+            return None;
+        };
+        Some(Entry {
+            place: place(log, LeaderEpoch::UNKNOWN, Offset::ZERO, 0),
+            kind: EntryKind::Reference(Reference {
+                from: Offset::ZERO,
+                end: Offset::ZERO,
+                len: 0,
+                headers_checksum: 0,
+            }),
+        })
     }
 }
 
@@ -144,7 +181,13 @@ mod tests {
             size_bytes: 4096,
         };
         let commit_log = RequiredFile::CommitLog(ShardId(31));
+        let log = LogIdentity {
+            topic_id: TopicId(Uuid::from_u64_pair(1, 2)),
+            partition: 3,
+            ownership: 4,
+        };
         for (name, file) in [
+            ("log.7.1.2.3.4", RequiredFile::Log(log)),
             ("backlog.7.2.99.4096", backlog),
             ("commit.7.31", commit_log),
         ] {

@@ -24,6 +24,7 @@
 //!
 //! Everything of a log happens on its core; nothing is borrowed over an await.
 
+mod announce;
 mod append;
 mod carried;
 mod compaction;
@@ -93,6 +94,7 @@ use segment::Segment;
 use space::Reserve;
 use upkeep::Upkeep;
 
+pub(crate) use self::member::place;
 pub use append::AppendBatch;
 pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
 #[allow(deprecated)]
@@ -142,6 +144,8 @@ pub struct CoreStorage<D: Disk> {
     pub(crate) capacity_changed: Notify,
     /// At startup, each core of the last run had a whole one.
     pub(crate) found_all_checkpoints: Cell<bool>,
+    /// What its logs have added to the inventory.
+    announced: RefCell<Vec<(PartitionKey, super::inventory::InventoryEntry)>>,
     segment_writes: RefCell<DiskWrites>,
     /// What stored batches decompressed to on the executor since that last yielded for it.
     expanded_bytes: Cell<usize>,
@@ -213,6 +217,7 @@ impl<D: Disk> CoreStorage<D> {
             awaited_bytes: Cell::new(0),
             capacity_changed: Notify::new(),
             found_all_checkpoints: Cell::new(false),
+            announced: RefCell::default(),
             segment_writes: RefCell::default(),
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
@@ -558,8 +563,7 @@ struct LogState<F: crate::io::disk::DiskFile> {
     is_snapshot_stale: bool,
     /// Another core has the log and its derived state.
     has_moved: bool,
-    /// The last segment that is known to have a durable index file.
-    indexed_base: Option<Offset>,
+    announced: announce::Announced,
     /// It is closed only for the moment, and can be read: see [`Log::freeze`].
     is_frozen: bool,
     /// How many segments were removed since the log was opened.
@@ -622,7 +626,7 @@ impl<S: DerivedState> OpenedLog<S> {
             recovered_snapshot: None,
             is_snapshot_stale: false,
             has_moved: false,
-            indexed_base: None,
+            announced: Default::default(),
             is_frozen: false,
             removed_segments: 0,
             integrity: Default::default(),

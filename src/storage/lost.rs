@@ -55,8 +55,7 @@ pub(crate) async fn require_folder<D: Disk>(
     logged: &[Entry],
 ) -> Result<(), String> {
     let is_first = |it: &Entry| (it.place.segment_base, it.place.position) == (Offset::ZERO, 0);
-    let had_segments = checkpoint
-        .is_some_and(|it| it.flushed_offset > it.log_start || it.position.0 > 0)
+    let had_segments = checkpoint.is_some_and(PartitionCheckpoint::has_segments)
         || logged
             .iter()
             .any(|it| matches!(it.kind, EntryKind::Reference(_)))

@@ -113,7 +113,16 @@ impl Promise {
     pub fn lost_without_segments(&self) -> Option<String> {
         let (start, end) = (self.start(), self.durable());
         let is_lost = self.covered(Offset::ZERO) < end && start < end;
-        is_lost.then(|| format!("{start} to {}", end.plus(-1)))
+        let announcement = Logged::Flushed { end: Offset::ZERO };
+        let had_segments = self.logged.iter().any(|it| it.1 == announcement)
+            || self
+                .checkpoint
+                .as_ref()
+                .is_some_and(PartitionCheckpoint::has_segments);
+        match is_lost {
+            true => Some(format!("{start} to {}", end.plus(-1))),
+            false => had_segments.then(|| format!("from {end} on")),
+        }
     }
 }
 

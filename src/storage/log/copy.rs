@@ -480,6 +480,7 @@ impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
             compaction: state.compaction,
             dropped_below: state.dropped_below,
             integrity: Default::default(),
+            announced: Default::default(),
             checkpoint: tag_checkpoint(count, checkpoint),
         }
     }

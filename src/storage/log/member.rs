@@ -548,7 +548,7 @@ impl ReferenceBuilder {
     }
 }
 
-pub(super) fn place(
+pub(crate) fn place(
     identity: LogIdentity,
     leader_epoch: LeaderEpoch,
     segment_base: Offset,

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 
+use super::announce::Announced;
 use super::lifecycle::embedded_snapshot;
 use super::segment::{Segment, SegmentParts};
 use super::verify::Integrity;
@@ -34,6 +35,7 @@ pub struct LogParts {
     pub(super) compaction: CompactionMark,
     pub(super) dropped_below: Offset,
     pub(super) integrity: Integrity,
+    pub(super) announced: Announced,
     /// What a start has to know of it.
     pub checkpoint: PartitionCheckpoint,
 }
@@ -112,6 +114,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 compaction: state.compaction,
                 dropped_below: state.dropped_below,
                 integrity: state.integrity.clone(),
+                announced: state.announced,
                 checkpoint: inner.tagged(state.last_checkpoint.clone()),
             }
         };
@@ -149,6 +152,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         };
         let log = log.with(core, flushed);
         log.inner.state.borrow_mut().integrity = parts.integrity;
+        log.inner.state.borrow_mut().announced = parts.announced;
         let has_markers = &log.inner.core.backlog.has_markers;
         has_markers.set(has_markers.get() || log.has_markers());
         log

@@ -345,6 +345,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         if checkpoint.is_none() && self.truncation.is_none() {
             self.check_first_segment(&logged)?;
         }
+        if !checkpoint.is_some_and(PartitionCheckpoint::has_segments) {
+            self.check_any_segment(&logged)?;
+        }
         let first_base = self.folder.logs.keys().next().copied();
         let log_start = checkpoint.map_or(first_base.unwrap_or(Offset::ZERO), |checkpoint| {
             checkpoint.log_start

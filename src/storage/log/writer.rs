@@ -32,7 +32,6 @@ use crate::storage::backlog::segment::OpenFile;
 use crate::storage::commit::format::{EntryPlace, Reference};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::is_full;
-use crate::storage::names::FileKind;
 use crate::storage::tail::Chunk;
 
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
@@ -272,7 +271,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     async fn write_blocks(&self, group: &Group<D::File>) -> io::Result<Rc<OpenFile<D::File>>> {
         let segment = &group.segment;
         let file = self.open_for_writing(segment).await?;
-        self.create_index_file(segment).await?;
+        self.announce_direct_write(segment).await?;
         let first_block = group.start - group.start % BLOCK;
         let end_block = group.end.next_multiple_of(BLOCK);
         self.preallocate(segment, file.file(), end_block).await?;
@@ -301,33 +300,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         self.state.borrow_mut().tail_block = Some(last_block);
         Ok(file)
-    }
-
-    /// The commit log hears of a direct write only after its acknowledgement. Until then, nothing but an index file beside
-    /// it tells a startup that the segment must exist. It is created after the segment's entry is durable.
-    async fn create_index_file(&self, segment: &Segment<D::File>) -> io::Result<()> {
-        let is_due = {
-            let state = self.state.borrow();
-            state.indexed_base != Some(segment.base)
-                && state.commit.unlogged_count > 0
-                && state.is_strict()
-                && !state.is_staging(true)
-        };
-        if !is_due || !self.has_commit_log() {
-            return Ok(());
-        }
-        let (disk, path) = (
-            &self.core.disk,
-            self.dir.join(segment.file_name(FileKind::OffsetIndex)),
-        );
-        match Box::pin(disk.open(&path, OpenMode::Create)).await {
-            Ok(_) => disk.sync_dir(&self.dir).await?,
-            // The write may be what lets a deletion make space.
-            Err(error) if is_full(&error) => return Ok(()),
-            Err(error) => return Err(error),
-        }
-        self.state.borrow_mut().indexed_base = Some(segment.base);
-        Ok(())
     }
 
     /// The pieces, with zeros for the batches that a direct write leaves out.
@@ -572,7 +544,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
 impl<F: DiskFile> LogState<F> {
     /// Whether what is written next is in the commit log already.
-    fn is_staging(&self, has_commit_log: bool) -> bool {
+    pub(super) fn is_staging(&self, has_commit_log: bool) -> bool {
         has_commit_log && self.is_strict() && !self.drains && self.commit.route == Route::Inline
     }
 

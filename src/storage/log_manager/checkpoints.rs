@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
 
-use super::{LogManager, ManagedLog, Slot, entry, moves_of};
+use super::{KeyMap, LogManager, ManagedLog, PartitionKey, Slot, entry, moves_of};
 use crate::base::ShardId;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::io::disk::Disk;
@@ -135,11 +135,36 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub(super) async fn write_entries(&self, entries: Vec<CheckpointEntry>) -> io::Result<()> {
         let checkpoint = self.checkpoint_of(entries).await?;
         let (disk, setup) = (&self.storage.disk, &self.setup);
-        checkpoint::write(disk, &setup.data_dir, setup.shard, &checkpoint).await
+        checkpoint::write(disk, &setup.data_dir, setup.shard, &checkpoint).await?;
+        let mut has_segments = KeyMap::default();
+        for entry in &checkpoint.entries {
+            let key = PartitionKey {
+                topic_id: entry.topic_id,
+                partition: entry.partition,
+            };
+            has_segments.insert(key, entry.state.has_segments());
+            if entry.state.has_segments()
+                && let Some(Slot::Online(owner)) = self.get(key)
+            {
+                owner.log().note_checkpointed();
+            }
+        }
+        let is_needed = |key| match has_segments.get(&key) {
+            Some(has_segments) => !has_segments,
+            None => self.get(key).is_some() || self.has_departed(key),
+        };
+        self.storage
+            .remove_announcements(&setup.data_dir, is_needed)
+            .await;
+        Ok(())
     }
 
     /// The next checkpoint of the core, whose folder exists then.
     async fn checkpoint_of(&self, entries: Vec<CheckpointEntry>) -> io::Result<CoreCheckpoint> {
+        if self.has_failed() {
+            // The logs were given up, perhaps before their entries were taken.
+            return Err(io::Error::other("the disk has failed"));
+        }
         let (disk, checkpoints) = (&self.storage.disk, &self.checkpoints);
         checkpoints.sequence.update(|sequence| sequence + 1);
         disk.create_dir_all(&self.core_dir()).await?;

@@ -22,6 +22,7 @@ use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged, sp
 use crate::storage::commit::log::LocalResult;
 use crate::storage::commit::{CommitLog, LoggedEntries};
 use crate::storage::error::is_full;
+use crate::storage::inventory::RequiredFile;
 use crate::storage::names::{FileKind, file_name};
 use crate::storage::partition_files::replace_file;
 use crate::storage::truncation::known_count;
@@ -182,12 +183,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Lists the commit log of this run in the inventory. The first core takes out those of earlier runs.
+    /// Lists the commit log of this run in the inventory. The first core takes out those of earlier runs, and their partitions.
     async fn list_commit_log(&self) -> io::Result<()> {
         let (disk, setup) = (&self.storage.disk, &self.setup);
         if setup.shard == ShardId(0) {
             let mut former = inventory::read(disk, &setup.data_dir).await?;
-            former.retain(|it| it.shard().is_some() && it.generation != setup.generation);
+            former.retain(|it| {
+                !matches!(it.file, RequiredFile::Backlog { .. })
+                    && it.generation != setup.generation
+            });
             inventory::remove(disk, &setup.data_dir, &former).await?;
         }
         match inventory::add(disk, &setup.data_dir, &[self.inventory_entry()]).await {

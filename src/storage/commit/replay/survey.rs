@@ -11,13 +11,15 @@ use crate::storage::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
 use crate::storage::commit::files::file_paths;
 use crate::storage::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
 use crate::storage::commit::kept::read_entries;
+use crate::storage::inventory::InventoryEntry;
 use crate::storage::{core_folders, inventory, lost};
 
 /// The commit logs of a data directory, unread.
 pub(crate) struct Survey {
     /// The greatest of any file.
     pub generation: u64,
-    /// What earlier startups spilled for missing partition folders, and what an interrupted one kept in the cores' folders.
+    /// What earlier startups spilled for missing partition folders, what an interrupted one kept in the cores' folders, and the
+    /// partitions in the inventory.
     pub carried: Vec<Entry>,
     pub logs: Vec<FormerLog>,
 }
@@ -62,7 +64,15 @@ impl Survey {
                 });
             }
         }
-        require_listed_logs(disk, data_dir, checkpoints.generation).await?;
+        let mut listed = inventory::read(disk, data_dir).await.map_err(failed)?;
+        // An interrupted startup may have written the checkpoints of some cores only.
+        let oldest = checkpoints.released_groups.values().map(|it| it.0).min();
+        let recent = listed.iter().filter(|it| Some(it.generation) >= oldest);
+        carried.extend(recent.filter_map(|it| it.to_reference()));
+        let crashed = inventory::crashed_generation(&listed, checkpoints.generation);
+        listed.retain(|it| Some(it.generation) == crashed);
+        require_listed_logs(disk, data_dir, &listed).await?;
+
         let spills = lost::spill_folders(disk, data_dir).await.map_err(failed)?;
         for dir in spills.iter().map(|(_, dir)| dir).chain(&dirs) {
             carried.extend(read_entries(disk, dir).await.map_err(failed)?);
@@ -137,15 +147,13 @@ impl FormerLog {
 async fn require_listed_logs<D: Disk>(
     disk: &D,
     data_dir: &Path,
-    checkpoint_generation: u64,
+    listed: &[InventoryEntry],
 ) -> Result<(), ReplayError> {
     let failed = |source| ReplayError::Io {
         dir: data_dir.to_owned(),
         source,
     };
-    let entries = inventory::read(disk, data_dir).await.map_err(failed)?;
-    let crashed = inventory::crashed_generation(&entries, checkpoint_generation);
-    for entry in entries.iter().filter(|it| Some(it.generation) == crashed) {
+    for entry in listed {
         let Some(shard) = entry.shard() else { continue };
         let dir = core_dir(data_dir, shard);
         let files = match disk.list_files(&dir).await {

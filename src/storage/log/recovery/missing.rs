@@ -13,7 +13,7 @@ use crate::storage::backlog::Backlog;
 use crate::storage::backlog::missing::{LogOutline, gaps, has_hole};
 use crate::storage::backlog::segment::parse_marker_name;
 use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::commit::format::Entry;
+use crate::storage::commit::format::{Entry, EntryKind};
 use crate::storage::derived::DerivedState;
 use crate::storage::error::OpenError;
 use crate::storage::log_manager::salvage::INCOMPLETE;
@@ -141,6 +141,17 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         bases.find(is_missing).map_or(Ok(()), |base| {
             Err(self.corrupt(base, 0, "the file is missing"))
         })
+    }
+
+    /// A reference is made only to a segment that is durable.
+    pub(super) fn check_any_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
+        let mut references = logged
+            .iter()
+            .filter(|it| matches!(it.kind, EntryKind::Reference(_)));
+        match references.next().filter(|_| self.folder.logs.is_empty()) {
+            Some(entry) => Err(self.corrupt(entry.place.segment_base, 0, "the file is missing")),
+            None => Ok(()),
+        }
     }
 
     /// A segment from `from` on that follows all others may have acknowledged writes of which only its index file tells.

@@ -313,7 +313,7 @@ fn a_first_segment_is_missed_without_a_checkpoint() {
 }
 
 #[test]
-fn a_segment_is_missed_before_the_commit_log_knows_of_its_direct_writes() {
+fn a_segment_or_folder_is_missed_before_the_commit_log_knows_of_its_direct_writes() {
     let disk = SimDisk::new(7);
     let lived = live(&disk, async |node| {
         let (held, log) = (&node.partitions[0], node.partitions[0].log());
@@ -322,17 +322,25 @@ fn a_segment_is_missed_before_the_commit_log_knows_of_its_direct_writes() {
         }
         (ends(node), log.segments().last().unwrap().base)
     });
-    let (disk, (expected, base)) = (disk.crash(1), lived.unwrap());
-    let path = PathBuf::from(format!("/data/t-0/{:020}.log", base.0));
-    let files = take(&disk, &path);
-    for _ in 0..2 {
-        assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    let (whole, (expected, base)) = (disk.crash(1), lived.unwrap());
+    let dir = PathBuf::from("/data/t-0");
+    let emptied = whole.kill(2);
+    take(&emptied, &dir);
+    now(emptied.create_dir_all(&dir));
+    assert_eq!(serve(&emptied, &expected), Ok(vec![1, 2]));
+    for path in [dir.join(format!("{:020}.log", base.0)), dir] {
+        let disk = whole.kill(2);
+        let files = take(&disk, &path);
+        for _ in 0..2 {
+            assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+        }
+        assert!(
+            !entries(&disk, path.parent().unwrap())
+                .unwrap()
+                .contains(&path)
+        );
+        put_back(&disk, &path, &files);
+        assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+        assert_eq!(entries(&disk, Path::new("/data/inventory")), Some(vec![]));
     }
-    assert!(
-        !entries(&disk, Path::new("/data/t-0"))
-            .unwrap()
-            .contains(&path)
-    );
-    put_back(&disk, &path, &files);
-    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
 }

@@ -1,0 +1,93 @@
+//! The commit log learns of a direct write only after its acknowledgement. Until then, two empty files tell a startup that
+//! something is missing: an index file for the segment, and an [inventory] entry for the partition's folder.
+
+use std::io;
+use std::path::Path;
+
+use super::segment::Segment;
+use super::{CoreStorage, Log, LogInner};
+use crate::base::{Offset, PartitionKey};
+use crate::io::disk::{Disk, OpenMode};
+use crate::storage::derived::DerivedState;
+use crate::storage::error::is_full;
+use crate::storage::inventory::{self, InventoryEntry, RequiredFile};
+use crate::storage::names::FileKind;
+
+/// Moves with the log between cores.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Announced {
+    /// The base of the last segment that is known to have a durable index file.
+    segment: Option<Offset>,
+    /// The inventory or a durable checkpoint says that the folder has records.
+    has_folder: bool,
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// Due before each write, once the segment's directory entry is durable.
+    pub(super) async fn announce_direct_write(&self, segment: &Segment<D::File>) -> io::Result<()> {
+        let is_due = {
+            let state = self.state.borrow();
+            state.announced.segment != Some(segment.base)
+                && state.commit.unlogged_count > 0
+                && state.is_strict()
+                && !state.is_staging(true)
+        };
+        if !is_due || self.core.commit_log().is_none() {
+            return Ok(());
+        }
+        match Box::pin(self.announce(segment)).await {
+            // The write may be what lets a deletion make space.
+            Err(error) if is_full(&error) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn announce(&self, segment: &Segment<D::File>) -> io::Result<()> {
+        let (core, index) = (&self.core, segment.file_name(FileKind::OffsetIndex));
+        core.disk
+            .open(&self.dir.join(index), OpenMode::Create)
+            .await?;
+        core.disk.sync_dir(&self.dir).await?;
+        let has_folder = self.state.borrow().announced.has_folder;
+        if !has_folder && let Some(data_dir) = self.dir.parent() {
+            let entry = InventoryEntry {
+                generation: core.backlog.generation.get(),
+                file: RequiredFile::Log(self.logged_identity()),
+            };
+            inventory::add(&core.disk, data_dir, &[entry]).await?;
+            core.announced
+                .borrow_mut()
+                .push((self.identity.key(), entry));
+        }
+        self.state.borrow_mut().announced = Announced {
+            segment: Some(segment.base),
+            has_folder: true,
+        };
+        Ok(())
+    }
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// A durable checkpoint says that the folder has records.
+    pub(crate) fn note_checkpointed(&self) {
+        let state = &mut *self.inner.state.borrow_mut();
+        // It may have been reset since.
+        state.announced.has_folder |= state.last_checkpoint.has_segments();
+    }
+}
+
+impl<D: Disk> CoreStorage<D> {
+    /// Removes this core's inventory entries of the partitions that need them no more.
+    pub(crate) async fn remove_announcements(
+        &self,
+        data_dir: &Path,
+        is_needed: impl Fn(PartitionKey) -> bool,
+    ) {
+        let obsolete: Vec<InventoryEntry> = (self.announced.borrow_mut())
+            .extract_if(.., |(key, _)| !is_needed(*key))
+            .map(|(_, entry)| entry)
+            .collect();
+        // The next startup removes what is left.
+        let _ = inventory::remove(&self.disk, data_dir, &obsolete).await;
+    }
+}
