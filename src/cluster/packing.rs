@@ -43,6 +43,8 @@ const SATURATED_CPU: f64 = 0.9;
 /// own, more cores would not shorten that wait.
 const CONTENDED_CPU: f64 = 0.4;
 const WAIT_MAX: Duration = Duration::from_millis(10);
+/// A host that also waits for fsyncs may never reach [`SATURATED_CPU`]. When its load jumps by this factor, [`KEPT_MAX`] applies.
+const BURST_FACTOR: f64 = 2.0;
 
 /// Shares of what one core has.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -110,6 +112,8 @@ struct Group {
     cores: Vec<ShardId>,
     /// In this window.
     peak: Load,
+    /// In the last round.
+    cpu: f64,
     saturated_probes: u32,
 }
 
@@ -118,6 +122,7 @@ impl Group {
         Self {
             cores,
             peak: Load::default(),
+            cpu: KEPT_MAX.cpu,
             saturated_probes: 0,
         }
     }
@@ -132,7 +137,7 @@ impl Group {
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub change: Option<Change>,
-    /// A window has ended without a spread, so the guests' partitions may go to their hosts.
+    /// A window has ended without a spread, or the shortest one since the node was packed. So the guests' partitions may go to their hosts.
     pub is_calm: bool,
 }
 
@@ -143,6 +148,7 @@ pub(crate) struct Packing {
     groups: BTreeMap<ShardId, Group>,
     window: Duration,
     window_start: Duration,
+    calm_at: Duration,
     /// Of the last spread that followed a pack.
     spread_at: Option<Duration>,
     has_packed: bool,
@@ -183,7 +189,8 @@ impl Packing {
 
     pub fn probe(&mut self, host: ShardId, probe: Probe, now: Duration) -> Option<Change> {
         let group = self.groups.get_mut(&host).filter(|it| it.cores.len() > 1)?;
-        let is_waiting = probe.runnable >= SATURATED_CPU || probe.wait >= WAIT_MAX;
+        let runnable_max = (BURST_FACTOR * group.cpu).clamp(KEPT_MAX.cpu, SATURATED_CPU);
+        let is_waiting = probe.runnable >= runnable_max || probe.wait >= WAIT_MAX;
         let is_saturated = probe.load.cpu
             >= if is_waiting {
                 CONTENDED_CPU
@@ -215,6 +222,7 @@ impl Packing {
                 .map(load_of)
                 .fold(Load::default(), Load::add);
             group.peak = group.peak.max(load);
+            group.cpu = load.cpu;
             if group.cores.len() > 1 && load.over(KEPT_MAX) > 1.0 {
                 overloaded.push((*host, load));
             }
@@ -234,6 +242,10 @@ impl Packing {
                 is_calm: true,
             };
             self.start_window(now);
+        }
+        round.is_calm |= self.has_packed && now >= self.calm_at.max(self.window_start) + WINDOW_MIN;
+        if round.is_calm {
+            self.calm_at = now;
         }
         round
     }
@@ -278,6 +290,7 @@ impl Packing {
             let guests = self.groups.remove(&one.max(other))?;
             let group = self.groups.get_mut(&one.min(other))?;
             group.peak = group.peak + guests.peak;
+            group.cpu += guests.cpu;
             group.cores.extend(guests.cores);
             group.cores.sort_unstable();
             self.has_packed = true;

@@ -8,7 +8,7 @@ use crate::harness::{Cluster, wait_equal, wait_for};
 use crate::support::batch::Batch;
 use crate::support::calls::LATEST;
 
-fn page(node: &Node, path: &str) -> Value {
+pub fn page(node: &Node, path: &str) -> Value {
     serde_json::from_str(&node.get(path).1).unwrap()
 }
 

@@ -16,7 +16,7 @@ use crate::support::wire::Wire;
 const PARTITIONS: i32 = 48;
 
 fn status(cluster: &Cluster, node: i32) -> Value {
-    serde_json::from_str(&cluster[node].get("/v1/status").1).unwrap()
+    crate::health::page(&cluster[node], "/v1/status")
 }
 
 /// A producer that sends one request to each leader, as Java's does, and tolerates no error. librdkafka consumes.
@@ -93,21 +93,24 @@ impl Application {
     /// Whether each node appends on so many cores.
     fn runs_on(&mut self, cores: usize) -> bool {
         let appended = |cluster: &Cluster| -> Vec<Value> {
-            let shards = cluster
+            cluster
                 .up()
-                .flat_map(|it| status(cluster, it.id)["shards"].as_array().unwrap().clone());
-            shards.map(|it| it["appended_records"].clone()).collect()
+                .map(|it| status(cluster, it.id)["shards"].take())
+                .collect()
         };
         let before = appended(&self.cluster);
         // A follower has appended each round's records by its end.
         self.round();
-        let after = appended(&self.cluster);
         before
             .iter()
-            .zip(&after)
-            .filter(|(old, new)| old != new)
-            .count()
-            == cores * self.leaders.len()
+            .zip(appended(&self.cluster))
+            .all(|(old, new)| {
+                let shards = 0..old.as_array().unwrap().len();
+                shards
+                    .filter(|it| old[it]["appended_records"] != new[it]["appended_records"])
+                    .count()
+                    == cores
+            })
     }
 
     /// Of all nodes, per record.

@@ -171,6 +171,12 @@ fn a_burst_each_minute_keeps_its_cores_until_the_bursts_end() {
         node.assert_fits(peak);
         node.run(600, |_| 0.3);
         assert_eq!(node.in_use(), 1);
+        // New partitions do not wait for the end of a long window.
+        let mut rounds = (1..=5).map(|it| {
+            node.packing
+                .round(&[Load::default(); CORES], node.now + it * ROUND_INTERVAL)
+        });
+        assert!(rounds.any(|it| it.is_calm));
     }
 }
 
@@ -221,6 +227,8 @@ fn classes_and_the_minimum_are_kept() {
 fn waiting_work_and_a_filling_budget_spread_a_host() {
     for (probe, in_use) in [
         (probe(0.5, 0.4, 1), 1),
+        (probe(0.7, 0.0, 1), 1),
+        (probe(0.8, 0.0, 1), CORES),
         (probe(0.1, 0.0, 50), 1),
         (probe(0.5, 0.0, 50), CORES),
         (probe(0.1, 0.6, 0), CORES),
