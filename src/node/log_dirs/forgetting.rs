@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::warn;
 
 use super::{Locks, lock_checked};
@@ -36,7 +36,6 @@ use crate::storage::log_manager::PartitionKey;
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(15);
 const CONTACT_WAIT_MAX: Duration = Duration::from_secs(10);
 const NO_CONTROLLER: &str = "this node cannot reach a controller; see `ringmain cluster status`";
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// For each look at the path, where the failed disk may still hang.
 const PATH_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -174,6 +173,7 @@ impl Forgetter {
     /// Returns the replicas. No other image is published while the guard lives.
     async fn wait_for_release(&self, index: DirIndex) -> (MutexGuard<'_, ()>, Vec<PartitionKey>) {
         loop {
+            let changed = self.state.changed();
             let publishing = self.publishing.lock().await;
             let (image, node) = (self.state.image(), self.identity.node_id);
             let replicas = self.dirs.homes().replicas_in(index, &image, node);
@@ -181,7 +181,7 @@ impl Forgetter {
                 return (publishing, replicas);
             }
             drop(publishing);
-            sleep(POLL_INTERVAL).await;
+            changed.await;
         }
     }
 
