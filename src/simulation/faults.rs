@@ -393,7 +393,18 @@ impl Injector {
     /// Once a run, and only where every committed record has a second copy: more is not promised.
     fn destroy_data(&mut self, key: PartitionKey, node: NodeId) {
         let world = Rc::clone(&self.world);
+        let image = world.image();
+        // A partition that is created while its other nodes are down begins with one complete replica.
+        let has_only_copy = world.keys().into_iter().any(|key| {
+            let isr = image.partition(key).into_iter().flat_map(|(_, it)| &it.isr);
+            let eligible = image
+                .replica_states(key)
+                .into_iter()
+                .flat_map(|it| &it.eligible);
+            isr.chain(eligible).eq([&node])
+        });
         if world.plan.min_in_sync < 2
+            || has_only_copy
             || self.has_failed_disk
             || std::mem::replace(&mut self.has_destroyed_data, true)
         {

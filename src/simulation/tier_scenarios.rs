@@ -13,6 +13,7 @@ use super::seeds::run_seeds;
 use super::world::{Cluster, World};
 use crate::base::{LeaderEpoch, NodeId};
 use crate::partition::flaws::Flaw;
+use crate::storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
 const SEEDS: u64 = 80;
 const FAULTS_MS: u64 = 10_000;
@@ -146,7 +147,7 @@ fn a_follower_that_begins_at_an_object_joins_a_leader_that_lost_its_epochs() {
     script.run_for(5_000);
     script.power_off(1);
     let (disk, folder) = script.locate(NodeId(1), script.key);
-    disk.damage(&folder.join("leader-epoch-checkpoint"), 0, b"junk")
+    disk.damage(&folder.join(LEADER_EPOCH_CHECKPOINT), 0, b"junk")
         .unwrap();
     script.start_node(NodeId(1));
     script.run_for(5_000);

@@ -74,15 +74,6 @@ impl Authority {
             }
         })
     }
-
-    /// The `ssl.*` lines of a properties file, for a broker or a client named `CN=NAME`.
-    pub fn properties(&self, name: &str, hosts: &[&str]) -> String {
-        format!(
-            "ssl.keystore.type=PEM\nssl.keystore.location={}\nssl.truststore.type=PEM\nssl.truststore.location={}\n",
-            self.keystore(name, hosts).display(),
-            self.truststore().display()
-        )
-    }
 }
 
 fn named(name: &str, hosts: Vec<String>) -> CertificateParams {
