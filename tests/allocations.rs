@@ -1,4 +1,4 @@
-//! Counts the allocations of Produce requests. With `serve` this program is the broker, which prints its count for each
+//! Counts the allocations and tasks of Produce requests. With `serve` this program is the broker, which prints its count for each
 //! line of its input.
 
 mod support;
@@ -73,19 +73,43 @@ fn main() -> ExitCode {
         writeln!(broker.stdin.as_ref().unwrap()).unwrap();
         lines.next().unwrap().unwrap().parse().unwrap()
     };
+    let admin = support::Ready::parse(&ready).unwrap().admin;
     create_topic(&mut wire, "t", 4);
     // One of the first two is on the connection's core, and the other is not.
     for partitions in [&[0][..], &[1], &[0, 1, 2, 3]] {
         produce(&mut wire, partitions, 5);
-        let before = count();
+        let (tasks_before, before) = (tasks(&admin), count());
         produce(&mut wire, partitions, ROUNDS);
         let each = (count() - before) / (ROUNDS * IN_FLIGHT) as f64;
         println!("a Produce request to partitions {partitions:?} takes {each:.1} allocations");
         assert!(each > 0.0 && each <= PER_REQUEST_MAX);
+        // Those of commit groups and segment writers.
+        let tasks = (tasks(&admin) - tasks_before) as f64 / (ROUNDS * IN_FLIGHT) as f64;
+        println!("and {tasks:.2} tasks");
+        assert!(tasks > 0.0 && tasks < 0.25);
     }
     broker.kill().unwrap();
     broker.wait().unwrap();
     ExitCode::SUCCESS
+}
+
+/// Each core publishes its count with its heartbeat.
+fn tasks(admin: &str) -> u64 {
+    let by_shard = |name: &str| -> Vec<u64> {
+        let body = support::http_get(admin, "/metrics").1;
+        let lines = body.lines().filter(|it| it.starts_with(name));
+        lines
+            .map(|it| it.rsplit_once(' ').unwrap().1.parse().unwrap())
+            .collect()
+    };
+    let before = by_shard("ringmain_heartbeats_total");
+    support::wait_until("heartbeats", || {
+        by_shard("ringmain_heartbeats_total")
+            .iter()
+            .zip(&before)
+            .all(|(new, old)| new > old)
+    });
+    by_shard("ringmain_core_tasks_total").iter().sum()
 }
 
 fn produce(wire: &mut Wire, partitions: &[i32], rounds: usize) {

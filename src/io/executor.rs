@@ -40,6 +40,7 @@ mod times;
 mod watchdog;
 
 pub(super) use dormancy::count_turn;
+pub(crate) use dormancy::is_dormant;
 pub use running::{Named, TaskName, named, named_as};
 pub(super) use timers::Timers;
 pub use timers::sleep;
@@ -418,6 +419,7 @@ pub fn spawn_local<T: 'static>(future: impl Future<Output = T> + 'static) -> Tas
 }
 
 fn spawn_task<T: 'static>(future: LocalFuture<T>) -> Task<T> {
+    STARTED_TASKS.set(started_tasks() + 1);
     Task(match epoll::current() {
         Some(scheduler) => RuntimeTask::Epoll(scheduler.spawn(future)),
         None => RuntimeTask::Glommio(glommio::spawn_local(future)),
@@ -427,10 +429,16 @@ fn spawn_task<T: 'static>(future: LocalFuture<T>) -> Task<T> {
 /// [`spawn_local`] with one allocation less, for tasks that start with each request. Each use compiles the runtime's
 /// code for a task again.
 pub(crate) fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    match is_glommio() {
-        true => Task(RuntimeTask::Glommio(glommio::spawn_local(named(future)))),
-        false => spawn_local(future),
+    if !is_glommio() {
+        return spawn_local(future);
     }
+    STARTED_TASKS.set(started_tasks() + 1);
+    Task(RuntimeTask::Glommio(glommio::spawn_local(named(future))))
+}
+
+/// On this executor.
+pub(crate) fn started_tasks() -> u64 {
+    STARTED_TASKS.get()
 }
 
 /// Runs blocking work on the executor's helper thread; for rare calls that the ring lacks.
@@ -458,6 +466,7 @@ pub(super) fn is_glommio() -> bool {
 
 thread_local! {
     static POLLING_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static STARTED_TASKS: Cell<u64> = const { Cell::new(0) };
     static RUNTIME_OPERATIONS: Cell<usize> = const { Cell::new(0) };
 }
 

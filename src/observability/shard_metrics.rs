@@ -77,6 +77,7 @@ pub struct ShardMetrics {
     pub(super) is_guest: Count,
     pub(super) cross_core_messages: Count,
     pub(super) wakeups: Count,
+    pub(super) tasks: Count,
     pub(super) fetch_partition_reads: Count,
     pub(super) fetch_located_bytes: Count,
     pub(super) unsent_response_bytes: Count,
@@ -150,6 +151,7 @@ impl ShardMetrics {
             is_guest: Count::default(),
             cross_core_messages: Count::default(),
             wakeups: Count::default(),
+            tasks: Count::default(),
             fetch_partition_reads: Count::default(),
             fetch_located_bytes: Count::default(),
             unsent_response_bytes: Count::default(),
@@ -373,6 +375,10 @@ impl ShardMetrics {
 
     pub(crate) fn set_wakeups(&self, count: u64) {
         self.wakeups.set(count);
+    }
+
+    pub(crate) fn set_tasks(&self, count: u64) {
+        self.tasks.set(count);
     }
 
     /// Counted by the receiver.

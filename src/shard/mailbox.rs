@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::calls::{Calls, Job};
 use super::messages::{Answer, Request, WatchId};
+use super::packing::Reading;
 use super::routes::Routes;
 use crate::base::ShardId;
 use crate::base::limits::CALLS_IN_FLIGHT_MAX;
@@ -32,6 +33,8 @@ pub struct Address {
     /// Until the shard takes it.
     job_receiver: Arc<Mutex<Option<flume::Receiver<Job>>>>,
     busy_percent: Arc<AtomicU8>,
+    /// Of the last second, while the shard is dormant.
+    pub(super) dormant_load: Arc<Mutex<Option<Reading>>>,
 }
 
 impl Address {
@@ -98,6 +101,7 @@ pub fn mailboxes(shard_count: usize) -> (Vec<Address>, Vec<Inbox>) {
                     jobs,
                     job_receiver: Arc::new(Mutex::new(Some(job_receiver))),
                     busy_percent: Arc::default(),
+                    dormant_load: Arc::default(),
                 },
                 Inbox { requests, answers },
             )

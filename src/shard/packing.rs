@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::ShardsHandle;
 use super::core::Shard;
 use crate::base::ShardId;
+use crate::base::sync::lock;
 use crate::cluster::packing::{Load, Probe};
 use crate::io::{executor, workers};
 
@@ -80,6 +81,12 @@ impl Shard {
         }
     }
 
+    /// Due once a second.
+    pub(super) fn publish_dormant_load(&self) {
+        let reading = executor::is_dormant().then(|| self.reading(Instant::now()));
+        *lock(&self.router().address(self.id()).dormant_load) = reading;
+    }
+
     fn follow_hosting(&self, hosting: Hosting) {
         self.replicas()
             .set_hosted_cores(1 + hosting.guest_counts.get(&self.id()).unwrap_or(&0));
@@ -104,6 +111,19 @@ impl ShardsHandle {
             readings.push(reading);
         }
         readings
+    }
+
+    /// The same for all shards, without waking the dormant ones.
+    pub(crate) async fn read_all_loads(&self) -> Vec<Reading> {
+        let known: Vec<_> = self.0.iter().map(|it| *lock(&it.dormant_load)).collect();
+        let active = (0..).map(ShardId).zip(&known).filter(|it| it.1.is_none());
+        let active: Vec<_> = active.map(|it| it.0).collect();
+        let mut asked = self.read_load(&active).await.into_iter();
+        let all: Option<_> = known
+            .into_iter()
+            .map(|it| it.or_else(|| asked.next()))
+            .collect();
+        all.unwrap_or_default()
     }
 
     pub(crate) async fn publish_hosting(&self, hosting: &Hosting) {

@@ -109,6 +109,7 @@ impl Shards {
                 first_file: None,
                 poll: setup.config.of_core(metrics.core()).poll,
                 on_heartbeat: Some(Box::new(move |beat: Beat| {
+                    beating.set_tasks(executor::started_tasks());
                     beating.heartbeat(beat.late_by);
                     beating.mailbox_depth(address.depth() as u64);
                     beating.set_executor(&beat.usage);

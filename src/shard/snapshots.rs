@@ -29,6 +29,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             partitions: partitions.snapshots().await,
         };
         metrics.snapshots().publish(snapshot);
+        shard.publish_dormant_load();
         executor::tick(INTERVAL).await;
     }
 }

@@ -394,7 +394,7 @@ impl Injector {
     fn destroy_data(&mut self, key: PartitionKey, node: NodeId) {
         let world = Rc::clone(&self.world);
         let image = world.image();
-        // A partition that is created while its other nodes are down begins with one complete replica.
+        // A partition that is created while its other nodes are down or full has one complete replica.
         let has_only_copy = world.keys().into_iter().any(|key| {
             let isr = image.partition(key).into_iter().flat_map(|(_, it)| &it.isr);
             let eligible = image

@@ -171,15 +171,14 @@ impl Balancer {
         if packer.rounds.is_power_of_two() || packer.rounds.is_multiple_of(RETRY_ROUNDS_MAX) {
             packer.due.extend(std::mem::take(&mut packer.refused));
         }
-        let shards: Vec<_> = (0..).map(ShardId).take(packer.hosts.len()).collect();
-        let readings = self.shards.read_load(&shards).await;
+        let readings = self.shards.read_all_loads().await;
         let loads: Vec<_> = readings
             .iter()
             .zip(&packer.last_round)
             .map(|(it, former)| it.since(former).load)
             .collect();
         packer.last_round = readings;
-        if loads.len() < shards.len() {
+        if loads.len() < packer.hosts.len() {
             return;
         }
         let round = packer.policy.round(&loads, monotonic_now());

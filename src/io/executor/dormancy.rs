@@ -15,6 +15,7 @@ const QUIET_TIME_MIN: Duration = Duration::from_secs(3);
 thread_local! {
     /// In this period.
     static TURNS: Cell<u64> = const { Cell::new(0) };
+    static IS_DORMANT: Cell<bool> = const { Cell::new(false) };
     static HEARTBEAT: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
@@ -25,6 +26,11 @@ pub(in crate::io) fn count_turn() {
     {
         heartbeat.wake();
     }
+}
+
+/// At this executor's last heartbeat.
+pub(crate) fn is_dormant() -> bool {
+    IS_DORMANT.get()
 }
 
 /// One for each executor.
@@ -52,7 +58,8 @@ impl Dormancy {
             self.period_start = now;
             TURNS.set(0);
         }
-        now - self.active_at >= QUIET_TIME_MIN
+        IS_DORMANT.set(now - self.active_at >= QUIET_TIME_MIN);
+        is_dormant()
     }
 
     pub async fn ended(&self) {

@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 40] = [
+const COUNTERS: [(&str, &str, Read); 41] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -164,6 +164,9 @@ const COUNTERS: [(&str, &str, Read); 40] = [
         "Times that another thread has ended the core's sleep",
         |m| m.wakeups.get(),
     ),
+    ("core_tasks", "Tasks that the core has started", |m| {
+        m.tasks.get()
+    }),
     (
         "fetch_partition_reads",
         "Times that a fetch has asked the core about one of its partitions",
