@@ -20,8 +20,8 @@ use tempfile::TempDir;
 use crate::power::filesystem::{Kind, Mounted, XFS_BYTES_MIN, is_unavailable, lacks_xfs};
 use crate::support::batch::{Batch, Record};
 use crate::support::calls::{
-    EARLIEST, LATEST, create_topic, create_topic_with, delete_topic, fetch_all, list_offsets, name,
-    produce,
+    EARLIEST, LATEST, create_topic, create_topic_with, delete_topic, fetch_all,
+    fetch_all_unless_deleted, list_offsets, name, produce,
 };
 use crate::support::groups;
 use crate::support::wire::Wire;
@@ -155,7 +155,12 @@ impl Log {
         let start = list_offsets(wire, self.topic, self.partition, EARLIEST).offset;
         let mut found = BTreeMap::new();
         let mut next = start;
-        for batch in fetch_all(wire, self.topic, self.partition, start) {
+        let Some(batches) = fetch_all_unless_deleted(wire, self.topic, self.partition, start)
+        else {
+            // A disk that is short of space may apply retention at any time.
+            return self.check(wire);
+        };
+        for batch in batches {
             assert!(
                 batch.base_offset == next || (batch.base_offset < start && found.is_empty()),
                 "{what}: a gap at {next}"

@@ -237,10 +237,26 @@ pub fn batches(partition: &PartitionData) -> Vec<Received> {
 }
 
 /// Everything from `offset` to the high watermark.
-pub fn fetch_all(wire: &mut Wire, topic: &str, partition: i32, mut offset: i64) -> Vec<Received> {
+pub fn fetch_all(wire: &mut Wire, topic: &str, partition: i32, offset: i64) -> Vec<Received> {
+    fetch_all_unless_deleted(wire, topic, partition, offset)
+        .unwrap_or_else(|| panic!("{topic}-{partition} starts after {offset}"))
+}
+
+/// `None` if the log start passes the reader.
+pub fn fetch_all_unless_deleted(
+    wire: &mut Wire,
+    topic: &str,
+    partition: i32,
+    mut offset: i64,
+) -> Option<Vec<Received>> {
     let mut all = Vec::new();
     loop {
         let answer = fetch(wire, topic, partition, offset);
+        if answer.error_code == code::OFFSET_OUT_OF_RANGE
+            && list_offsets(wire, topic, partition, EARLIEST).offset > offset
+        {
+            return None;
+        }
         assert_eq!(
             answer.error_code, 0,
             "fetch of {topic}-{partition}@{offset}"
@@ -251,7 +267,7 @@ pub fn fetch_all(wire: &mut Wire, topic: &str, partition: i32, mut offset: i64) 
                 offset, answer.high_watermark,
                 "the fetch ends at the high watermark"
             );
-            return all;
+            return Some(all);
         };
         offset = last.last_offset() + 1;
         all.extend(got);
