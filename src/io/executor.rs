@@ -45,6 +45,7 @@ pub use running::{Named, TaskName, named, named_as};
 pub(super) use timers::Timers;
 pub use timers::sleep;
 pub(crate) use timers::tick;
+pub(crate) use times::thread_delay;
 pub use watchdog::Stall;
 pub(crate) use watchdog::was_paused_within;
 

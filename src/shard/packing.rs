@@ -26,9 +26,12 @@ pub(crate) struct Reading {
     at: Instant,
     /// Since its start, with its worker threads.
     cpu_time: Duration,
+    /// How long it has waited for a CPU. A dormant core saves that system call.
+    delay: Option<Duration>,
     memory: f64,
     /// When it was last counted, and how many tail caches the writes since its start would fill.
     written: Option<(Instant, f64)>,
+    /// From the executor's account: it includes blocking calls, but is up to half a second old.
     runnable: f64,
     wait: Duration,
 }
@@ -50,9 +53,13 @@ impl Reading {
                 .div_duration_f64(elapsed),
             memory: self.memory.max(written),
         };
+        let delay = (self.delay.zip(former.delay))
+            .map_or(Duration::ZERO, |(new, old)| new.saturating_sub(old));
         Probe {
             load,
-            runnable: self.runnable,
+            runnable: self
+                .runnable
+                .max(load.cpu + delay.div_duration_f64(elapsed)),
             wait: self.wait,
         }
     }
@@ -72,6 +79,7 @@ impl Shard {
         Reading {
             at: Instant::now(),
             cpu_time: executor::thread_cpu_time() + workers::occupied_time(),
+            delay: (!executor::is_dormant()).then(executor::thread_delay),
             memory: shares.fold(0.0, f64::max),
             written: snapshot
                 .taken_at
@@ -138,5 +146,28 @@ impl ShardsHandle {
             // A shard that is gone has nothing to act on.
             let _ = done.recv_async().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_sees_a_burst_before_the_executor_has_accounted_for_it() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let reading = |at, cpu_time, delay: Option<u64>| Reading {
+            at: start + ms(at),
+            cpu_time: ms(cpu_time),
+            delay: delay.map(ms),
+            memory: 0.0,
+            written: None,
+            runnable: 0.1,
+            wait: Duration::ZERO,
+        };
+        let percent =
+            |former| (100.0 * reading(100, 550, Some(930)).since(&former).runnable).round() as u32;
+        assert_eq!(percent(reading(0, 500, Some(900))), 80);
+        assert_eq!(percent(reading(0, 500, None)), 50);
     }
 }

@@ -43,6 +43,14 @@ impl ThreadTimes {
     }
 }
 
+/// How long this thread has waited for a CPU since it began.
+pub(crate) fn thread_delay() -> Duration {
+    thread_local! {
+        static TIMES: ThreadTimes = ThreadTimes::of_this_thread();
+    }
+    TIMES.with(|times| times.read().delayed)
+}
+
 /// How often the account is brought up to date. What runs at that moment is in the next part only, so
 /// that parts much shorter than this would be wrong.
 const PART_MIN: Duration = Duration::from_millis(250);
@@ -52,7 +60,6 @@ const IDLE_PART_MIN: Duration = Duration::from_millis(850);
 /// The account of the executor that it is made on.
 #[derive(Debug)]
 pub struct TimeAccount {
-    thread: ThreadTimes,
     busy: Duration,
     active: Duration,
     last: Reading,
@@ -75,10 +82,8 @@ struct Reading {
 
 impl TimeAccount {
     pub fn new() -> Self {
-        let thread = ThreadTimes::of_this_thread();
         Self {
-            last: Reading::now(&thread, Duration::ZERO, Duration::ZERO),
-            thread,
+            last: Reading::now(Duration::ZERO, Duration::ZERO),
             busy: Duration::ZERO,
             active: Duration::ZERO,
             occupied: Duration::ZERO,
@@ -99,7 +104,7 @@ impl TimeAccount {
     /// `waited` is the time in the ring since the start, which the runtime takes for work of the ring's driver.
     pub fn update(&mut self, waited: Duration) {
         let [busy, active] = [self.busy, self.active].map(|it| it.saturating_sub(waited));
-        let now = Reading::now(&self.thread, busy, active);
+        let now = Reading::now(busy, active);
         let part = part(&self.last, &now);
         // The core is not idle while the executor sleeps beside a worker thread.
         let former = std::mem::replace(&mut self.occupied, workers::occupied_time());
@@ -118,14 +123,14 @@ impl TimeAccount {
 }
 
 impl Reading {
-    fn now(thread: &ThreadTimes, busy: Duration, active: Duration) -> Self {
+    fn now(busy: Duration, active: Duration) -> Self {
         Self {
             at: Instant::now(),
             busy,
             active,
             // The scheduler's own number is some milliseconds old while the thread runs.
             on_core: thread_cpu_time(),
-            delayed: thread.read().delayed,
+            delayed: thread_delay(),
         }
     }
 }
