@@ -427,10 +427,9 @@ fn core_row(before: &AdminShard, now: &AdminShard) -> CoreRow {
         grown(|it| it.delayed_ns),
         grown(|it| it.parked_ns),
     ];
-    // A dormant core reports only once a second.
-    let parked = parked.max(
-        (heartbeats == 0 && grown(|it| it.stalls) == 0 && grown(|it| it.requests) == 0).into(),
-    );
+    // A dormant core reports only once a second. A stalled one is silent too, and its stall may predate the sample.
+    let parked =
+        parked.max((heartbeats == 0 && now.stalls == 0 && grown(|it| it.requests) == 0).into());
     let percent = |time| 100.0 * per(time, busy + polling + delayed + parked);
     CoreRow {
         core: now.core,
@@ -549,5 +548,10 @@ mod tests {
         // Nothing happened: no division by zero.
         let idle = core_row(&now, &now);
         assert_eq!((idle.busy_percent, idle.batches_per_flush), (0.0, 0.0));
+        assert_eq!(idle.parked_percent.round() as u32, 0, "it may be stalled");
+        assert_eq!(
+            core_row(&before, &before).parked_percent.round() as u32,
+            100
+        );
     }
 }
