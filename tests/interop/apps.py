@@ -24,8 +24,16 @@ class App:
         if failure is None:
             self.process.terminate()
             self.process.stdin.close()
-            self.process.wait(timeout=PATIENCE_S)
-            return
+            try:
+                self.process.wait(timeout=PATIENCE_S)
+            except subprocess.TimeoutExpired:
+                subprocess.run(["jstack", str(self.process.pid)], check=False)
+                self.kill()
+                raise
+        else:
+            self.kill()
+
+    def kill(self):
         self.process.kill()
         self.process.wait()
         self.log.seek(0)
@@ -81,7 +89,7 @@ def connect_files(broker, kafka):
                 return list(dict.fromkeys(file.read().splitlines())) == written
 
         write(5000)
-        words = ["org.apache.kafka.connect.cli.ConnectStandalone", *files]
+        words = ["ConnectWorker", *files]
         with App(kafka, folder, *words):
             wait_for(arrived, "the first lines")
             write(5000)
