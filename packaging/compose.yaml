@@ -8,7 +8,7 @@ x-node: &node
     context: ..
     dockerfile: packaging/Containerfile
   restart: unless-stopped
-  # A node hands over its partitions for up to 35 s, and then flushes them.
+  # A node hands over its partitions for up to 30 s (35 s if a disk hangs), and then flushes them.
   stop_grace_period: 2m
   security_opt:
     - no-new-privileges

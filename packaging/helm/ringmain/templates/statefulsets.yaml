@@ -46,7 +46,7 @@ spec:
         checksum/config: {{ print (include "ringmain.properties" (dict "root" $ "set" $set)) ($.Files.Get "files/start") (ternary $.Values.external.hosts list $isExternal) | sha256sum | quote }}
         {{- include "ringmain.strings" $.Values.podAnnotations | indent 8 }}
     spec:
-      # After the pre-stop hook, a node hands over its partitions for up to 35 s, and then flushes them.
+      # After the pre-stop hook, a node hands over its partitions for up to 30 s (35 s if a disk hangs), and then flushes them.
       terminationGracePeriodSeconds: {{ add $wait $quorumWait 120 }}
       automountServiceAccountToken: false
       enableServiceLinks: false
