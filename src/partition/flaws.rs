@@ -42,6 +42,8 @@ pub(crate) enum Flaw {
     OutputBeforeCommit,
     /// A new coordinator replays only what its high watermark covers.
     LoadBeforeCommit,
+    /// A coordinator verifies a partition by its name, although it knows only a deleted topic of that name.
+    VerificationByName,
     /// A mirror remembers the producers of its source.
     MirroredProducersKept,
     /// A mirror continues its log without looking whether the source still has its last batch.

@@ -390,7 +390,7 @@ impl Shard {
             }
             Call::ListGroups => Started::done(Reply::ListGroups(self.coordinators().list())),
             Call::Transact { key, request } => {
-                Started::new(self.start_transact(key, request), Reply::Transact)
+                Started::new(self.start_transact(key, request, &[]), Reply::Transact)
             }
             Call::ListTransactions => {
                 Started::done(Reply::ListTransactions(self.transactions().list()))

@@ -21,7 +21,7 @@ use super::partitions::{Found, Partitions, Replicas};
 use super::produce::Produces;
 use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
-use crate::base::ShardId;
+use crate::base::{ShardId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::config::memory::InternalBudgets;
 use crate::coordinator::messages::ConsumerHeartbeat;
@@ -374,6 +374,15 @@ impl Shard {
 
     /// Asks the coordinator of the transactional id that the request names.
     pub async fn transact(&self, request: transaction::Request) -> transaction::Reply {
+        self.transact_knowing(request, Vec::new()).await
+    }
+
+    /// The same, but a coordinator that does not know all `topic_ids` adds and verifies no partitions.
+    pub(super) async fn transact_knowing(
+        &self,
+        request: transaction::Request,
+        topic_ids: Vec<TopicId>,
+    ) -> transaction::Reply {
         let refusal = request.refuse(match request.transactional_id().is_empty() {
             true => TransactionError::EmptyId,
             false => TransactionError::NotCoordinator,
@@ -387,7 +396,7 @@ impl Shard {
         });
         let Some(key) = key else { return refusal };
         let callee = self.callee(self.owner_of(key), lane_of(&request)).await;
-        let start = move |shard: &Rc<Self>| shard.start_transact(key, request);
+        let start = move |shard: &Rc<Self>| shard.start_transact(key, request, &topic_ids);
         callee.call(start, || refusal).await
     }
 
@@ -396,8 +405,9 @@ impl Shard {
         &self,
         key: PartitionKey,
         request: transaction::Request,
+        topic_ids: &[TopicId],
     ) -> Pending<transaction::Reply> {
-        match knows_partitions(&self.image(), &request) {
+        match knows_partitions(&self.image(), &request, topic_ids) {
             true => Box::pin(self.transactions.take(key, request)),
             false => Box::pin(ready(request.refuse(TransactionError::NotAvailable))),
         }

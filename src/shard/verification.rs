@@ -6,7 +6,7 @@ use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::PartitionKey;
 use super::replication::messages::{PeerRequest, PeerResponse, Verdicts, Verify};
-use crate::base::{ProducerId, TopicPartition};
+use crate::base::{ProducerId, TopicId, TopicPartition};
 use crate::coordinator::transaction::messages::AddPartitions;
 use crate::coordinator::transaction::{Reply, Request, TransactionError};
 use crate::replica_manager::coordinators::markers::key_of;
@@ -18,15 +18,14 @@ impl Shard {
     /// The caller has taken its guards: a marker that comes from now on voids them.
     pub(crate) async fn verify_partitions(self: &Rc<Self>, request: AddPartitions) -> Verdicts {
         let image = self.image();
+        let partitions = request.partitions.iter();
+        let keys: Vec<_> = partitions.filter_map(|it| key_of(&image, it)).collect();
+        let mut topic_ids: Vec<_> = keys.iter().map(|key| key.topic_id).collect();
+        topic_ids.dedup();
         let Some(coordinator) = coordinator_of(&image, &request.transactional_id) else {
-            return self.add_partitions(request).await;
+            return self.add_partitions(request, topic_ids).await;
         };
         if coordinator.replicas.len() > 1 {
-            let keys = request
-                .partitions
-                .iter()
-                .filter_map(|partition| key_of(&image, partition))
-                .collect();
             let epochs = self
                 .fan_out(LastCoordinatorEpoch(request.producer.id), keys)
                 .await
@@ -34,7 +33,7 @@ impl Shard {
             check_marker_epochs(coordinator, &epochs)?;
         }
         if coordinator.leader == self.replicas().config().node_id {
-            return self.add_partitions(request).await;
+            return self.add_partitions(request, topic_ids).await;
         }
         let request = PeerRequest::Verify(Verify {
             coordinator_epoch: coordinator.leader_epoch,
@@ -46,6 +45,7 @@ impl Shard {
                 .map(|it| (it.topic.to_string(), it.partition))
                 .collect(),
             verify_only: request.verify_only,
+            topic_ids,
         });
         match self.request_peer(coordinator.leader, request).await {
             Some(PeerResponse::Verify(verdicts)) => verdicts,
@@ -60,7 +60,7 @@ impl Shard {
             &request.transactional_id,
             request.coordinator_epoch,
         )?;
-        self.add_partitions(AddPartitions {
+        let addition = AddPartitions {
             transactional_id: request.transactional_id.into(),
             producer: request.producer,
             partitions: request
@@ -72,12 +72,13 @@ impl Shard {
                 })
                 .collect(),
             verify_only: request.verify_only,
-        })
-        .await
+        };
+        self.add_partitions(addition, request.topic_ids).await
     }
 
-    async fn add_partitions(&self, request: AddPartitions) -> Verdicts {
-        match self.transact(Request::AddPartitions(request)).await {
+    async fn add_partitions(&self, request: AddPartitions, topic_ids: Vec<TopicId>) -> Verdicts {
+        let request = Request::AddPartitions(request);
+        match self.transact_knowing(request, topic_ids).await {
             Reply::AddPartitions(verdicts) => verdicts,
             _ => Err(TransactionError::NotAvailable),
         }

@@ -1,20 +1,24 @@
-//! Coordinators that fail with records that no follower has.
+//! Coordinators that fail with records that no follower has, or whose image is behind.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use super::broker::Broker;
 use super::clients::Load;
 use super::coordinators::{Call, Reply};
 use super::network::Kind;
 use super::plan::{Cleanup, Plan};
+use super::requests::{Acks, Request::Produce};
 use super::script::{assert_caught, plan};
 use super::seeds::outcome_of;
+use super::topics::CHANGING;
 use super::world::{CLIENTS, Cluster, Stop};
 use crate::base::NodeId;
 use crate::coordinator::transaction::messages::EndTransaction;
 use crate::coordinator::transaction::{self, Request};
 use crate::partition::flaws::Flaw;
-use crate::protocol::marker::TransactionResult::Commit;
+use crate::protocol::marker::TransactionResult::{Abort, Commit};
 use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 
@@ -149,6 +153,58 @@ fn a_coordinator_that_cannot_commit_confirms_no_repeated_end() {
     assert!(is_confirmed());
     lose_leader(&cluster, TRANSACTIONS_TOPIC, || assert!(!is_confirmed()));
     cluster.check_convergence();
+}
+
+fn write_to_a_topic_that_the_coordinator_takes_for_its_predecessor() {
+    let (leader, coordinator) = (NodeId(1), NodeId(4));
+    let mut plan = plan(3, 2, Cleanup::Never);
+    plan.topics[0].name = CHANGING.to_owned();
+    plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
+    let cluster = Cluster::start(plan);
+    let write = |process| {
+        let (load, key) = (Load::new(&cluster), cluster.key_of(CHANGING));
+        cluster.block_on(CLIENTS, async move {
+            let producer = load.init(&"a".into(), None, process).await.unwrap();
+            let number = load.world.ledger.begin(Some("a".into()), producer, true);
+            let request = Produce(load.next_batch(producer, &mut 0, Some(number)), Acks::All);
+            let response = load.world.call(CLIENTS, leader, key, request).await;
+            (number, response)
+        })
+    };
+    cluster.run_for(500);
+    cluster.delay_images(coordinator, true);
+    cluster.delete_topic(leader);
+    cluster.run_until("the topic is gone", || cluster.data_keys().is_empty());
+    let without_topic = Arc::new(cluster.image());
+    cluster.on_broker(leader, 100, Broker::create_topics);
+    cluster.run_for(500);
+    let (number, early) = write(1);
+
+    let (broker, load) = (cluster.broker(coordinator).unwrap(), Load::new(&cluster));
+    cluster.block_on(coordinator, async move {
+        let _lock = broker.publishing_lock.acquire(1).await;
+        broker.publish(&without_topic).await;
+    });
+    cluster.block_on(CLIENTS, async move { load.end(number, Abort).await });
+    cluster.run_for(200);
+    cluster.heal();
+    cluster.run_for(1_000);
+    let is_open = !cluster.history(cluster.key_of(CHANGING)).open.is_empty();
+    assert!(!is_open, "a transaction stays open");
+    early.unwrap_err();
+    write(2).1.unwrap();
+    cluster.check_convergence();
+}
+
+#[test]
+fn a_transaction_opens_only_in_a_topic_that_its_coordinator_knows() {
+    let scenario = write_to_a_topic_that_the_coordinator_takes_for_its_predecessor;
+    scenario();
+    assert_caught(
+        Flaw::VerificationByName,
+        "a transaction stays open",
+        scenario,
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ use super::requests::Request;
 use super::runtime::running_broker;
 use super::shard::{Replicas, Shard};
 use super::world::World;
-use crate::base::{LeaderEpoch, NodeId, ShardId, TopicPartition};
+use crate::base::{LeaderEpoch, NodeId, ShardId, TopicId, TopicPartition};
 use crate::cluster::MetadataImage;
 use crate::config::{BrokerConfig, Overrides};
 use crate::coordinator::machine::input::Origin;
@@ -42,8 +42,8 @@ pub enum Call {
     /// With the transaction that a commit is a part of.
     Group(group::Request, Option<u64>),
     Transaction(transaction::Request),
-    /// From a leader, with the coordinator epoch that it knows.
-    Verify(LeaderEpoch, AddPartitions),
+    /// From a leader, with the coordinator epoch and the topic id that it knows.
+    Verify(LeaderEpoch, TopicId, AddPartitions),
     /// Of the one share group, which its first request creates.
     ShareState(PartitionKey, StateRequest),
 }
@@ -135,7 +135,7 @@ impl Broker {
     /// `None` if the call is dropped, because `is_wanted` has turned false.
     pub async fn coordinate(&self, call: Call, is_wanted: impl Fn() -> bool) -> Option<Reply> {
         self.own_id().filter(|_| self.is_serving.get())?;
-        let request = match call {
+        let (request, topic_id) = match call {
             Call::Group(request, transaction) => {
                 return self.coordinate_group(request, transaction, is_wanted).await;
             }
@@ -154,16 +154,20 @@ impl Broker {
                     response.await.unwrap_or(StateResponse::Unavailable),
                 ));
             }
-            Call::Transaction(request) => request,
-            Call::Verify(epoch, request) => {
+            Call::Transaction(request) => (request, None),
+            Call::Verify(epoch, topic_id, request) => {
                 check_coordinator_epoch(&self.image(), &request.transactional_id, epoch).ok()?;
-                transaction::Request::AddPartitions(request)
+                (transaction::Request::AddPartitions(request), Some(topic_id))
             }
         };
         let key = is_wanted().then(|| self.world.key_of(TRANSACTIONS_TOPIC))?;
         let transactions = &self.owner(key).coordinators.transactions;
         Some(Reply::Transaction(
-            match knows_partitions(&Core::image(&**self.owner(key)), &request) {
+            match knows_partitions(
+                &Core::image(&**self.owner(key)),
+                &request,
+                topic_id.as_slice(),
+            ) {
                 true => transactions.take(key, request).await,
                 false => request.refuse(TransactionError::NotAvailable),
             },
@@ -230,7 +234,7 @@ impl Broker {
                 partitions: vec![world.topic_partition(key)],
                 verify_only: !transaction.has_own_epoch,
             };
-            let call = Call::Verify(coordinator.leader_epoch, request);
+            let call = Call::Verify(coordinator.leader_epoch, key.topic_id, request);
             match world
                 .call_coordinator((self.node, coordinator.leader), call, true)
                 .await

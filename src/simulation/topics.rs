@@ -13,7 +13,7 @@ use crate::cluster::{Command, MetadataImage};
 use crate::config::tier::ENABLE;
 
 /// The others stay as they are, so that clients always have one.
-const CHANGING: &str = "t2";
+pub const CHANGING: &str = "t2";
 
 impl World {
     pub fn topic_name(&self, key: PartitionKey) -> String {
@@ -45,15 +45,19 @@ impl World {
         let Some(topic) = self.plan.topics.iter().find(|it| it.name == CHANGING) else {
             return;
         };
+        self.delete_topic(asked);
+        let topics = [topic.clone()];
+        self.on_broker(asked, self.pick(&[0, 30, 1_000]), move |it| {
+            it.create(&topics)
+        });
+    }
+
+    pub fn delete_topic(&self, asked: NodeId) {
         let topics = vec![TopicSelector {
             name: Some(CHANGING.to_owned()),
             id: TopicId::ZERO,
         }];
         self.on_broker(asked, 0, |it| it.submit(Command::DeleteTopics { topics }));
-        let topics = [topic.clone()];
-        self.on_broker(asked, self.pick(&[0, 30, 1_000]), move |it| {
-            it.create(&topics)
-        });
     }
 
     pub fn add_partition(&self, asked: NodeId) {

@@ -4,10 +4,11 @@
 use super::markers::key_of;
 use super::partition_of_group;
 use super::transactions::TRANSACTIONS_TOPIC;
-use crate::base::LeaderEpoch;
+use crate::base::{LeaderEpoch, TopicId};
 use crate::cluster::{MetadataImage, PartitionImage};
 use crate::coordinator::transaction;
 use crate::coordinator::transaction::TransactionError;
+use crate::partition::flaw;
 
 pub(crate) fn coordinator_of<'a>(
     image: &'a MetadataImage,
@@ -47,10 +48,18 @@ pub(crate) fn check_coordinator_epoch(
 
 /// Whether all partitions that a transaction takes in, or is to have taken in, are in a core's picture of the
 /// cluster, which may lag behind another one's. Whoever is to get its end later and is not there has been deleted.
-pub(crate) fn knows_partitions(image: &MetadataImage, request: &transaction::Request) -> bool {
+///
+/// Transactions name their topics. So the core must also know the `topic_ids` that a verifying leader means, or it would
+/// send the markers to a deleted topic of the same name. Its successors have newer images.
+pub(crate) fn knows_partitions(
+    image: &MetadataImage,
+    request: &transaction::Request,
+    topic_ids: &[TopicId],
+) -> bool {
     let transaction::Request::AddPartitions(request) = request else {
         return true;
     };
     let is_known = |it| key_of(image, it).is_some();
-    request.partitions.iter().all(is_known)
+    let knows_ids = topic_ids.iter().all(|id| image.topic_by_id(*id).is_some());
+    request.partitions.iter().all(is_known) && (knows_ids || flaw!(VerificationByName))
 }

@@ -1,9 +1,9 @@
 //! The messages between brokers; [`crate::net::peer`] frames them. Postcard encodes fields and variants by position, so
-//! any change here needs a new protocol version.
+//! any change here needs a new protocol version, except an optional field at the very end of a message.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession};
+use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession, TopicId};
 use crate::coordinator::records::LinkedKey;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::coordinator::transaction::TransactionError;
@@ -114,7 +114,40 @@ pub(crate) struct Verify {
     pub producer: ProducerSession,
     pub partitions: Vec<(String, PartitionIndex)>,
     pub verify_only: bool,
+    /// Of the partitions, as their leader knows them. Release 0.2.0 and earlier neither send nor read them.
+    #[serde(deserialize_with = "empty_if_absent")]
+    pub topic_ids: Vec<TopicId>,
+}
+
+fn empty_if_absent<'de, D: Deserializer<'de>>(rest: D) -> Result<Vec<TopicId>, D::Error> {
+    Ok(Vec::deserialize(rest).unwrap_or_default())
 }
 
 /// One for each partition of the request, or one for all.
 pub(crate) type Verdicts = Result<Vec<Result<(), TransactionError>>, TransactionError>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::ProducerId;
+
+    #[test]
+    fn verifications_pass_to_and_from_releases_without_topic_ids() {
+        let released = (
+            LeaderEpoch(3),
+            "id".to_owned(),
+            ProducerSession::first(ProducerId(7)),
+            vec![("t".to_owned(), 1_i32)],
+            true,
+        );
+        let bytes = postcard::to_stdvec(&released).unwrap();
+        let mut request: Verify = postcard::from_bytes(&bytes).unwrap();
+        assert!(request.topic_ids.is_empty());
+
+        request.topic_ids.push(TopicId::random());
+        let bytes = postcard::to_stdvec(&request).unwrap();
+        assert_eq!(postcard::from_bytes(&bytes), Ok(released));
+        let read: Verify = postcard::from_bytes(&bytes).unwrap();
+        assert_eq!(read.topic_ids, request.topic_ids);
+    }
+}
