@@ -181,12 +181,10 @@ impl Verification {
         self.bar.set_length(log_bytes(&folders));
         for (folder, topic, index) in folders {
             let topic_id = self.topic_of(&folder, &topic, image.as_ref());
-            if let Some(home) = topic_id.and_then(|id| self.home_elsewhere(dir, id, index)) {
-                let what = format!(
-                    "this replica lies in {home}; if its folder is missing there, move this one back, and otherwise remove it"
-                );
-                let is_missing = !Path::new(&home).join(format!("{topic}-{index}")).exists();
-                self.add(&folder, None, what, is_missing);
+            if let Some(id) = topic_id
+                && let Some(home) = self.home_elsewhere(dir, id, index)
+            {
+                self.misplaced(&folder, Path::new(&home), id, index);
                 continue;
             }
             let promise = topic_id.and_then(|id| promises.of.remove(&(id, index)));

@@ -4,10 +4,18 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use futures_lite::future::block_on;
+
 use super::device::Device;
+use super::disk::Disk;
+use super::reading_disk::ReadingDisk;
 
 /// The kernel's file system, or the disks of the cluster simulation.
 pub(crate) trait Folders: 'static {
+    type Reader: Disk;
+
+    /// Runs storage code that only reads `dir`.
+    fn with_reader<T>(dir: &Path, read: impl AsyncFnOnce(&Self::Reader) -> T) -> T;
     /// Without the names that are not UTF-8.
     fn list(dir: &Path) -> io::Result<Vec<String>>;
     fn is_dir(path: &Path) -> bool;
@@ -28,6 +36,12 @@ pub(crate) trait Folders: 'static {
 pub(crate) struct RealFolders;
 
 impl Folders for RealFolders {
+    type Reader = ReadingDisk;
+
+    fn with_reader<T>(_: &Path, read: impl AsyncFnOnce(&ReadingDisk) -> T) -> T {
+        block_on(read(&ReadingDisk))
+    }
+
     fn list(dir: &Path) -> io::Result<Vec<String>> {
         let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
         names.filter_map(Result::transpose).collect()

@@ -74,6 +74,8 @@ pub(crate) enum Flaw {
     NoShareLease,
     /// A replica takes appends on its new disk before its folder has its name there.
     HandoverWithoutInstall,
+    /// A startup expects a replica's folder although that was never durable.
+    NewFolderRequired,
 }
 
 thread_local! {

@@ -10,11 +10,12 @@ use crate::base::{NodeId, TopicId};
 use crate::cluster::MetadataImage;
 use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
 use crate::io::folders::{Folders, RealFolders};
-use crate::storage::core_folders;
+use crate::partition::flaw;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::log_manager::damaged::key_of_copy;
 use crate::storage::names::{folder_aside, is_folder_aside, parse_partition_folder};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use crate::storage::{core_folders, lost};
 
 const LOGGER: &str = "ringmain::shard::sweep";
 
@@ -123,6 +124,9 @@ fn is_profile_folder(name: &str) -> bool {
 }
 
 /// Compares the map with the folders. Returns those that are second copies.
+///
+/// A replica that began anew while its former disk was away leaves such a copy. It may be the only folder, since a crash
+/// can take the new one until that has a segment. Recovery then makes it again.
 pub(crate) fn reconcile<F: Folders>(
     dirs: &[LogDir],
     replicas: &mut ReplicaDirs,
@@ -137,12 +141,18 @@ pub(crate) fn reconcile<F: Folders>(
             found.entry(key).or_default().push((index, folder));
         }
     }
-    let mut strays = Vec::new();
+    let (mut strays, mut durable) = (Vec::new(), BTreeMap::new());
     for (key, mut copies) in found {
         let home = replicas.get(key).unwrap_or(copies[0].0);
         replicas.set(key, home);
         let dir = &dirs[usize::from(home.0)];
-        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) {
+        let mut was_durable = || {
+            let keys = durable
+                .entry(home)
+                .or_insert_with(|| durable_folders::<F>(dir));
+            keys.as_ref().is_none_or(|it| it.contains(&key)) || flaw!(NewFolderRequired)
+        };
+        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) && was_durable() {
             return Err(format!(
                 "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
                  folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
@@ -154,6 +164,13 @@ pub(crate) fn reconcile<F: Folders>(
         strays.extend(copies);
     }
     Ok(strays)
+}
+
+fn durable_folders<F: Folders>(dir: &LogDir) -> Option<BTreeSet<PartitionKey>> {
+    attempt::<F, _>(dir, |path| {
+        let read = async |disk: &F::Reader| lost::durable_folders(disk, path).await;
+        Ok(F::with_reader(path, read))
+    })?
 }
 
 /// Runs blocking work in one of several directories. `None` if that has failed, before or by this.

@@ -1,8 +1,9 @@
-//! Moves between cores and disks, of replicas that have no other copy.
+//! Moves between cores and disks, mostly of replicas that have no other copy.
 
 use std::rc::Rc;
 
 use super::clients::Load;
+use super::disks::{FIRST, SECOND};
 use super::plan::{Cleanup, Plan};
 use super::script::{Script, assert_caught, plan};
 use super::seeds::{outcome_of, run_seeds};
@@ -113,4 +114,43 @@ fn a_move_waits_until_its_target_knows_the_replica() {
     let scenario = move_a_new_replica_to_a_core_that_is_behind;
     scenario();
     assert_caught(Flaw::MoveAheadOfImage, "the move has deleted it", scenario);
+}
+
+fn lose_the_new_folder_of_a_replica_whose_former_disk_returns() {
+    let script = Script::start(Plan {
+        disk_count: 2,
+        ..plan(3, 2, Cleanup::Never)
+    });
+    let (node, key) = (NodeId(3), script.key);
+    // A move leaves a durable folder.
+    for dir in [FIRST, SECOND] {
+        script.run_until("the replica has moved", || {
+            if script.dir_of(node, key) != dir {
+                script.on_broker(node, 0, move |it| it.request_disk_move(key));
+                script.run_for(1_000);
+            }
+            script.dir_of(node, key) == dir
+        });
+    }
+    script.power_off(3);
+    script.machine(node).is_second_disk_unmounted.set(true);
+    script.start_node(node);
+    script.run_until("the node is back", || script.are_all_active());
+    script.hold_responses(1, 3);
+    for count in [2, 3] {
+        script.reassign(NodeId(1), key, Some((1..=count).map(NodeId).collect()));
+        script.run_for(1_000);
+    }
+    assert_eq!(script.dir_of(node, key), FIRST);
+    // As a power loss may, since the folder has no segment yet.
+    script.remove_folder(node, key);
+    script.machine(node).is_second_disk_unmounted.set(false);
+    script.finish();
+}
+
+#[test]
+fn an_old_copy_is_not_taken_for_a_folder_that_was_moved_by_hand() {
+    let scenario = lose_the_new_folder_of_a_replica_whose_former_disk_returns;
+    scenario();
+    assert_caught(Flaw::NewFolderRequired, "move the folder back", scenario);
 }

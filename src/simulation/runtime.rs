@@ -167,6 +167,12 @@ pub fn blocking<T>(path: &Path, operation: impl AsyncFnOnce(&SimDisk) -> T) -> T
 }
 
 impl Folders for SimRuntime {
+    type Reader = SimDisk;
+
+    fn with_reader<T>(dir: &Path, read: impl AsyncFnOnce(&SimDisk) -> T) -> T {
+        blocking(dir, read)
+    }
+
     fn list(dir: &Path) -> io::Result<Vec<String>> {
         blocking(dir, async |disk| disk.list_dir(dir).await)
     }

@@ -2,17 +2,19 @@
 //! again, empty, with the file `lost` in its folder until the controller has been told: it must not be elected before it
 //! is refilled. Either way its commit log entries wait in a [`spill_folder`], in case the folder is put back.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::commit::format::{Entry, EntryKind};
 use super::commit::kept::spill;
+use super::inventory::{self, RequiredFile};
 use super::names::{
     FileKind, file_name, folder_aside, key_aside, parse_key_aside, parse_partition_folder,
 };
 use super::partition_files::{PARTITION_METADATA, encode_partition_metadata};
 use super::truncation::{TRUNCATION, Truncation, known_count};
-use super::{CoreStorage, PartitionCheckpoint};
+use super::{CoreStorage, PartitionCheckpoint, checkpoint};
 use crate::base::{Offset, PartitionKey, TopicId};
 use crate::io::disk::Disk;
 
@@ -68,6 +70,30 @@ pub(crate) async fn require_folder<D: Disk>(
         "{} is missing, and had acknowledged records. Stop the node and put it back, or delete the topic to give them up",
         dir.display()
     ))
+}
+
+/// The partitions whose folders no crash can have taken from a data directory, by its checkpoints and its inventory.
+/// `None` if those cannot be read.
+pub(crate) async fn durable_folders<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+) -> Option<BTreeSet<PartitionKey>> {
+    let checkpoints = checkpoint::read_all(disk, data_dir).await.ok()?;
+    let mut keys = BTreeSet::new();
+    for (&(topic_id, partition), state) in &checkpoints.partitions {
+        if state.has_segments() {
+            keys.insert(PartitionKey {
+                topic_id,
+                partition,
+            });
+        }
+    }
+    for entry in inventory::read(disk, data_dir).await.ok()? {
+        if let RequiredFile::Log(log) = entry.file {
+            keys.insert(log.key());
+        }
+    }
+    checkpoints.damaged.is_empty().then_some(keys)
 }
 
 pub(super) async fn is_missing<D: Disk>(disk: &D, dir: &Path) -> bool {

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use futures_lite::future::block_on;
+
 use super::Verification;
 use crate::base::{PartitionIndex, TopicId};
 use crate::cluster::MetadataImage;
@@ -9,7 +11,9 @@ use crate::cluster::identity::{Identity, is_one_of_several, read_identity};
 use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
 use crate::cluster::store::{RealFiles, read_image};
 use crate::command::Failure;
+use crate::io::reading_disk::ReadingDisk;
 use crate::storage::log_manager::PartitionKey;
+use crate::storage::lost::durable_folders;
 
 pub(super) struct NodeDirs {
     metadata_dir: PathBuf,
@@ -74,6 +78,28 @@ impl Verification {
             self.add(dir, None, what, false);
         }
         self.node.as_ref()?.image.clone()
+    }
+
+    /// Reports a folder of a replica that lies in the directory `home`.
+    pub(super) fn misplaced(
+        &mut self,
+        folder: &Path,
+        home: &Path,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) {
+        let key = PartitionKey {
+            topic_id,
+            partition,
+        };
+        let was_moved = !home.join(folder.file_name().unwrap_or_default()).exists()
+            && block_on(durable_folders(&ReadingDisk, home)).is_none_or(|it| it.contains(&key));
+        let advice = match was_moved {
+            true => "its folder is missing there, so move this one back",
+            false => "the next start puts this folder aside as an old copy",
+        };
+        let what = format!("this replica lies in {}; {advice}", home.display());
+        self.add(folder, None, what, was_moved);
     }
 
     /// The path of the replica's directory, unless that is `dir`.
