@@ -1,6 +1,7 @@
 //! The commit log learns of a direct write only after its acknowledgement. Until then, two empty files tell a startup that
 //! something is missing: an index file for the segment, and an [inventory] entry for the partition's folder.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -8,6 +9,7 @@ use super::segment::Segment;
 use super::{CoreStorage, Log, LogInner};
 use crate::base::{Offset, PartitionKey};
 use crate::io::disk::{Disk, OpenMode};
+use crate::storage::checkpoint::CheckpointEntry;
 use crate::storage::derived::DerivedState;
 use crate::storage::error::is_full;
 use crate::storage::inventory::{self, InventoryEntry, RequiredFile};
@@ -68,6 +70,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
+    pub(crate) fn is_folder_announced(&self) -> bool {
+        self.inner.state.borrow().announced.has_folder
+    }
+
     /// A durable checkpoint says that the folder has records.
     pub(crate) fn note_checkpointed(&self) {
         let state = &mut *self.inner.state.borrow_mut();
@@ -77,14 +83,26 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk> CoreStorage<D> {
-    /// Removes this core's inventory entries of the partitions that need them no more.
+    /// Removes this core's inventory entries of the partitions that are gone, or have segments in the durable `checkpoint`.
     pub(crate) async fn remove_announcements(
         &self,
         data_dir: &Path,
-        is_needed: impl Fn(PartitionKey) -> bool,
+        checkpoint: &[CheckpointEntry],
+        exists: impl Fn(PartitionKey) -> bool,
     ) {
+        let mut is_needed: BTreeMap<_, _> = (self.announced.borrow().iter())
+            .map(|(key, _)| ((key.topic_id, key.partition), exists(*key)))
+            .collect();
+        if is_needed.is_empty() {
+            return;
+        }
+        for entry in checkpoint {
+            if let Some(is_needed) = is_needed.get_mut(&(entry.topic_id, entry.partition)) {
+                *is_needed = !entry.state.has_segments();
+            }
+        }
         let obsolete: Vec<InventoryEntry> = (self.announced.borrow_mut())
-            .extract_if(.., |(key, _)| !is_needed(*key))
+            .extract_if(.., |(key, _)| !is_needed[&(key.topic_id, key.partition)])
             .map(|(_, entry)| entry)
             .collect();
         // The next startup removes what is left.

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
 
-use super::{KeyMap, LogManager, ManagedLog, PartitionKey, Slot, entry, moves_of};
+use super::{LogManager, ManagedLog, PartitionKey, Slot, entry, moves_of};
 use crate::base::ShardId;
 use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use crate::io::disk::Disk;
@@ -62,7 +62,13 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             return Err(io::Error::other("the logs are closed"));
         }
         begun.update(|begun| begun + 1);
-        self.write_entries(self.current_entries().await).await?;
+        let (entries, first_segments) = self.current_entries().await;
+        self.write_entries(entries).await?;
+        for key in first_segments {
+            if let Some(Slot::Online(owner)) = self.get(key) {
+                owner.log().note_checkpointed();
+            }
+        }
         saved.set(begun.get());
         Ok(())
     }
@@ -74,7 +80,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub async fn save_first_checkpoint(&self) -> io::Result<()> {
         self.settle_unclaimed().await;
         let _permit = self.checkpoints.writing.acquire(1).await;
-        let checkpoint = self.checkpoint_of(self.current_entries().await).await?;
+        let checkpoint = self.checkpoint_of(self.current_entries().await.0).await?;
         let (disk, setup) = (&self.storage.disk, &self.setup);
         checkpoint::write_first(disk, &setup.data_dir, setup.shard, &checkpoint).await
     }
@@ -100,7 +106,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         written
     }
 
-    async fn current_entries(&self) -> Vec<CheckpointEntry> {
+    /// Also returns the logs whose entry is the first to tell of their segments.
+    async fn current_entries(&self) -> (Vec<CheckpointEntry>, Vec<PartitionKey>) {
         // After a failover each log has a file to flush, which would take long one after the other.
         let elected = self
             .online()
@@ -111,13 +118,17 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             elected.map(async |(_, owner)| drop(owner.log().checkpoint().await)),
         )
         .await;
-        let mut entries = self.absent_entries();
+        let (mut entries, mut first_segments) = (self.absent_entries(), Vec::new());
         for (key, owner) in self.online() {
             let log = owner.log();
-            entries.push(entry(key, moves_of(log), log.checkpoint().await));
+            let current = entry(key, moves_of(log), log.checkpoint().await);
+            if current.state.has_segments() && !log.is_folder_announced() {
+                first_segments.push(key);
+            }
+            entries.push(current);
             (self.setup.yield_point)().await;
         }
-        entries
+        (entries, first_segments)
     }
 
     /// Of logs that are offline, or on another core.
@@ -136,25 +147,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let checkpoint = self.checkpoint_of(entries).await?;
         let (disk, setup) = (&self.storage.disk, &self.setup);
         checkpoint::write(disk, &setup.data_dir, setup.shard, &checkpoint).await?;
-        let mut has_segments = KeyMap::default();
-        for entry in &checkpoint.entries {
-            let key = PartitionKey {
-                topic_id: entry.topic_id,
-                partition: entry.partition,
-            };
-            has_segments.insert(key, entry.state.has_segments());
-            if entry.state.has_segments()
-                && let Some(Slot::Online(owner)) = self.get(key)
-            {
-                owner.log().note_checkpointed();
-            }
-        }
-        let is_needed = |key| match has_segments.get(&key) {
-            Some(has_segments) => !has_segments,
-            None => self.get(key).is_some() || self.has_departed(key),
-        };
+        let exists = |key| self.get(key).is_some() || self.has_departed(key);
         self.storage
-            .remove_announcements(&setup.data_dir, is_needed)
+            .remove_announcements(&setup.data_dir, &checkpoint.entries, exists)
             .await;
         Ok(())
     }
