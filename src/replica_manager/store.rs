@@ -249,8 +249,11 @@ impl<R: Runtime> ReplicaManager<R> {
             }
             // The disk's first core measures anyway, and each call costs two wakeups.
             let measured = self.log_dirs().get(store.dir).space();
-            if !measured.is_some_and(|it| store.storage.is_space_still_ample(it.free_bytes)) {
-                store.storage.check_space(&store.path, 0).await;
+            let storage = &store.storage;
+            if !measured
+                .is_some_and(|it| storage.is_space_still_ample(it.free_bytes, it.total_bytes))
+            {
+                storage.check_space(&store.path, 0).await;
             }
             store.tick(R::timestamp());
             self.start_saving_producer_expiry(&store);

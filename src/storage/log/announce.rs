@@ -34,7 +34,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 && state.is_strict()
                 && !state.is_staging(true)
         };
-        if !is_due || self.core.commit_log().is_none() {
+        if !is_due || !self.has_commit_log() {
             return Ok(());
         }
         match Box::pin(self.announce(segment)).await {

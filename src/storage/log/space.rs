@@ -43,6 +43,17 @@ pub(super) struct Reserve {
     claimed_bytes: Cell<u64>,
 }
 
+impl Reserve {
+    fn bytes_of(&self, total_bytes: u64) -> u64 {
+        self.bytes.get().min(total_bytes / RESERVE_PART)
+    }
+}
+
+/// `None` where the device is short of space.
+fn spare_of(free_bytes: u64, reserve_bytes: u64) -> Option<u64> {
+    free_bytes.checked_sub(reserve_bytes.saturating_mul(HASTE_RESERVES))
+}
+
 /// Spare space for a preallocation in flight, which the file system still counts as free.
 pub(super) struct Claim<'a> {
     pub bytes: u64,
@@ -77,7 +88,7 @@ impl<D: Disk> CoreStorage<D> {
         let is_used = left_bytes < reserve_bytes;
         let is_half_used = free_bytes < reserve_bytes / 2;
         self.reserve.is_half_used.set(is_half_used);
-        let spare_bytes = left_bytes.checked_sub(reserve_bytes.saturating_mul(HASTE_RESERVES));
+        let spare_bytes = spare_of(left_bytes, reserve_bytes);
         let is_near = spare_bytes.is_none();
         let spare_bytes = spare_bytes.unwrap_or(0);
         self.reserve.spare_bytes.set(Some(spare_bytes));
@@ -112,11 +123,9 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Whether the last look found ample space, and a new one that found `free_bytes` would change nothing.
-    pub(crate) fn is_space_still_ample(&self, free_bytes: u64) -> bool {
-        let reserves_bytes = self.reserve.bytes.get().saturating_mul(HASTE_RESERVES);
-        let is_current = |spare: u64| {
-            spare.abs_diff(free_bytes.saturating_sub(reserves_bytes)) <= spare / PREALLOCATED_PART
-        };
+    pub(crate) fn is_space_still_ample(&self, free_bytes: u64, total_bytes: u64) -> bool {
+        let found = spare_of(free_bytes, self.reserve.bytes_of(total_bytes)).unwrap_or(0);
+        let is_current = |spare: u64| spare.abs_diff(found) <= spare / PREALLOCATED_PART;
         self.preallocation_limit().is_none()
             && self.reserve.spare_bytes.get().is_some_and(is_current)
     }
@@ -159,13 +168,11 @@ impl<D: Disk> CoreStorage<D> {
     /// How much is free and how much has to stay so; nothing where there is no reserve, or where the file
     /// system does not tell: it is taken for one that has room.
     async fn space(&self, path: &Path) -> Option<(u64, u64)> {
-        let reserve_bytes = self.reserve.bytes.get();
-        if reserve_bytes == 0 {
+        if self.reserve.bytes.get() == 0 {
             return None;
         }
         let space = self.disk.space(path).await.ok()?;
-        let reserve_bytes = reserve_bytes.min(space.total_bytes / RESERVE_PART);
-        Some((space.free_bytes, reserve_bytes))
+        Some((space.free_bytes, self.reserve.bytes_of(space.total_bytes)))
     }
 
     /// True if that is news.

@@ -371,7 +371,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(file)
     }
 
-    fn has_commit_log(&self) -> bool {
+    pub(super) fn has_commit_log(&self) -> bool {
         self.core.commit_log().is_some()
     }
 
@@ -399,7 +399,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         group: &Group<D::File>,
         file: Rc<OpenFile<D::File>>,
     ) -> Option<Written<D::File>> {
-        let has_commit_log = self.core.commit_log().is_some();
+        let has_commit_log = self.has_commit_log();
         let mut state = self.state.borrow_mut();
         let segment = &group.segment;
         segment.staged_bytes.set(group.end);
@@ -490,7 +490,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// What is written and unflushed, when a flush is wanted now.
     fn requested_flush(&self) -> Option<Mark> {
-        let has_commit_log = self.core.commit_log().is_some();
+        let has_commit_log = self.has_commit_log();
         let state = self.state.borrow();
         let is_alone = !has_commit_log || !state.is_strict();
         let is_due =
