@@ -40,8 +40,7 @@ impl Slack {
     }
 
     fn is_steady(&self, groups: u64) -> bool {
-        // A failed disk's commit log is gone, and counts as having written none.
-        groups.saturating_sub(self.at_tick.groups) >= STEADY_GROUPS_MIN
+        groups - self.at_tick.groups >= STEADY_GROUPS_MIN
     }
 
     pub fn allows_write_back(&self, groups: u64, written_back_bytes: u64) -> bool {

@@ -76,9 +76,10 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// The number of the last file that is to be written back now.
     fn due_through(&self) -> u64 {
         let backlog = &self.storage.backlog;
+        // A failed disk has none.
         let commit_log = self.storage.commit_log();
-        let groups = commit_log.map_or(0, |it| it.counters().groups.get());
-        match backlog.has_time(groups) || self.storage.is_short_of_space() {
+        let has_time = commit_log.is_some_and(|it| backlog.has_time(it.counters().groups.get()));
+        match has_time || self.storage.is_short_of_space() {
             true => u64::MAX,
             false => backlog.node().map_or(0, |node| node.due_through()),
         }
