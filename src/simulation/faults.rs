@@ -394,14 +394,15 @@ impl Injector {
     fn destroy_data(&mut self, key: PartitionKey, node: NodeId) {
         let world = Rc::clone(&self.world);
         let image = world.image();
-        // A partition that is created while its other nodes are down or full has one complete replica.
+        // A partition that is created while its other nodes are down or full has one complete replica. With its first
+        // commit it has a second, which the controller must not forget.
         let has_only_copy = world.keys().into_iter().any(|key| {
             let isr = image.partition(key).into_iter().flat_map(|(_, it)| &it.isr);
             let eligible = image
                 .replica_states(key)
                 .into_iter()
                 .flat_map(|it| &it.eligible);
-            isr.chain(eligible).eq([&node])
+            isr.chain(eligible).eq([&node]) && world.history(key).committed.is_empty()
         });
         if world.plan.min_in_sync < 2
             || has_only_copy
