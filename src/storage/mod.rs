@@ -29,6 +29,7 @@ pub(crate) mod log_manager;
 pub(crate) mod lost;
 pub mod names;
 pub mod partition_files;
+pub(crate) mod segment_files;
 pub mod tail;
 pub mod trial;
 pub(crate) mod truncation;

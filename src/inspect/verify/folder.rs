@@ -1,6 +1,6 @@
 //! One partition's folder: its segments one after the other, and the small files beside them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -16,10 +16,11 @@ use crate::partition::producers::read_snapshot;
 use crate::storage::aborted::decode_aborted;
 use crate::storage::dropped::{DROPPED_BELOW, decode_dropped_below};
 use crate::storage::log_manager::salvage;
-use crate::storage::names::{FileKind, parse_file_name};
+use crate::storage::names::{FileKind, file_name, parse_file_name};
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, decode_compaction_mark, decode_leader_epochs,
 };
+use crate::storage::segment_files::SegmentFiles;
 use crate::storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
 use crate::storage::{KEPT_ENTRIES, Replacement, read_kept};
 
@@ -43,7 +44,8 @@ impl Verification {
         }
         let mut truncation = None;
         let mut segments: BTreeMap<Offset, PathBuf> = BTreeMap::new();
-        let (mut replacements, mut last_index) = (Vec::new(), None);
+        let (mut offset_indexes, mut time_indexes) = (BTreeSet::new(), BTreeSet::new());
+        let mut replacements = Vec::new();
         let mut gaps_below = Offset::ZERO;
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
@@ -63,9 +65,11 @@ impl Verification {
                     self.derived_file(&path, |bytes| decode_aborted(bytes).map(drop))?
                 }
                 Some((base, FileKind::OffsetIndex)) => {
-                    last_index = last_index.max(Some((base, path)))
+                    offset_indexes.insert(base);
                 }
-                Some(_) => {}
+                Some((base, FileKind::TimeIndex)) => {
+                    time_indexes.insert(base);
+                }
                 None if name == LEADER_EPOCH_CHECKPOINT => self.derived_file(&path, |bytes| {
                     let read = decode_leader_epochs(&String::from_utf8_lossy(bytes));
                     read.map(drop).map_err(|error| error.to_string())
@@ -123,21 +127,20 @@ impl Verification {
             let what = "a compaction that was cut short; the next start finishes it";
             self.add(&path, None, what, false);
             segments.retain(|base, _| !replacement.covers(*base));
+            offset_indexes.retain(|base| !replacement.covers(*base));
+            time_indexes.retain(|base| !replacement.covers(*base));
             segments.insert(replacement.base, path);
         }
         if let (Some(truncation), Some(promise)) = (&truncation, &mut promise) {
             promise.truncated(truncation, segments.keys().next().copied());
         }
-        // The rule of `check_last_segment` in recovery.
-        let checkpoint = promise.as_ref().and_then(|it| it.checkpoint.as_ref());
-        if let Some((base, index)) = last_index
-            && Some(&base) > segments.keys().next_back()
-            && checkpoint.is_none_or(|it| base >= it.segment_base.max(it.log_start).max(gaps_below))
-        {
-            let what = "the file is missing, and its index is there; restore it from a backup";
-            self.add(&index.with_extension("log"), None, what, true);
-        }
-        self.segments(folder, &segments, gaps_below, promise.as_ref())
+        let files = SegmentFiles {
+            logs: &segments,
+            offset_indexes: &offset_indexes,
+            time_indexes: &time_indexes,
+            gaps_below,
+        };
+        self.segments(folder, &files, promise.as_ref())
     }
 
     fn truncation(&mut self, path: &Path) -> io::Result<Option<Truncation>> {
@@ -154,10 +157,10 @@ impl Verification {
     fn segments(
         &mut self,
         folder: &Path,
-        segments: &BTreeMap<Offset, PathBuf>,
-        gaps_below: Offset,
+        files: &SegmentFiles<'_, PathBuf>,
         promise: Option<&Promise>,
     ) -> io::Result<()> {
+        let (segments, gaps_below) = (files.logs, files.gaps_below);
         let checkpoint = promise.and_then(|promise| promise.checkpoint.as_ref());
         // Compaction may have put that segment into another one since.
         let mark = checkpoint.filter(|mark| mark.segment_base >= gaps_below);
@@ -165,17 +168,31 @@ impl Verification {
         let last = segments.keys().next_back().copied();
         let mut end = first.unwrap_or(Offset::ZERO);
         let (view, mut is_end_known) = (self.backlog.folder(folder)?, true);
+        // Where the log start is known, `Self::end` reports what is missing before the first segment.
+        let missing_first = promise.filter(|it| it.is_unknown()).and_then(|it| {
+            files.missing_first(false, |base| {
+                it.segments.contains(&base) || view.has_marker(base)
+            })
+        });
+        for base in missing_first
+            .into_iter()
+            .chain(files.missing_last(checkpoint))
+        {
+            let what = "the file is missing, and its index is there; restore it from a backup";
+            self.add(
+                &folder.join(file_name(base, FileKind::Log)),
+                None,
+                what,
+                true,
+            );
+        }
         for (base, path) in segments {
             let is_last = Some(*base) == last;
             if self.is_only_marked && !is_last && !view.has_marker(*base) {
                 is_end_known = false;
                 continue;
             }
-            if is_end_known
-                && *base < end.min(gaps_below)
-                && (end == gaps_below || segments.contains_key(&end))
-                && !path.with_extension("index").exists()
-            {
+            if is_end_known && files.is_superseded(*base, end) {
                 let what = "compaction has replaced this segment; the next start renames it";
                 self.add(path, None, what, false);
                 continue;
@@ -353,7 +370,21 @@ mod tests {
     use crate::base::{FilePosition, LeaderEpoch};
     use crate::protocol::compaction::gap_filler;
     use crate::storage::PartitionCheckpoint;
-    use crate::storage::names::file_name;
+
+    #[test]
+    fn a_first_segment_with_recent_writes_is_missed_although_its_checkpoint_is_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        for (base, kind) in [(0, FileKind::OffsetIndex), (5, FileKind::Log)] {
+            std::fs::write(dir.path().join(file_name(Offset(base), kind)), b"").unwrap();
+        }
+        for (written, is_sound) in [(5, true), (0, false)] {
+            let mut promise = Promise::none(false);
+            promise.segments.insert(Offset(written));
+            let mut verification = Verification::new(dir.path(), indicatif::ProgressBar::hidden());
+            verification.partition(dir.path(), Some(promise)).unwrap();
+            assert_eq!(verification.finish().is_sound, is_sound, "{written}");
+        }
+    }
 
     #[test]
     fn a_checkpoint_from_before_a_truncation_promises_nothing() {

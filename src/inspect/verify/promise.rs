@@ -1,5 +1,7 @@
 //! What was promised of a partition's records, by its core's checkpoint and the commit logs.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::base::Offset;
@@ -15,6 +17,8 @@ pub(super) struct Promise {
     pub checkpoint: Option<PartitionCheckpoint>,
     /// Each with the ownership of its entry.
     logged: Vec<(u64, Logged)>,
+    /// The bases of the segments that the commit logs name.
+    pub segments: BTreeSet<Offset>,
     /// Without a checkpoint of it the partition is new, and not one whose checkpoint is lost.
     is_whole: bool,
 }
@@ -41,6 +45,7 @@ impl Promise {
         Self {
             checkpoint: None,
             logged: Vec::new(),
+            segments: BTreeSet::new(),
             is_whole,
         }
     }
@@ -56,6 +61,8 @@ impl Promise {
 
     /// Takes entries that come before those it has.
     pub fn log(&mut self, entries: &[Entry]) {
+        self.segments
+            .extend(entries.iter().map(|it| it.place.segment_base));
         self.logged.splice(
             ..0,
             entries

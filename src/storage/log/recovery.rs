@@ -59,6 +59,7 @@ use crate::storage::index::{IndexedBatch, SegmentIndex};
 use crate::storage::log_manager::salvage::INCOMPLETE;
 use crate::storage::names::{FileKind, file_name, parse_file_name};
 use crate::storage::partition_files::{COMPACTION_CHECKPOINT, CompactionMark};
+use crate::storage::segment_files::SegmentFiles;
 use crate::storage::truncation::{
     Fencing, PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION, Truncation, count_of, finish_pending,
 };
@@ -163,16 +164,6 @@ impl Folder {
             false => None,
         };
         Ok((folder, truncation))
-    }
-
-    /// The bases of the indexes without a segment.
-    fn orphan_indexes(&self) -> Vec<Offset> {
-        let bases = self.offset_indexes.union(&self.time_indexes).copied();
-        bases.filter(|it| !self.logs.contains_key(it)).collect()
-    }
-
-    fn has_indexes(&self, base: Offset) -> bool {
-        self.offset_indexes.contains(&base) && self.time_indexes.contains(&base)
     }
 }
 
@@ -361,7 +352,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .await?;
         let is_startup = matches!(spans, Spans::Startup);
         if is_startup {
-            self.check_last_segment(last_base.unwrap_or(log_start).max(log_start))?;
+            self.refuse_missing(self.files().missing_last(checkpoint))?;
         }
         // Those in between stay as evidence until the log is known to be whole.
         let inner = log_start..checkpoint.map_or(log_start, |it| it.segment_base);
@@ -395,7 +386,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             let end = trusted
                 .get(nth + 1)
                 .map_or(start.segment_base, |(next, _)| *next);
-            match self.folder.has_indexes(*base) {
+            match self.files().has_indexes(*base) {
                 true => with_indexes.push((Rc::clone(&segment), end)),
                 false => self.rebuild_rolled(&segment, end).await?,
             }
@@ -543,6 +534,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.folder.logs.keys().next_back().copied()
     }
 
+    fn files(&self) -> SegmentFiles<'_, u64> {
+        SegmentFiles {
+            logs: &self.folder.logs,
+            offset_indexes: &self.folder.offset_indexes,
+            time_indexes: &self.folder.time_indexes,
+            gaps_below: self.compaction.gaps_below,
+        }
+    }
+
     /// Where the newest snapshot stands that may be restored; nothing where there is none.
     fn snapshot_end(&self, checkpoint: Option<&PartitionCheckpoint>) -> Option<Offset> {
         let embedded = checkpoint.and_then(|checkpoint| checkpoint.snapshot.as_ref());
@@ -590,7 +590,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         is_due: impl Fn(&Offset) -> bool,
     ) -> Result<(), OpenError> {
         let mut paths = Vec::new();
-        for base in self.folder.orphan_indexes().into_iter().filter(is_due) {
+        for base in self.files().orphan_indexes().into_iter().filter(is_due) {
             self.folder.offset_indexes.remove(&base);
             self.folder.time_indexes.remove(&base);
             paths

@@ -66,14 +66,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// A segment that was put back, after compaction had merged its records into the one before it, gets another name.
-    /// Such a segment has no indexes.
     pub(super) async fn set_superseded_aside(&mut self) -> Result<(), OpenError> {
-        let bases = self
-            .folder
-            .logs
-            .range(..self.compaction.gaps_below)
-            .map(|it| *it.0);
-        let suspects: Vec<_> = bases.filter(|it| !self.folder.has_indexes(*it)).collect();
+        let (files, bases) = (self.files(), self.folder.logs.keys().copied());
+        let suspects: Vec<_> = bases.filter(|it| files.may_be_superseded(*it)).collect();
         for base in suspects {
             let Some((before, size_bytes)) = self.folder.logs.range(..base).next_back() else {
                 continue;
@@ -84,9 +79,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             while let Found::Batch(batch) = self.io(scanner.batch_at(position, None).await)? {
                 (position, end) = (position + batch.len() as u64, batch.last_offset().next());
             }
-            if end > base
-                && (end == self.compaction.gaps_below || self.folder.logs.contains_key(&end))
-            {
+            if self.files().is_superseded(base, end) {
                 let (disk, path) = (&self.core.disk, self.path(base, FileKind::Log));
                 let aside = path.with_extension("superseded");
                 self.io(disk.rename(&path, &aside).await)?;

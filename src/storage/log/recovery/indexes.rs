@@ -108,7 +108,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         start: Start,
     ) -> Option<SegmentIndex> {
         let base = segment.base;
-        if !self.folder.has_indexes(base) {
+        if !self.files().has_indexes(base) {
             return None;
         }
         let offsets = self.read_spare(base, FileKind::OffsetIndex).await?;

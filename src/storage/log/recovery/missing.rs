@@ -120,27 +120,14 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         ))))
     }
 
-    /// For a log without a checkpoint, which starts with its first file. Segments are deleted only after a checkpoint, so
-    /// an earlier one with recent writes is missing. Where a checkpoint may have been lost, its index has to confirm that.
+    /// For a log without a checkpoint.
     pub(super) fn check_first_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
-        let first = self.folder.logs.keys().next();
-        let is_new =
-            self.core.found_all_checkpoints.get() && self.compaction.gaps_below == Offset::ZERO;
-        let is_missing = |base: &Offset| {
-            Some(base) < first
-                && (logged.iter().any(|it| it.place.segment_base == *base)
-                    || self.folder.markers.iter().any(|it| it.0 == *base)
-                    || (is_new
-                        && *base == Offset::ZERO
-                        && self.folder.offset_indexes.contains(base)))
+        let has_recent_writes = |base: Offset| {
+            logged.iter().any(|it| it.place.segment_base == base)
+                || self.folder.markers.iter().any(|it| it.0 == base)
         };
-        let mut bases = is_new
-            .then_some(Offset::ZERO)
-            .into_iter()
-            .chain(self.folder.orphan_indexes());
-        bases.find(is_missing).map_or(Ok(()), |base| {
-            Err(self.corrupt(base, 0, "the file is missing"))
-        })
+        let found_all = self.core.found_all_checkpoints.get();
+        self.refuse_missing(self.files().missing_first(found_all, has_recent_writes))
     }
 
     /// A reference is made only to a segment that is durable.
@@ -148,18 +135,13 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let mut references = logged
             .iter()
             .filter(|it| matches!(it.kind, EntryKind::Reference(_)));
-        match references.next().filter(|_| self.folder.logs.is_empty()) {
-            Some(entry) => Err(self.corrupt(entry.place.segment_base, 0, "the file is missing")),
-            None => Ok(()),
-        }
+        let unmet = references.next().filter(|_| self.folder.logs.is_empty());
+        self.refuse_missing(unmet.map(|it| it.place.segment_base))
     }
 
-    /// A segment from `from` on that follows all others may have acknowledged writes of which only its index file tells.
-    pub(super) fn check_last_segment(&self, from: Offset) -> Result<(), OpenError> {
-        let mut bases = self.folder.offset_indexes.range(from..);
-        let missing = bases.find(|base| Some(**base) > self.last_base());
-        missing.map_or(Ok(()), |base| {
-            Err(self.corrupt(*base, 0, "the file is missing"))
+    pub(super) fn refuse_missing(&self, segment: Option<Offset>) -> Result<(), OpenError> {
+        segment.map_or(Ok(()), |base| {
+            Err(self.corrupt(base, 0, "the file is missing"))
         })
     }
 
@@ -220,7 +202,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 suspects.push(*base);
             }
         }
-        for base in self.folder.orphan_indexes() {
+        for base in self.files().orphan_indexes() {
             suspects.push(base);
             self.missing.push(self.path(base, FileKind::Log));
         }
