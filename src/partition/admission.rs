@@ -11,6 +11,7 @@ pub(crate) mod early;
 mod gaps;
 #[cfg(test)]
 mod tests;
+pub(crate) mod truncated;
 
 use std::collections::HashMap;
 
@@ -198,7 +199,7 @@ impl Admission {
     }
 
     /// Remembers the batch if its producer will send it again.
-    fn refused(&mut self, batch: FirstBatch, error: &ProduceError, now: TimestampMs) {
+    pub(super) fn refused(&mut self, batch: FirstBatch, error: &ProduceError, now: TimestampMs) {
         let known = self.refusal_of(batch);
         if !is_retriable(error)
             || flaw!(RefusalsForgotten)

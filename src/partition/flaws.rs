@@ -38,6 +38,8 @@ pub(crate) enum Flaw {
     EarlyBatchesForgotten,
     /// A new producer's batch may follow one that went to the former leader.
     NoFailoverCheck,
+    /// A new producer's batch may follow one that was truncated.
+    TruncatedBatchesForgotten,
     /// A coordinator responds, and sends markers, before its records are committed.
     OutputBeforeCommit,
     /// A new coordinator replays only what its high watermark covers.

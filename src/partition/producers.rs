@@ -313,6 +313,16 @@ impl ProducerStates {
             .flat_map(|producer| &producer.batches)
     }
 
+    /// The oldest batch that is remembered of each producer.
+    pub(crate) fn oldest_batches(
+        &self,
+    ) -> impl Iterator<Item = (ProducerSession, RememberedBatch)> {
+        self.producers.iter().filter_map(|(&id, producer)| {
+            let epoch = producer.epoch;
+            Some((ProducerSession { id, epoch }, *producer.batches.front()?))
+        })
+    }
+
     /// Judges a client's batch by Kafka's rules. Call it only for batches with a producer id.
     ///
     /// Without a stored state any first sequence is good: the state may have expired, or gone

@@ -137,6 +137,32 @@ fn a_batch_does_not_overtake_one_that_went_to_the_former_leader() {
     );
 }
 
+fn truncate_the_first_batch_and_lead_again() {
+    let script = Script::start(plan(3, 2, Never));
+    let produce = |sequence| script.ask(Request::Produce(batch(sequence), Acks::All));
+    script.hold_responses(1, 2);
+    script.hold_responses(1, 3);
+    produce(0).unwrap_err();
+    script.power_off(1);
+    script.wait_for(2, &[2, 3]);
+    script.finish();
+    script.power_off(2);
+    script.wait_for(1, &[1, 3]);
+    // The failover alone would stop only the first of two connections that still carry the batch.
+    for _ in 0..2 {
+        produce(1).unwrap_err();
+    }
+    assert_eq!(pipeline(&script, 1, 0), Ok(Offset(4)));
+    script.finish();
+}
+
+#[test]
+fn a_batch_does_not_overtake_one_that_was_truncated() {
+    let scenario = truncate_the_first_batch_and_lead_again;
+    scenario();
+    assert_caught(Flaw::TruncatedBatchesForgotten, REORDERED, scenario);
+}
+
 #[test]
 fn back_pressure_ends_when_the_disk_has_caught_up() {
     let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));

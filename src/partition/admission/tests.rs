@@ -1,6 +1,8 @@
 use super::early::EarlyBatches;
+use super::truncated::TruncatedBatches;
 use super::*;
-use crate::base::TopicId;
+use crate::base::{Offset, TopicId};
+use crate::partition::producers::{AppendedBatch, ProducerStates};
 use crate::protocol::batch::Compression;
 use crate::protocol::builder::BatchBuilder;
 use crate::protocol::produce::TopicRef;
@@ -161,6 +163,29 @@ fn the_first_early_batch_is_handed_over_once() {
         };
         assert_eq!(take().map(|first| first.sequence), expected, "{row:?}");
         assert!(take().is_none(), "{row:?}");
+    }
+}
+
+#[test]
+fn a_truncated_batch_is_awaited_only_while_its_producer_may_send_it_again() {
+    let mut producers = ProducerStates::new();
+    for (sequence, offset) in [(3, Offset(10)), (4, Offset(11))] {
+        let batch = AppendedBatch::single(ProducerId(1), sequence, offset, START);
+        producers.update(batch, START);
+    }
+    // The first uncommitted offset that is cut; the log start, epoch and time at the next batch; and the result.
+    for row in [
+        (10, 10, 0, REFUSAL_KEPT_MS - 1, Some(3)),
+        (11, 0, 0, 0, None),
+        (10, 11, 0, 0, None),
+        (10, 0, 1, 0, None),
+        (10, 0, 0, REFUSAL_KEPT_MS, None),
+    ] {
+        let (from, start, epoch, now_ms, expected) = row;
+        let mut truncated = TruncatedBatches::default();
+        truncated.note(&producers, Offset(from), START);
+        let taken = truncated.take(first(1, epoch, 5), Offset(start), TimestampMs(now_ms));
+        assert_eq!(taken.map(|it| it.sequence), expected, "{row:?}");
     }
 }
 

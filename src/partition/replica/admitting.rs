@@ -25,6 +25,10 @@ impl<D: Disk> Partition<D> {
             return self.append_ingested(ingested, now);
         };
         make_room();
+        if let Some(truncated) = self.take_truncated_batch(first, now) {
+            let error = PartitionError::NotLeader.into();
+            admission.borrow_mut().refused(truncated, &error, now);
+        }
         admission
             .borrow_mut()
             .check(first, self.may_have_failed_over())?;
@@ -46,6 +50,20 @@ impl<D: Disk> Partition<D> {
             self.forget_producer(marker.producer.id);
         }
         Ok(end)
+    }
+
+    /// Due before the log is cut back to `end`.
+    pub(super) fn note_truncated_batches(&self, end: Offset, now: TimestampMs) {
+        let from = end.max(self.high_watermark());
+        let batches = &mut self.replication.state.borrow_mut().truncated_batches;
+        batches.note(&self.replayed.borrow().producers, from, now);
+    }
+
+    fn take_truncated_batch(&self, next: FirstBatch, now: TimestampMs) -> Option<FirstBatch> {
+        let expired_below = self.replayed.borrow().producers.expired_below();
+        let forgotten_below = expired_below.max(self.earliest_offset());
+        let batches = &mut self.replication.state.borrow_mut().truncated_batches;
+        batches.take(next, forgotten_below, now)
     }
 
     /// Whether a producer may have sent earlier batches to another leader.

@@ -14,6 +14,7 @@ use crate::cluster::{MetadataImage, PartitionImage};
 use crate::io::disk::Disk;
 use crate::io::local::{Permit, Semaphore};
 use crate::partition::PartitionError;
+use crate::partition::admission::truncated::TruncatedBatches;
 use crate::partition::consumers::subscriptions::{Notifier, Subscriptions};
 use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
@@ -52,6 +53,7 @@ pub(in crate::partition) struct RoleState {
     pub is_diverged: bool,
     /// Whether a leader can lack committed records: after an unclean election, or with relaxed flushing.
     pub may_lose_committed: bool,
+    pub truncated_batches: TruncatedBatches,
     /// See [`crate::partition::cut_off`].
     pub is_cut_off: bool,
     /// A mirror that takes no more batches from its source.

@@ -27,6 +27,7 @@ impl<D: Disk> Partition<D> {
         if end >= self.log_end() {
             return Ok(());
         }
+        self.note_truncated_batches(end, now);
         let cut = Cut::Prefix {
             end,
             epochs: self.replayed.borrow().epochs.entries().to_vec(),
@@ -73,6 +74,7 @@ impl<D: Disk> Partition<D> {
             epochs.assign(batch.leader_epoch(), batch.base_offset());
         }
         let was_mirror = self.replayed.borrow().was_mirror;
+        self.note_truncated_batches(Offset::ZERO, now);
         let cut = Cut::Reset {
             start,
             epochs: epochs.encode(),

@@ -1,0 +1,52 @@
+//! First batches that a replica has truncated, and with them all that it knew of their producers.
+//!
+//! If it leads soon after, the producer's later batches may still arrive. They must wait for the retry of the first, as
+//! if that had been refused.
+
+use std::collections::HashMap;
+
+use super::{FirstBatch, REFUSAL_KEPT_MS};
+use crate::base::{Offset, ProducerSession, TimestampMs};
+use crate::partition::producers::{ProducerStates, RememberedBatch};
+
+/// Of one replica.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TruncatedBatches {
+    batches: HashMap<ProducerSession, RememberedBatch>,
+    truncated_at: Option<TimestampMs>,
+}
+
+impl TruncatedBatches {
+    /// Due before a truncation. `from` is not below the high watermark: an acknowledged batch, which an unclean election
+    /// can take, is never sent again.
+    pub fn note(&mut self, producers: &ProducerStates, from: Offset, now: TimestampMs) {
+        self.expire(now);
+        for (producer, batch) in producers.oldest_batches() {
+            if batch.last_offset >= from && !flaw!(TruncatedBatchesForgotten) {
+                self.batches.insert(producer, batch);
+                self.truncated_at = Some(now);
+            }
+        }
+    }
+
+    /// The truncated batch of the same producer. One below `forgotten_below` does not count: another leader may have
+    /// committed it, and it has been deleted or has expired since.
+    pub fn take(
+        &mut self,
+        next: FirstBatch,
+        forgotten_below: Offset,
+        now: TimestampMs,
+    ) -> Option<FirstBatch> {
+        self.expire(now);
+        let batch = self.batches.remove(&next.producer)?;
+        let sequence = batch.first_sequence();
+        (batch.last_offset >= forgotten_below).then_some(FirstBatch { sequence, ..next })
+    }
+
+    fn expire(&mut self, now: TimestampMs) {
+        let is_old = |at: &mut TimestampMs| at.clamp_and_age_ms(now) >= REFUSAL_KEPT_MS;
+        if self.truncated_at.take_if(is_old).is_some() {
+            self.batches.clear();
+        }
+    }
+}
