@@ -248,6 +248,43 @@ fn a_member_that_acknowledges_explicitly_reads_every_partition_even_if_it_is_slo
     }
 }
 
+#[test]
+fn a_slow_member_gets_the_records_of_all_partitions_in_one_fetch() {
+    let queue = Queue::empty("", &[]);
+    let wire = &mut queue.broker.wire();
+    let topic = create_topic_with(wire, "wide", 40, &[]);
+    let reset = wire.call(0, &reset_request(GROUP, "wide", &[0; 40]));
+    assert_eq!(reset.error_code, 0);
+    let mut epochs = 0..;
+    let mut fetch = |wire: &mut Wire, records_max: i32| -> usize {
+        let mut request = fetch_request((GROUP, "one", epochs.next().unwrap()), topic, 0);
+        let first = request.topics[0].partitions[0].clone();
+        let others = (1..40).map(|it| first.clone().with_partition_index(it));
+        request.topics[0].partitions.extend(others);
+        let response = wire.call(1, &request.with_max_records(records_max));
+        let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+        partitions.map(|it| acquired(it).len()).sum()
+    };
+    assert_eq!(fetch(wire, 500), 0);
+    for (records_max, expected) in [(500, 400), (250, 250)] {
+        // It takes another attempt only if a write stalls for a second.
+        wait_equal("the records of one fetch", expected, || {
+            for partition in 0..40 {
+                produce_ok(wire, "wide", partition, Batch::of(&["a"; 10]).build());
+            }
+            // All leases end meanwhile.
+            thread::sleep(Duration::from_millis(700));
+            let first = fetch(wire, records_max);
+            let mut total = first;
+            wait_equal("all records", 400, || {
+                total += fetch(wire, 500);
+                total
+            });
+            first
+        });
+    }
+}
+
 /// The member fails on every response with the poison record. Partition 4 gets a new record before each fetch.
 #[test]
 fn a_poison_record_is_archived_without_records_of_other_partitions() {

@@ -3,6 +3,7 @@
 //! A fetch that waits for `MinBytes` holds no locks: it measures until there is enough, and only then acquires.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,9 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const DEADLINE_STEP_MAX: Duration = Duration::from_millis(25);
 
+/// How often pending partitions are asked again. A committed write wakes only one member, and only if there are records.
+const PENDING_PAUSE: Duration = Duration::from_millis(50);
+
 pub(super) struct Fetch<'a> {
     pub broker: &'a Broker,
     pub context: &'a RequestContext,
@@ -46,6 +50,8 @@ struct Pass {
     lease_wait: Duration,
     /// The memory that a large first batch needs.
     needed_bytes: usize,
+    /// The partitions that had nothing to give when they were last asked.
+    empty: BTreeSet<Slot>,
     /// The first partition that was not empty, or the one behind it if it gave records. The next fetch begins there.
     next_turn: Option<Slot>,
 }
@@ -124,9 +130,8 @@ impl Fetch<'_> {
                 false => waits_until,
             };
             let left = deadline.saturating_sub(monotonic_now());
-            // Only one member is woken when a write is committed, and only if there are records.
             let pause = if is_pending {
-                left.min(PENDING_WAIT / 20)
+                left.min(PENDING_PAUSE)
             } else {
                 left
             };
@@ -183,7 +188,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// Asks one owner after the other, since they share the limits and nothing that is acquired may be left out.
+    /// Fills one response. Once that has records, it waits for the leases that other partitions are renewing for it:
+    /// those would end again before a slow member's next fetch.
     async fn acquire(
         &self,
         mut call: Acquire,
@@ -191,9 +197,43 @@ impl Fetch<'_> {
         watching: &mut Watching<'_>,
         partitions: &mut Partitions,
     ) -> Pass {
+        let (mut pass, mut slots) = (Pass::default(), due.to_vec());
+        let deadline = monotonic_now() + PENDING_WAIT;
+        loop {
+            slots = self
+                .ask_owners(&mut call, slots, watching, partitions, &mut pass)
+                .await;
+            let is_partial = call.demand.has_records && !call.is_satisfied();
+            if slots.is_empty() || !is_partial || monotonic_now() >= deadline {
+                break;
+            }
+            // They are asked again either way.
+            let _ = watching.wait(PENDING_PAUSE).await;
+            watching.watch().take_changes();
+        }
+        let next = due.iter().find(|it| !pass.empty.contains(*it));
+        let was_served = |slot: Slot| {
+            partitions
+                .get(&self.session.partitions[slot])
+                .is_some_and(|it| !it.acquired.is_empty())
+        };
+        pass.next_turn = next.map(|slot| slot + usize::from(was_served(*slot)));
+        pass.is_due |= call.is_satisfied();
+        pass
+    }
+
+    /// Asks one owner after the other, since they share the limits and nothing that is acquired may be left out.
+    /// Returns the partitions that are about to deliver.
+    async fn ask_owners(
+        &self,
+        call: &mut Acquire,
+        mut rest: Vec<Slot>,
+        watching: &mut Watching<'_>,
+        partitions: &mut Partitions,
+        pass: &mut Pass,
+    ) -> Vec<Slot> {
         let (shard, keys) = (self.broker.shard(), &self.session.partitions);
-        let (mut rest, mut is_done, mut is_pending) = (due.to_vec(), false, false);
-        let (mut empty, mut lease_wait, mut needed_bytes) = (Vec::new(), Duration::ZERO, 0);
+        let mut imminent = Vec::new();
         while let Some(owner) = rest
             .first()
             .map(|it| shard.owner_of(keys[*it]))
@@ -210,14 +250,16 @@ impl Fetch<'_> {
             for (slot, reply) in slots.into_iter().zip(replies) {
                 let key = keys[slot];
                 if reply.as_ref().ok().is_none_or(|it| it.is_watched) {
-                    empty.push(slot);
+                    pass.empty.insert(slot);
+                } else {
+                    pass.empty.remove(&slot);
                 }
                 match reply {
                     Ok(acquired) => {
                         call.deduct(&acquired);
-                        is_pending |= acquired.is_pending;
-                        lease_wait = lease_wait.max(acquired.lease_wait);
-                        needed_bytes = needed_bytes.max(acquired.needed_bytes);
+                        pass.is_pending |= acquired.is_pending;
+                        pass.lease_wait = pass.lease_wait.max(acquired.lease_wait);
+                        pass.needed_bytes = pass.needed_bytes.max(acquired.needed_bytes);
                         let has_records = !acquired.ranges.is_empty();
                         watching
                             .watch()
@@ -230,33 +272,22 @@ impl Fetch<'_> {
                             let response = partitions.entry(key).or_default();
                             (response.records, response.acquired) =
                                 (acquired.records, acquired.ranges);
-                            (response.fetch, is_done) = (Status::default(), true);
+                            (response.fetch, pass.is_due) = (Status::default(), true);
+                        } else if acquired.is_imminent {
+                            imminent.push(slot);
                         }
                     }
                     // It may have moved to another core.
-                    Err(_) if shard.router().routes().holds() != holds => is_pending = true,
+                    Err(_) if shard.router().routes().holds() != holds => pass.is_pending = true,
                     Err(error) => {
                         // A partition that is offline stays so, and its members would ask again at once.
-                        is_done |= share_code(&error) != ResponseError::KafkaStorageError;
+                        pass.is_due |= share_code(&error) != ResponseError::KafkaStorageError;
                         partitions.entry(key).or_default().fetch = failure(error);
                     }
                 }
             }
         }
-        empty.sort_unstable();
-        let next = due.iter().find(|it| empty.binary_search(it).is_err());
-        let was_served = |slot: Slot| {
-            partitions
-                .get(&keys[slot])
-                .is_some_and(|it| !it.acquired.is_empty())
-        };
-        Pass {
-            is_due: is_done || call.is_satisfied(),
-            is_pending,
-            lease_wait,
-            needed_bytes,
-            next_turn: next.map(|slot| slot + usize::from(was_served(*slot))),
-        }
+        imminent
     }
 }
 

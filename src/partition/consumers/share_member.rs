@@ -113,7 +113,8 @@ impl MemberWatch {
         std::mem::take(&mut self.notified)
     }
 
-    fn take_changes(&mut self) {
+    /// Makes the partitions due that have notified the member. The next wait is then for later notifications.
+    pub fn take_changes(&mut self) {
         self.set.take_changes(|slot| {
             self.notified.insert(slot);
         });

@@ -32,6 +32,8 @@ pub(super) const HOSTED_BYTES: usize = 4 << 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often leadership and the log start are looked at without a request.
 const TICK: Duration = Duration::from_secs(1);
+/// A load that takes longer delays no records of other partitions.
+const LOAD_TIME_EXPECTED: Duration = Duration::from_millis(250);
 /// One that no member waits for is unloaded so long after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
@@ -48,6 +50,7 @@ pub(super) struct Hosted {
     /// Held from a read to its acquisition, so that members do not read the same records.
     pub reading: Semaphore,
     pub reads: Reads,
+    started_at: Duration,
     pub used_at: Cell<Duration>,
     /// How long the last committed write took.
     pub write_time: Cell<Duration>,
@@ -106,6 +109,7 @@ impl Hosted {
             has_departed: Cell::new(false),
             reading: Semaphore::new(1),
             reads: Reads::default(),
+            started_at: C::Runtime::now(),
             used_at: Cell::new(C::Runtime::now()),
             write_time: Cell::default(),
             waiting: Subscriptions::default(),
@@ -215,6 +219,15 @@ impl Hosted {
         let replica = shard.replicas().get(self.key).ok();
         next.zip(replica)
             .is_some_and(|(next, it)| next < it.visible_end(isolation(&config)))
+    }
+
+    /// For one that waits for the coordinator: whether records may follow as soon as that responds.
+    pub fn is_about_to_deliver<C: ShareHost>(&self, shard: &C) -> bool {
+        let now = C::Runtime::now();
+        match &*self.state.borrow() {
+            Some(leased) => now >= leased.usable_at() && self.has_records(shard),
+            None => now < self.started_at + LOAD_TIME_EXPECTED,
+        }
     }
 
     pub fn depart<C: ShareHost>(&self, shard: &C) -> Option<(Text, LeaderEpoch, Leased)> {

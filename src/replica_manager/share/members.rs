@@ -53,6 +53,8 @@ pub(crate) struct Acquired {
     pub measured_bytes: usize,
     /// There may be records as soon as the coordinator or the object store has answered.
     pub is_pending: bool,
+    /// It waits only for the coordinator, so a response that is not full should wait for it.
+    pub is_imminent: bool,
     /// The size of a first batch that exceeds [`Acquire::reserved_bytes`].
     pub needed_bytes: usize,
     /// It has records, and only waits for its lease or for memory.
@@ -215,6 +217,7 @@ impl Acquire {
                     .then_some(next)
             });
             let Some(next) = next.flatten() else {
+                acquired.is_imminent = hosted.is_about_to_deliver(shard);
                 acquired.is_pending = true;
                 return Ok(());
             };
@@ -247,6 +250,7 @@ impl Acquire {
                 acquired.lease_wait = hosted.write_time.get().min(config.write_timeout);
                 acquired.keeps_turn =
                     C::Runtime::now() < self.asked_at + acquired.lease_wait + TURN_PATIENCE;
+                acquired.is_imminent = hosted.is_about_to_deliver(shard);
                 acquired.is_pending = true;
                 return Ok(());
             }
