@@ -254,6 +254,32 @@ fn locks_follow_their_partition_to_another_core() {
     assert_caught(Flaw::MoveWithoutLocks, "the locks are lost", scenario);
 }
 
+#[test]
+fn locks_outlast_the_removal_of_one_follower_after_another() {
+    let (cluster, node) = (start(0), NodeId(1));
+    let (key, broker) = (cluster.key_of(TOPIC), cluster.broker(node).unwrap());
+    let (_load, seen) = (Load::start(&cluster), Seen::start(&cluster));
+    let reassign = |count: i32| {
+        let target: Vec<NodeId> = (1..=count).map(NodeId).collect();
+        cluster.reassign(node, key, Some(target.clone()));
+        cluster.run_until("the leader sees the reassignment's end", || {
+            let image = broker.image();
+            image.reassignment(key).is_none()
+                && partition_in(&image, key).is_some_and(|it| it.replicas == target)
+        });
+    };
+    reassign(4);
+    cluster.run_until("a record is locked", || {
+        !broker.share_locks.borrow().is_empty()
+    });
+    let epoch = cluster.partition(key).leader_epoch;
+    reassign(3);
+    reassign(2);
+    assert_eq!(cluster.partition(key).leader_epoch.0, epoch.0 + 2);
+    seen.progress(&cluster);
+    assert_eq!(cluster.trace.count_of("share-partition loaded"), 1);
+}
+
 /// The leader is paused with records left to deliver, and does not hear of its successor.
 fn resume_a_deposed_leader() {
     let (cluster, node) = (start(0), NodeId(1));

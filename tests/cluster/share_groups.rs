@@ -99,13 +99,21 @@ fn the_commands_drain_describe_reset_and_delete_a_share_group() {
 }
 
 #[test]
-fn a_reassignment_ends_the_locks_and_keeps_the_acknowledgements() {
+fn a_reassignment_keeps_the_acknowledgements_and_the_locks_of_a_leader_that_stays() {
     let cluster = Cluster::start(LONG_LOCKS);
-    cluster.create(TOPIC, &[1], &[]);
+    cluster.create(TOPIC, &[1, 2, 3], &[("min.insync.replicas", "1")]);
     cluster.append(TOPIC, &Batch::of(&["a", "b", "c"]));
     start_at_zero(&cluster, GROUP, TOPIC);
     let mut holder = member(&cluster, GROUP, "first", TOPIC);
     holder.take(3);
+    for target in [&[1, 2][..], &[1]] {
+        assert_eq!(cluster[1].reassign(TOPIC, 0, Some(target)), 0);
+        wait_equal("the replicas", target.len(), || {
+            let topic = describe_topic(&mut cluster[1].wire(), TOPIC);
+            topic.partitions[0].replica_nodes.len()
+        });
+    }
+    assert_eq!(member(&cluster, GROUP, "other", TOPIC).fetch(), Ok(vec![]));
     // The first leader returns, and must not remember its former state.
     for (target, accepted, rest) in [([2], 1, &[(0, 1), (2, 1)][..]), ([1], 0, &[(2, 1)])] {
         assert_eq!(holder.acknowledge(&[(accepted, accepted, ACCEPT)]), 0);

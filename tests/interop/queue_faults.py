@@ -3,7 +3,7 @@
 The clients fetch ahead, so a poll may return a record that was delivered long before. A delivery after a
 confirmed accept therefore shows as a second confirmed accept, or as a later poll with a higher count.
 
-Locks are the leader's, and end with its epoch. A member learns that only from its next acknowledgement.
+Locks are the leader's, and may end with its epoch. A member learns that only from its next acknowledgement.
 During each fault, one more member holds records and never acknowledges them, so that the fault meets locks.
 """
 

@@ -46,6 +46,8 @@ pub(in crate::partition) struct Replication {
 #[derive(Debug, Clone, Default)]
 pub(in crate::partition) struct RoleState {
     pub role: Role,
+    /// See [`Partition::leading_since`]. `None` stands for the current epoch.
+    leading_since: Option<LeaderEpoch>,
     pub(in crate::partition) image_version: i64,
     /// By the image the replica awaits its rebuild, so it may be emptied and must not report progress.
     pub is_suspended: bool,
@@ -199,6 +201,13 @@ impl<D: Disk> Partition<D> {
         if is_new_epoch {
             self.replayed.borrow_mut().producers.void_verifications();
             replication.is_cut_off = false;
+            let former_epoch = self.leader_epoch();
+            // Another node may have led in an epoch that this replica has not seen.
+            let keeps_leading = matches!(replication.role, Role::Leader(_))
+                && leader == Some(node)
+                && leader_epoch.0 == former_epoch.0.saturating_add(1);
+            let since = replication.leading_since.unwrap_or(former_epoch);
+            replication.leading_since = keeps_leading.then_some(since);
             replication.role = match leader {
                 None => Role::None,
                 Some(leader) if leader == node => {
@@ -381,6 +390,13 @@ impl<D: Disk> Partition<D> {
 
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
         self.state.borrow().leader_epoch()
+    }
+
+    /// For a leader: the epoch from which on it has led in every one. Removing a follower begins a new epoch, but does
+    /// not change this.
+    pub(crate) fn leading_since(&self) -> LeaderEpoch {
+        let since = self.replication.state.borrow().leading_since;
+        since.unwrap_or_else(|| self.leader_epoch())
     }
 
     /// Whether the partition is known to have no other replica.

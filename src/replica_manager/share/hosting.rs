@@ -40,7 +40,8 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 pub(super) struct Hosted {
     pub group: Text,
     pub key: PartitionKey,
-    pub leader_epoch: LeaderEpoch,
+    /// See [`Partition::leading_since`]. It is above the epochs of all former leaders, so it fences them.
+    pub leading_since: LeaderEpoch,
     /// `None` until it is loaded.
     pub state: RefCell<Option<Leased>>,
     /// Why it has ended.
@@ -95,7 +96,7 @@ impl Hosted {
     pub fn start<C: ShareHost>(
         shard: &Rc<C>,
         (group, key): (Text, PartitionKey),
-        leader_epoch: LeaderEpoch,
+        leading_since: LeaderEpoch,
         state: Option<Leased>,
     ) -> Rc<Self> {
         let mut charge = Charge::new(&shard.shares().budget);
@@ -103,7 +104,7 @@ impl Hosted {
         let this = Rc::new(Self {
             group: group.clone(),
             key,
-            leader_epoch,
+            leading_since,
             state: RefCell::new(state),
             end: RefCell::default(),
             has_departed: Cell::new(false),
@@ -135,10 +136,10 @@ impl Hosted {
         this
     }
 
-    /// The partition, as long as this core leads it in this share-partition's epoch.
+    /// The partition, as long as this core has led it without a break.
     pub fn replica<C: ShareHost>(&self, shard: &C) -> Result<Replica<C::Runtime>, PartitionError> {
         let replica = shard.leading(self.key)?;
-        let is_current = replica.leader_epoch() == self.leader_epoch && !self.has_departed.get();
+        let is_current = replica.leading_since() == self.leading_since && !self.has_departed.get();
         is_current
             .then_some(replica)
             .ok_or(PartitionError::NotLeader)
@@ -235,7 +236,7 @@ impl Hosted {
         self.has_departed.set(true);
         self.write_requested.notify_all();
         self.waiting.notify_all();
-        Some((self.group.clone(), self.leader_epoch, state?))
+        Some((self.group.clone(), self.leading_since, state?))
     }
 
     async fn run<C: ShareHost>(self: Rc<Self>, shard: Rc<C>) {
@@ -271,7 +272,7 @@ impl Hosted {
         }
         // Each attempt has its own, or one that arrives after a reset would let this leader write again.
         let next_fence = || Fence {
-            leader_epoch: self.leader_epoch,
+            leader_epoch: self.leading_since,
             broker_epoch: shard.replicas().own_id().map_or(0, |it| it.broker_epoch.0),
             load: shard.shares().sessions().next_id(),
         };
@@ -341,7 +342,7 @@ impl Hosted {
         let request = OffsetRequest {
             timestamp: C::Runtime::timestamp().0.saturating_sub(age_ms).max(0),
             version: VERSION,
-            leader_epoch: self.leader_epoch,
+            leader_epoch: LeaderEpoch::UNKNOWN,
             isolation: isolation(config),
         };
         let (tiering, deadline) = (shard.tier(), C::Runtime::now() + 10 * TICK);

@@ -126,18 +126,18 @@ impl Acquire {
         notifier: Notifier,
         config: &ShareConfig,
     ) -> Result<Acquired, ShareError> {
-        let leader_epoch = shard.leading(key)?.leader_epoch();
+        let leading_since = shard.leading(key)?.leading_since();
         let (host, shard) = (shard, &**shard);
         let hosted = match shard
             .shares()
             .get(&self.group, key)
-            .filter(|it| it.leader_epoch == leader_epoch)
+            .filter(|it| it.leading_since == leading_since)
         {
             Some(hosted) => hosted,
             None if !shard.shares().budget.has_room(HOSTED_BYTES) => {
                 return Err(ShareError::NoMemory);
             }
-            None => Hosted::start(host, (self.group.clone(), key), leader_epoch, None),
+            None => Hosted::start(host, (self.group.clone(), key), leading_since, None),
         };
         hosted.used_at.set(C::Runtime::now());
         let mut acquired = Acquired::default();
@@ -329,7 +329,7 @@ impl Acknowledge {
         let apply = |(key, ranges): (PartitionKey, Vec<Acknowledgement>)| -> Result<_, ShareError> {
             let replica = shard.leading(key)?;
             let hosted = shard.shares().get(&self.0, key);
-            let hosted = hosted.filter(|it| it.leader_epoch == replica.leader_epoch());
+            let hosted = hosted.filter(|it| it.leading_since == replica.leading_since());
             let hosted = hosted.ok_or(AcknowledgeError::NotAcquired)?;
             hosted.used_at.set(now);
             hosted.expire(shard, &replica, &config);

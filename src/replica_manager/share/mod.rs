@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`members`] (what they ask), `hosting` (one share-partition's task), `reads`, `dead_letters`.
 //!
-//! A share-partition is loaded by its first fetch in a leader epoch, and follows its partition to another core.
+//! A share-partition is loaded by its first fetch from a new leader, and follows its partition to another core.
 
 mod dead_letters;
 mod hosting;
@@ -147,8 +147,8 @@ pub(crate) trait ShareHost: Core {
             return;
         }
         let adopt = move |shard: &Rc<Self>| {
-            for (group, leader_epoch, leased) in states {
-                Hosted::start(shard, (group, key), leader_epoch, Some(leased));
+            for (group, leading_since, leased) in states {
+                Hosted::start(shard, (group, key), leading_since, Some(leased));
             }
         };
         self.call(to, adopt).await;

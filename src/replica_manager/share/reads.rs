@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::ShareHost;
 use super::hosting::{Hosted, isolation};
-use crate::base::Offset;
+use crate::base::{LeaderEpoch, Offset};
 use crate::config::share::ShareConfig;
 use crate::coordinator::memory::{Charge, MemoryBudget};
 use crate::io::disk::{Disk, Extent};
@@ -188,7 +188,8 @@ impl Hosted {
             key: self.key,
             offset,
             bytes_max,
-            leader_epoch: self.leader_epoch,
+            // The epoch may rise during a read. Callers check the leadership with `Self::replica`.
+            leader_epoch: LeaderEpoch::UNKNOWN,
             isolation,
         }
     }
