@@ -53,6 +53,9 @@ pub struct ShardMetrics {
     pub(super) share_rejected: Count,
     pub(super) share_expired: Count,
     pub(super) share_exhausted: Count,
+    pub(super) share_letters_written: Count,
+    pub(super) share_letters_dropped: Count,
+    pub(super) share_letter_retries: Count,
     pub(super) appended_batches: Count,
     pub(super) appended_records: Count,
     pub(super) appended_bytes: Count,
@@ -128,6 +131,9 @@ impl ShardMetrics {
             share_rejected: Count::default(),
             share_expired: Count::default(),
             share_exhausted: Count::default(),
+            share_letters_written: Count::default(),
+            share_letters_dropped: Count::default(),
+            share_letter_retries: Count::default(),
             appended_batches: Count::default(),
             appended_records: Count::default(),
             appended_bytes: Count::default(),
@@ -262,6 +268,9 @@ impl ShardMetrics {
         self.share_rejected.add(counts.rejected);
         self.share_expired.add(counts.expired);
         self.share_exhausted.add(counts.exhausted);
+        self.share_letters_written.add(counts.letters_written);
+        self.share_letters_dropped.add(counts.letters_dropped);
+        self.share_letter_retries.add(counts.letter_retries);
     }
 
     pub fn connection_closed(&self) {

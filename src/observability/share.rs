@@ -16,6 +16,10 @@ pub(crate) struct Counts {
     pub rejected: u64,
     pub expired: u64,
     pub exhausted: u64,
+    pub letters_written: u64,
+    pub letters_dropped: u64,
+    /// In attempts.
+    pub letter_retries: u64,
 }
 
 /// One group's counters on this node. All its share-partitions add to them, on any core.
@@ -26,6 +30,9 @@ pub(crate) struct GroupCounters {
     pub(super) rejected: AtomicU64,
     pub(super) expired: AtomicU64,
     pub(super) exhausted: AtomicU64,
+    pub(super) letters_written: AtomicU64,
+    pub(super) letters_dropped: AtomicU64,
+    pub(super) letter_retries: AtomicU64,
 }
 
 impl GroupCounters {
@@ -36,6 +43,9 @@ impl GroupCounters {
             (&self.rejected, counts.rejected),
             (&self.expired, counts.expired),
             (&self.exhausted, counts.exhausted),
+            (&self.letters_written, counts.letters_written),
+            (&self.letters_dropped, counts.letters_dropped),
+            (&self.letter_retries, counts.letter_retries),
         ] {
             // An idle member does not take the cache line from other cores.
             if records > 0 {

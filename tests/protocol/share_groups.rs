@@ -491,6 +491,65 @@ fn expired_and_rejected_records_reach_the_dead_letter_topic() {
     assert_eq!(member.fetch(), Ok(vec![]));
 }
 
+#[test]
+fn only_the_letters_that_cannot_be_written_are_dropped_and_all_are_counted() {
+    let configs = [
+        ("errors.deadletterqueue.topic.name", Some("dlq.jobs")),
+        ("errors.deadletterqueue.copy.record.enable", Some("true")),
+    ];
+    let queue = Queue::start("", &configs);
+    queue.append(&Batch::of(&["no key"]).without_keys());
+    queue.append(&Batch::of(&["f", "g"]));
+    let assert_counts = |written: u64, dropped: u64| {
+        let metrics = queue.broker.admin_get("/metrics").1;
+        for (kind, count) in [("written", written), ("dropped", dropped)] {
+            let name = format!("dead_letters_{kind}_total");
+            assert_eq!(queue.broker.metric(&format!("share_{name}")), count);
+            let series = format!("share_group_{name}{{group=\"{GROUP}\"}} {count}\n");
+            assert!(metrics.contains(&series), "{series}");
+        }
+    };
+    let mut member = queue.member("one");
+    member.take(7);
+    // The topic does not exist yet.
+    assert_eq!(member.acknowledge(&[(0, 1, REJECT)]), 0);
+    wait_equal("the start offset", 2, || queue.start_offset());
+    assert_counts(0, 2);
+
+    let wire = &mut queue.broker.wire();
+    let compacted = [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("cleanup.policy", "compact"),
+    ];
+    create_topic_with(wire, "dlq.jobs", 1, &compacted);
+    assert_eq!(member.acknowledge(&[(2, 6, REJECT)]), 0);
+    wait_equal("the start offset", 7, || queue.start_offset());
+    let letters = fetch_all(wire, "dlq.jobs", 0, 0);
+    let values: Vec<String> = letters.iter().flat_map(|it| it.values()).collect();
+    assert_eq!(values, ["c", "d", "f", "g"]);
+    assert_counts(4, 3);
+}
+
+#[test]
+fn letters_wait_for_a_topic_that_cannot_be_created_and_retries_are_counted() {
+    let queue = Queue::start(
+        "errors.deadletterqueue.auto.create.topics.enable = true\n",
+        &[("errors.deadletterqueue.topic.name", Some("dlq.jobs"))],
+    );
+    // The two names collide.
+    create_topic_with(&mut queue.broker.wire(), "dlq_jobs", 1, &[]);
+    let mut member = queue.member("one");
+    member.take(4);
+    assert_eq!(member.acknowledge(&[(0, 3, REJECT)]), 0);
+    wait_until("a retry", || {
+        queue.broker.metric("share_dead_letter_retries_total") > 0
+    });
+    assert_eq!(queue.start_offset(), 0);
+    queue.run("topic delete dlq_jobs --yes");
+    wait_equal("the start offset", 4, || queue.start_offset());
+    assert_eq!(queue.broker.metric("share_dead_letters_written_total"), 4);
+}
+
 fn write_in_transaction(wire: &mut Wire, session: transactions::Session, sequence: i32) {
     const TRANSACTIONAL: i16 = 1 << 4;
     assert_eq!(transactions::add(wire, "writer", session, TOPIC, &[0]), 0);

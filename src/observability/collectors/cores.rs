@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 41] = [
+const COUNTERS: [(&str, &str, Read); 44] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -92,6 +92,21 @@ const COUNTERS: [(&str, &str, Read); 41] = [
         "share_exhausted_records",
         "Records of share groups that have reached the delivery limit",
         |m| m.share_exhausted.get(),
+    ),
+    (
+        "share_dead_letters_written",
+        "Dead letters of share groups that were written",
+        |m| m.share_letters_written.get(),
+    ),
+    (
+        "share_dead_letters_dropped",
+        "Records of share groups that were archived without their dead letter",
+        |m| m.share_letters_dropped.get(),
+    ),
+    (
+        "share_dead_letter_retries",
+        "Failed attempts to write dead letters of share groups that will be repeated",
+        |m| m.share_letter_retries.get(),
     ),
     (
         "appended_batches",

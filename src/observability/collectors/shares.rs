@@ -13,7 +13,7 @@ use crate::observability::share::{GroupCounters, ShareMetrics};
 type Read = fn(&GroupCounters) -> &AtomicU64;
 
 /// Name, help, how to read it.
-const COUNTERS: [(&str, &str, Read); 5] = [
+const COUNTERS: [(&str, &str, Read); 8] = [
     (
         "share_group_delivered_records",
         "Records delivered to the share group, redeliveries included",
@@ -38,6 +38,21 @@ const COUNTERS: [(&str, &str, Read); 5] = [
         "share_group_exhausted_records",
         "Records of the share group that have reached the delivery limit",
         |it| &it.exhausted,
+    ),
+    (
+        "share_group_dead_letters_written",
+        "Dead letters of the share group that were written",
+        |it| &it.letters_written,
+    ),
+    (
+        "share_group_dead_letters_dropped",
+        "Records of the share group that were archived without their dead letter",
+        |it| &it.letters_dropped,
+    ),
+    (
+        "share_group_dead_letter_retries",
+        "Failed attempts to write dead letters of the share group that will be repeated",
+        |it| &it.letter_retries,
     ),
 ];
 

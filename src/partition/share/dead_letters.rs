@@ -10,9 +10,9 @@ use crate::cluster::MetadataImage;
 use crate::config::share::DeadLetterConfig;
 use crate::coordinator::Text;
 use crate::coordinator::share::state::Cause;
-use crate::protocol::batch::Compression;
+use crate::protocol::batch::{BatchHeader, Compression};
 use crate::protocol::builder::BatchBuilder;
-use crate::protocol::contents::BatchContents;
+use crate::protocol::contents::{BatchContents, RecordContents};
 
 /// The topic config that lets share groups write to a topic. They do so without their members' ACLs.
 pub(crate) const ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -51,18 +51,25 @@ pub(crate) struct Letters {
     pub originals: Bytes,
 }
 
+pub(crate) struct LetterBatch {
+    pub bytes: Bytes,
+    /// Of each letter's original.
+    pub offsets: Vec<Offset>,
+}
+
 impl Letters {
-    /// A batch of the first letters, and the offset behind the last one. A record that is unreadable, or too large for
+    /// A batch of the first letters. A record that is unreadable, or too large for
     /// `bytes_max`, gets a letter of headers only.
-    pub fn build(mut self, bytes_max: usize, now: TimestampMs) -> (Bytes, Offset) {
+    pub fn build(mut self, bytes_max: usize, now: TimestampMs) -> LetterBatch {
         let offsets = self.ranges.iter().flat_map(|range| {
             (range.offsets.start.0..range.offsets.end.0).map(move |it| (Offset(it), range))
         });
         let mut offsets = offsets.peekable();
         let overhead = LETTER_BYTES + self.group.len() + self.topic.len();
         let mut batch = BatchBuilder::new(now);
-        let mut end = Offset::ZERO;
-        loop {
+        let mut included = Vec::new();
+        'batches: loop {
+            let header = BatchHeader::parse_whole(&self.originals).ok();
             // One batch of originals at a time, since each may be large once it is decompressed.
             let contents = BatchContents::read(&self.originals).ok();
             let records = contents
@@ -70,8 +77,8 @@ impl Letters {
                 .flat_map(|it| it.records().map_while(Result::ok));
             let records: BTreeMap<_, _> =
                 records.map(|it| (it.offset, (it.key, it.value))).collect();
-            let known_end = match &contents {
-                Some(contents) => contents.header.next_offset(),
+            let known_end = match &header {
+                Some(header) => header.next_offset(),
                 // The next call reads on from here.
                 None if batch.record_count() > 0 => break,
                 None => Offset(i64::MAX),
@@ -81,7 +88,7 @@ impl Letters {
                 let bytes = overhead + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
                 if batch.size_bytes() + bytes > bytes_max {
                     if batch.record_count() > 0 {
-                        return (batch.build(Compression::None), end);
+                        break 'batches;
                     }
                     (key, value) = (None, None);
                 }
@@ -105,15 +112,56 @@ impl Letters {
                     value,
                     &headers.map(|(name, it)| (name, Some(it.as_bytes()))),
                 );
-                end = offset.next();
+                included.push(offset);
             }
-            match &contents {
-                Some(contents) if offsets.peek().is_some() => {
-                    self.originals.advance(contents.header.total_bytes)
+            match &header {
+                Some(header) if offsets.peek().is_some() => {
+                    self.originals.advance(header.total_bytes)
                 }
                 _ => break,
             }
         }
-        (batch.build(Compression::None), end)
+        LetterBatch {
+            bytes: batch.build(Compression::None),
+            offsets: included,
+        }
+    }
+}
+
+impl LetterBatch {
+    /// What to send instead of a batch that the topic has refused: its halves, or a single letter without its copy.
+    /// Empty if nothing is left to try.
+    pub fn fallbacks(&self, now: TimestampMs) -> Vec<Self> {
+        let contents = BatchContents::read(&self.bytes).ok();
+        let mut letters: Vec<_> = contents
+            .iter()
+            .flat_map(|it| it.records().map_while(Result::ok))
+            .collect();
+        match &mut letters[..] {
+            [only] if only.key.is_some() || only.value.is_some() => {
+                (only.key, only.value) = (None, None);
+            }
+            [] | [_] => return Vec::new(),
+            _ => {}
+        }
+        let half = letters.len().div_ceil(2);
+        let parts = letters.chunks(half).zip(self.offsets.chunks(half));
+        parts
+            .map(|(letters, offsets)| Self::of(letters, offsets, now))
+            .collect()
+    }
+
+    fn of(letters: &[RecordContents<'_>], offsets: &[Offset], now: TimestampMs) -> Self {
+        let mut batch = BatchBuilder::new(now);
+        for letter in letters {
+            let headers: Vec<_> = (letter.headers.iter())
+                .map(|(name, value)| (str::from_utf8(name).unwrap_or_default(), value))
+                .collect();
+            batch.push(now, letter.key, letter.value, &headers);
+        }
+        Self {
+            bytes: batch.build(Compression::None),
+            offsets: offsets.to_vec(),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Appends a share-partition's archiving records to the group's dead-letter topic, on any node.
 //!
-//! They are committed as archiving first, so a new leader repeats an append that may have succeeded.
+//! They are committed as archiving first, so a new leader repeats an append that may have succeeded. A batch that
+//! the topic refuses is sent again in parts, so only the letters that it refuses alone are dropped.
 
 use std::time::Duration;
 
@@ -10,14 +11,15 @@ use tracing::warn;
 
 use super::hosting::Hosted;
 use super::{ShareError, ShareHost};
-use crate::base::Offset;
+use crate::base::{NodeId, Offset, PartitionKey};
 use crate::cluster::controller::NewTopic;
 use crate::cluster::{Command, Reply};
 use crate::config::TopicConfig;
 use crate::config::share::DeadLetterConfig;
 use crate::io::runtime::Runtime;
 use crate::observability::rate_limit::RateLimit;
-use crate::partition::share::dead_letters::{ENABLE, Letters, check_topic};
+use crate::observability::share::Counts;
+use crate::partition::share::dead_letters::{ENABLE, LetterBatch, Letters, check_topic};
 use crate::partition::share::window::Archiving;
 use crate::partition::state::Isolation;
 
@@ -33,9 +35,19 @@ pub(crate) enum Appended {
     Refused(String),
 }
 
+/// One pass over the records that were archiving when it began.
+struct Round<'a> {
+    /// Ascending.
+    ranges: Vec<Archiving>,
+    /// The letters below it are written or dropped.
+    settled_end: Offset,
+    drop_warnings: &'a RateLimit<1, 10>,
+}
+
 impl Hosted {
     pub async fn keep_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
-        let log_limit = RateLimit::<1, 10>::default();
+        let retry_warnings = RateLimit::<1, 10>::default();
+        let drop_warnings = RateLimit::<1, 10>::default();
         loop {
             let committed = self.committed.notified();
             let due = self.with(shard, |it| {
@@ -50,64 +62,139 @@ impl Hosted {
             if let Err(error) = self.wait_committed(serial).await {
                 return error;
             }
-            let (appended, end) = match &shard.share_config(&self.group).dead_letters {
-                Some(config) => {
-                    self.send_letters(shard, config, ranges.clone(), offsets.start)
-                        .await
-                }
-                None => (Appended::Committed, None),
+            let config = shard.share_config(&self.group);
+            let Some(config) = &config.dead_letters else {
+                self.finish_archiving(shard, &ranges, offsets.end);
+                continue;
             };
-            let (group, partition) = (&*self.group, self.key.partition);
-            match appended {
-                Appended::Retry(reason) => {
-                    if log_limit.allows() {
-                        warn!(target: LOGGER,
-                            group,
-                            partition, reason, "cannot write to the dead-letter topic; retrying"
-                        );
-                    }
-                    C::Runtime::sleep(RETRY_PAUSE).await;
-                    continue;
-                }
-                Appended::Refused(reason) if log_limit.allows() => {
+            let mut round = Round {
+                ranges,
+                settled_end: offsets.start,
+                drop_warnings: &drop_warnings,
+            };
+            // Boxed, so that a share-partition without letters keeps no room for it.
+            let sent = Box::pin(self.send_letters(shard, config, &mut round)).await;
+            if round.settled_end > offsets.start {
+                self.finish_archiving(shard, &round.ranges, round.settled_end);
+            }
+            if let Err(reason) = sent {
+                let counts = Counts {
+                    letter_retries: 1,
+                    ..Counts::default()
+                };
+                self.count(shard, &counts);
+                if retry_warnings.allows() {
+                    let (group, partition) = (&*self.group, self.key.partition);
+                    let reason = format!("{}: {reason}", config.topic);
                     warn!(target: LOGGER,
-                        group,
-                        partition,
-                        reason,
-                        "cannot use the dead-letter topic; records are archived without a dead letter"
+                        group, partition, reason, "cannot write to the dead-letter topic; retrying"
                     );
                 }
-                Appended::Refused(_) | Appended::Committed => {}
+                C::Runtime::sleep(RETRY_PAUSE).await;
             }
-            let end = end.unwrap_or(offsets.end);
-            self.with(shard, |it| {
-                // Records between them may have become archiving meanwhile.
-                for range in ranges {
-                    it.window
-                        .finish_archiving(range.offsets.start..range.offsets.end.min(end));
-                }
-                it.request_write();
-            });
-            self.wake_next(shard);
         }
     }
 
-    /// Sends one batch. Returns the offset behind its last record, if it has come so far.
+    fn finish_archiving<C: ShareHost>(&self, shard: &C, ranges: &[Archiving], end: Offset) {
+        self.with(shard, |it| {
+            // Records between them may have become archiving meanwhile.
+            for range in ranges {
+                it.window
+                    .finish_archiving(range.offsets.start..range.offsets.end.min(end));
+            }
+            it.request_write();
+        });
+        self.wake_next(shard);
+    }
+
+    /// Writes or drops as many of the first letters as fit one batch. An error is the reason for a retry.
     async fn send_letters<C: ShareHost>(
         &self,
         shard: &C,
         config: &DeadLetterConfig,
-        ranges: Vec<Archiving>,
-        first: Offset,
-    ) -> (Appended, Option<Offset>) {
-        let image = shard.image();
-        let retry = |reason: &str| (Appended::Retry(format!("{}: {reason}", config.topic)), None);
-        if let Err(reason) = check_topic(config, &image) {
-            return (
-                Appended::Refused(format!("{}: {reason}", config.topic)),
-                None,
+        round: &mut Round<'_>,
+    ) -> Result<(), String> {
+        if let Err(reason) = check_topic(config, &shard.image()) {
+            let offsets: Vec<Offset> = (round.ranges.iter())
+                .flat_map(|it| (it.offsets.start.0..it.offsets.end.0).map(Offset))
+                .collect();
+            self.settle(
+                shard,
+                round,
+                &offsets,
+                Some(format!("{}: {reason}", config.topic)),
+            );
+            return Ok(());
+        }
+        let (leader, key, batch) = self.prepare_letters(shard, config, round).await?;
+        // The next one is last.
+        let mut unsent = vec![batch];
+        while let Some(batch) = unsent.pop() {
+            let appended = shard
+                .send_dead_letters(leader, key, batch.bytes.clone())
+                .await;
+            match appended.ok_or("its leader is not available")? {
+                Appended::Committed => self.settle(shard, round, &batch.offsets, None),
+                Appended::Retry(reason) => return Err(reason),
+                Appended::Refused(reason) => {
+                    let now = C::Runtime::timestamp();
+                    let split = move || (batch.fallbacks(now), batch.offsets);
+                    let (fallbacks, offsets) = C::Runtime::run_blocking(split).await;
+                    if fallbacks.is_empty() {
+                        self.settle(
+                            shard,
+                            round,
+                            &offsets,
+                            Some(format!("{}: {reason}", config.topic)),
+                        );
+                    }
+                    unsent.extend(fallbacks.into_iter().rev());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The round's next letters are written, or dropped because of `refusal`.
+    fn settle<C: ShareHost>(
+        &self,
+        shard: &C,
+        round: &mut Round<'_>,
+        offsets: &[Offset],
+        refusal: Option<String>,
+    ) {
+        let (Some(first), Some(last)) = (offsets.first(), offsets.last()) else {
+            return;
+        };
+        round.settled_end = last.next();
+        let (records, mut counts) = (offsets.len() as u64, Counts::default());
+        match refusal {
+            None => counts.letters_written = records,
+            Some(_) => counts.letters_dropped = records,
+        }
+        self.count(shard, &counts);
+        if let Some(reason) = refusal.filter(|_| round.drop_warnings.allows()) {
+            let topic = shard.replicas().topic_name(self.key).unwrap_or_default();
+            warn!(target: LOGGER,
+                group = &*self.group,
+                topic = &*topic,
+                partition = self.key.partition,
+                offset = first.0,
+                records,
+                reason,
+                "cannot use the dead-letter topic; records are archived without a dead letter"
             );
         }
+    }
+
+    /// The round's first batch, with the leader and the partition to send it to. Creates the topic if necessary.
+    async fn prepare_letters<C: ShareHost>(
+        &self,
+        shard: &C,
+        config: &DeadLetterConfig,
+        round: &Round<'_>,
+    ) -> Result<(NodeId, PartitionKey, LetterBatch), String> {
+        let image = shard.image();
         let failure = match image.topic(&config.topic) {
             Some(_) => None,
             None => create_topic(shard, &config.topic).await,
@@ -118,20 +205,20 @@ impl Hosted {
             .topic(&config.topic)
             .filter(|_| check_topic(config, &image).is_ok())
         else {
-            return retry(failure.as_deref().unwrap_or("it is being created"));
+            return Err(failure.unwrap_or_else(|| "it is being created".to_owned()));
         };
         let originals = match config.copies_records {
             false => Bytes::new(),
-            true => match self.read_originals(shard, first).await {
+            true => match self.read_originals(shard, round.settled_end).await {
                 Ok(bytes) => bytes,
-                Err(reason) => return retry(&format!("cannot read the records: {reason}")),
+                Err(reason) => return Err(format!("cannot read the records: {reason}")),
             },
         };
         let letters = Letters {
             group: self.group.clone(),
             topic: shard.replicas().topic_name(self.key).unwrap_or_default(),
             partition: self.key.partition,
-            ranges,
+            ranges: round.ranges.clone(),
             originals,
         };
         let broker = shard.replicas().config();
@@ -139,18 +226,12 @@ impl Hosted {
             TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides).max_message_bytes;
         let now = C::Runtime::timestamp();
         let build = move || letters.build((bytes_max as usize).min(C::DEAD_LETTER_BYTES_MAX), now);
-        let (batch, end) = C::Runtime::run_blocking(build).await;
+        let batch = C::Runtime::run_blocking(build).await;
         let index = self.key.partition % topic.partitions.len().max(1) as i32;
         let leader = topic
             .partition(index)
             .map_or(broker.node_id, |it| it.leader);
-        let Some(appended) = shard
-            .send_dead_letters(leader, topic.key(index), batch)
-            .await
-        else {
-            return retry("its leader is not available");
-        };
-        (appended, Some(end))
+        Ok((leader, topic.key(index), batch))
     }
 
     /// Empty only if compaction has removed them. Records that retention has removed soon leave the window.

@@ -163,13 +163,17 @@ impl Hosted {
             .set(HOSTED_BYTES + leased.window.bytes());
         drop(state);
         if counts != Counts::default() {
-            shard.replicas().0.metrics.count_share_records(&counts);
-            self.counters.add(&counts);
+            self.count(shard, &counts);
         }
         if has_unsent {
             self.write_requested.notify_all();
         }
         Some(outcome)
+    }
+
+    pub fn count<C: ShareHost>(&self, shard: &C, counts: &Counts) {
+        shard.replicas().0.metrics.count_share_records(counts);
+        self.counters.add(counts);
     }
 
     /// Releases expired locks and passes deleted records.

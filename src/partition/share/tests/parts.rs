@@ -8,7 +8,7 @@ use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, T
 use crate::coordinator::Text;
 use crate::coordinator::share::state::{Cause, Fence, Snapshot, StoredPartition};
 use crate::partition::share::batches::Batches;
-use crate::partition::share::dead_letters::Letters;
+use crate::partition::share::dead_letters::{LetterBatch, Letters};
 use crate::partition::share::lease::{LEASE, Leased};
 use crate::partition::share::sessions::{SessionError, SessionRequest, Sessions};
 use crate::partition::share::window::Archiving;
@@ -225,8 +225,9 @@ fn dead_letters_have_kafkas_headers_and_a_copy_if_it_fits() {
             ranges: vec![range],
             originals: originals.clone(),
         };
-        let (batch, end) = letters.build(1000, TimestampMs(0));
-        (BatchContents::read(&batch).unwrap(), end.0)
+        let batch = letters.build(1000, TimestampMs(0));
+        let end = batch.offsets.last().unwrap().next();
+        (BatchContents::read(&batch.bytes).unwrap(), end.0)
     };
     let (batch, end) = letters(1);
     let letter = batch.records().next().unwrap().unwrap();
@@ -241,4 +242,53 @@ fn dead_letters_have_kafkas_headers_and_a_copy_if_it_fits() {
         (batch.records().next().unwrap().unwrap().value, end),
         (None, 3)
     );
+}
+
+/// For the offsets 1 to 3.
+fn three_letters(originals: [Vec<u8>; 2]) -> LetterBatch {
+    let letters = Letters {
+        group: "g".into(),
+        topic: "t".into(),
+        partition: 0,
+        ranges: vec![Archiving {
+            offsets: Offset(1)..Offset(4),
+            cause: Cause::Rejected,
+            delivery_count: 1,
+        }],
+        originals: originals.concat().into(),
+    };
+    letters.build(10_000, TimestampMs(0))
+}
+
+/// Each letter's offset, and whether it has a copy.
+fn copies(batch: &LetterBatch) -> Vec<(i64, bool)> {
+    let contents = BatchContents::read(&batch.bytes).unwrap();
+    let mut found = Vec::new();
+    for (index, letter) in contents.records().enumerate() {
+        let (letter, offset) = (letter.unwrap(), batch.offsets[index].0);
+        let (name, value) = letter.headers.iter().nth(2).unwrap();
+        assert_eq!(name, b"__dlq.errors.offset");
+        assert_eq!(value, Some(offset.to_string().as_bytes()));
+        found.push((offset, letter.value.is_some()));
+    }
+    found
+}
+
+#[test]
+fn refused_letters_are_halved_and_a_single_one_loses_its_copy() {
+    let batch = three_letters([batch_at(0, 1, b"a"), batch_at(2, 1, b"b")]);
+    let halves = batch.fallbacks(TimestampMs(0));
+    assert_eq!(copies(&halves[0]), [(1, true), (2, true)]);
+    assert_eq!(copies(&halves[1]), [(3, true)]);
+    let bare = halves[1].fallbacks(TimestampMs(0)).remove(0);
+    assert_eq!(copies(&bare), [(3, false)]);
+    assert!(bare.fallbacks(TimestampMs(0)).is_empty());
+}
+
+#[test]
+fn a_damaged_batch_costs_later_letters_no_copy() {
+    let mut damaged = batch_at(0, 1, b"a");
+    *damaged.last_mut().unwrap() ^= 1;
+    let batch = three_letters([damaged, batch_at(2, 1, b"b")]);
+    assert_eq!(copies(&batch), [(1, false), (2, true), (3, true)]);
 }
