@@ -38,6 +38,12 @@ impl TopicDefaults {
         self.has_object_store
     }
 
+    /// `max.decompressed.message.bytes` of a topic with these entries of its own.
+    pub(crate) fn record_bytes_max(&self, overrides: &Entries) -> u32 {
+        Reader(|name: &str| self.effective(name, overrides))
+            .unsigned("max.decompressed.message.bytes")
+    }
+
     /// The value in force of a topic setting, given the topic's own entries. An own value that
     /// does not parse, which only another version can have stored, is passed over.
     pub fn effective(&self, name: &str, overrides: &Entries) -> Option<Value> {

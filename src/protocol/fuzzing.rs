@@ -27,6 +27,7 @@ pub fn ingest(
 ) -> Option<Result<(BytesMut, ValidBatch), RecordsError>> {
     let ingest = Ingest {
         rules,
+        record_bytes_max: None,
         compression,
         level: Some(1),
     };

@@ -35,6 +35,8 @@ impl Effort {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ingest {
     pub rules: ValidationRules,
+    /// `max.decompressed.message.bytes`: of one record in a compressed batch.
+    pub record_bytes_max: Option<u32>,
     /// `compression.type`; `None` keeps the producer's.
     pub compression: Option<Compression>,
     /// The level of that compression.
@@ -114,6 +116,13 @@ impl Ingest {
         mut records: BytesMut,
         inspected: &Inspected,
     ) -> Result<Ingested, RecordsError> {
+        let bytes = inspected.largest_decompressed_bytes;
+        if let Some(limit) = self.record_bytes_max.filter(|it| bytes > u64::from(*it)) {
+            return Err(RecordsError::Invalid(format!(
+                "a record decompresses to {bytes} bytes, but max.decompressed.message.bytes is {limit}: \
+                 send smaller records, or raise that setting"
+            )));
+        }
         if let Some(codec) = self.recompression(inspected) {
             let (bytes_max, records_bytes) =
                 (self.rules.batch_bytes_max, Some(inspected.records_bytes));

@@ -80,6 +80,8 @@ pub(super) struct Inspected {
     pub valid: ValidBatch,
     /// Size of the records without compression.
     pub records_bytes: u64,
+    /// Of a record in a compressed batch, without its length field. 0 for an uncompressed batch.
+    pub largest_decompressed_bytes: u64,
     pub framing: Framing,
 }
 
@@ -118,16 +120,20 @@ pub(super) fn inspect_within(
         // A wrong checksum explains all else that is wrong.
         header.check_crc(source.crc())?;
         return Ok(Some(Inspected {
-            valid: checked?,
+            valid: checked?.0,
             records_bytes: packed.len() as u64,
+            largest_decompressed_bytes: 0,
             framing: Framing::Portable,
         }));
     }
     BatchHeader::parse_checked(records)?;
     let checked = with_single_block(compression, packed, records_bytes_max, |plain| {
+        let (valid, largest_decompressed_bytes) =
+            check_records(&header, &mut SliceSource(plain), rules)?;
         Ok(Inspected {
-            valid: check_records(&header, &mut SliceSource(plain), rules)?,
+            valid,
             records_bytes: plain.len() as u64,
+            largest_decompressed_bytes,
             framing: Framing::Portable,
         })
     });
@@ -168,7 +174,7 @@ fn inspect_stream(
     if records_bytes > records_bytes_max || (checked.is_err() && is_overdue()) {
         return Ok(None);
     }
-    let (valid, framing) = (checked?, decoder.framing());
+    let ((valid, largest_decompressed_bytes), framing) = (checked?, decoder.framing());
     if framing == Framing::Unterminated {
         return Err(unreadable(damaged(
             "the LZ4 frame is cut off before its end",
@@ -177,6 +183,7 @@ fn inspect_stream(
     Ok(Some(Inspected {
         valid,
         records_bytes,
+        largest_decompressed_bytes,
         framing,
     }))
 }
@@ -298,11 +305,12 @@ fn check_header(header: &BatchHeader) -> Result<(), String> {
     Ok(())
 }
 
+/// Also returns the size of the largest record.
 fn check_records(
     header: &BatchHeader,
     source: &mut impl Source,
     rules: &ValidationRules,
-) -> Result<ValidBatch, RecordsError> {
+) -> Result<(ValidBatch, u64), RecordsError> {
     check_header(header).map_err(RecordsError::Invalid)?;
     if header.attributes.is_log_append_time() {
         let message = "producers must not set the timestamp type to LogAppendTime";
@@ -324,8 +332,9 @@ fn check_records(
         error_count: 0,
         invalid_timestamp: false,
     };
-    walk(header, source, &mut |record| checks.check(&record)).map_err(unreadable)?;
-    checks.finish(header)
+    let largest_bytes =
+        walk(header, source, &mut |record| checks.check(&record)).map_err(unreadable)?;
+    Ok((checks.finish(header)?, largest_bytes))
 }
 
 /// The checks of every record, and what they gather.
@@ -419,10 +428,10 @@ pub fn for_each_record(
     mut visit: impl FnMut(RecordView),
 ) -> io::Result<()> {
     if compression == Compression::None {
-        return walk(header, &mut SliceSource(bytes), &mut visit);
+        return walk(header, &mut SliceSource(bytes), &mut visit).map(drop);
     }
     let stream = decompressor(compression, bytes)?;
-    walk(header, &mut StreamSource::new(stream), &mut visit)
+    walk(header, &mut StreamSource::new(stream), &mut visit).map(drop)
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl<R: Runtime> ReplicaManager<R> {
             self.forget_lost().await;
         }
         let (config, image) = (self.config(), self.image());
-        let (mut topic_id, mut tier) = (None, None);
+        let (mut topic_id, mut tier, mut record_bytes_max) = (None, None, None);
         for key in keys {
             let (Ok(partition), Some(store)) = (self.get(key), self.store_with(key)) else {
                 continue;
@@ -130,7 +130,10 @@ impl<R: Runtime> ReplicaManager<R> {
             if topic_id.replace(key.topic_id) != Some(key.topic_id) {
                 let topic = image.topic_by_id(key.topic_id);
                 tier = topic.and_then(|it| self.0.hooks.tier_config(&config, it));
+                record_bytes_max =
+                    topic.map(|it| config.topic_defaults.record_bytes_max(&it.overrides));
             }
+            partition.limit_record_bytes(record_bytes_max);
             partition.configure_tier(tier, &image);
             if partition.is_tiered() {
                 self.0.tiered.add(key);

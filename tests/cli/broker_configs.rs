@@ -23,8 +23,8 @@ fn inert_keys_and_relaxed_flushing_are_not_silent() {
             "inert setting: `num.io.threads` has no effect",
         ),
         (
-            "topic create a --config cleanup.policy=compact --config max.decompressed.message.bytes=1MiB",
-            "inert setting: `max.decompressed",
+            "topic create a --config cleanup.policy=compact --config max.decompressed.message.bytes=1MiB --config compression.lz4.level=3",
+            "inert setting: `compression.lz4.level`",
         ),
         (
             "topic alter a --config flush.messages=50",

@@ -7,7 +7,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
 use crate::support::batch::{Batch, GZIP, LZ4, NONE, SNAPPY, ZSTD, compress};
-use crate::support::calls::{LATEST, code, create_topic, list_offsets, produce, produce_ok};
+use crate::support::calls::{
+    LATEST, code, create_topic, create_topic_with, list_offsets, produce, produce_ok,
+};
 use crate::support::{Broker, Settings, unique_topic};
 
 type Pack = fn(&[u8]) -> Vec<u8>;
@@ -178,4 +180,28 @@ fn a_zstd_window_that_streaming_decoders_refuse_is_refused() {
         });
         assert_eq!(produce(&mut wire, "window", 0, batch).error_code, error);
     }
+}
+
+#[test]
+fn each_record_of_a_compressed_batch_is_within_the_decompressed_limit() {
+    /// The key `key-N` and the other fields, without the record's own length.
+    const FIELDS_BYTES: usize = 12;
+    let (broker, topic) = (Broker::start(), unique_topic("limited"));
+    let wire = &mut broker.wire();
+    create_topic_with(
+        wire,
+        &topic,
+        1,
+        &[("max.decompressed.message.bytes", "1000")],
+    );
+    let [fits, exceeds] = [1000, 1001].map(|bytes| "x".repeat(bytes - FIELDS_BYTES));
+    for (name, codec, pack) in CODECS {
+        for (value, expected) in [(&fits, 0), (&exceeds, code::INVALID_RECORD)] {
+            let batch = Batch::of(&[fits.as_str(), value.as_str(), "last"]).compression(codec);
+            let response = produce(wire, &topic, 0, batch.build_with(pack));
+            assert_eq!(response.error_code, expected, "{name}: {response:?}");
+        }
+    }
+    let uncompressed = Batch::sized(1, 5000).build();
+    assert_eq!(produce_ok(wire, &topic, 0, uncompressed), 15);
 }

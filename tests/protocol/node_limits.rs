@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, OffsetCommitRequest};
 
-use crate::support::batch::Batch;
+use crate::support::batch::{Batch, LZ4};
 use crate::support::calls::{
-    alter_brokers, create_topic, fetch_all, fetch_request, produce_ok, produce_request,
+    alter_brokers, code, create_topic, fetch_all, fetch_request, produce, produce_ok,
+    produce_request,
 };
 use crate::support::groups::{commit, commit_request, committed, find_coordinator};
 use crate::support::wire::{Outcome, Wire, encode_request};
@@ -107,6 +108,19 @@ fn connections_above_the_creation_rate_are_delayed() {
     let began = Instant::now();
     assert_served(&broker, 31, 31);
     assert!(began.elapsed() >= Duration::from_secs(2));
+}
+
+#[test]
+fn the_default_limit_of_decompressed_records_changes_at_runtime() {
+    let broker = start("max.decompressed.message.bytes = 1000");
+    let wire = &mut broker.wire();
+    create_topic(wire, "t", 1);
+    // Too large to be validated without a worker thread.
+    let batch = Batch::sized(1, 3 << 20).compression(LZ4).build();
+    let refused = produce(wire, "t", 0, batch.clone());
+    assert_eq!(refused.error_code, code::INVALID_RECORD);
+    set(wire, "max.decompressed.message.bytes", "4000000");
+    assert_eq!(produce_ok(wire, "t", 0, batch), 0);
 }
 
 #[test]

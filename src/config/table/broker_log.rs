@@ -124,7 +124,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["log.segment.delete.delay.ms", Long, "60000", AtLeast(0), High, ClusterWide, Effective,
       "Default of the topic setting `file.delete.delay.ms`."],
     ["max.decompressed.message.bytes", Int, "2147483639", Between(1, 2147483639), Medium, ClusterWide,
-      Inert(DECOMPRESSED),
+      Effective,
       "Default of the topic setting `max.decompressed.message.bytes`."],
     ["message.max.bytes", Int, "1048588", AtLeast(0), High, ClusterWide, Effective,
       "Default of the topic setting `max.message.bytes`."],

@@ -11,8 +11,6 @@ pub(super) const BUFFERS: &str = "coordinators cache no write buffers";
 pub(super) const CHECKPOINT: &str = "one checkpoint per core holds this state; `log.flush.offset.checkpoint.interval.ms` sets its \
      interval";
 pub(super) const COMPACTION_PACE: &str = "compaction uses its own fixed I/O sizes";
-pub(super) const DECOMPRESSED: &str =
-    "Ringmain limits the decompressed size of whole batches, not of single records";
 pub(super) const EARLY_START: &str = "the controller listener always opens first";
 pub(super) const END_AWAITED: &str =
     "a waiting request resumes as soon as the previous transaction completes";

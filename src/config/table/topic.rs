@@ -52,7 +52,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       Effective,
       "The longest time that a record may stay uncompacted, in milliseconds."],
     ["max.decompressed.message.bytes", Int, "2147483639", Between(1, 2147483639), Medium, ClusterWide,
-      Inert(DECOMPRESSED),
+      Effective,
       "The largest record accepted in a compressed batch, after decompression, in bytes."],
     ["max.message.bytes", Int, "1048588", AtLeast(0), Medium, ClusterWide, Effective,
       "The largest record batch accepted, after compression, in bytes."],

@@ -20,6 +20,11 @@ use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
 use crate::storage::{AppendBatch, AppendError};
 
 impl<D: Disk> Partition<D> {
+    /// Takes `max.decompressed.message.bytes`, for which the public [`TopicConfig`] has no field.
+    pub(crate) fn limit_record_bytes(&self, bytes_max: Option<u32>) {
+        self.replication.state.borrow_mut().record_bytes_max = bytes_max;
+    }
+
     /// How to validate and convert a produced batch, which any thread can do.
     pub(crate) fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
@@ -36,6 +41,7 @@ impl<D: Disk> Partition<D> {
         let level = compression.and_then(|codec| compression_level(&config, codec));
         Ingest {
             rules,
+            record_bytes_max: self.replication.state.borrow().record_bytes_max,
             compression,
             level,
         }

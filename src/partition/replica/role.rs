@@ -60,6 +60,8 @@ pub(in crate::partition) struct RoleState {
     pub is_cut_off: bool,
     /// A mirror that takes no more batches from its source.
     pub is_sealed: bool,
+    /// See [`Partition::limit_record_bytes`].
+    pub record_bytes_max: Option<u32>,
     /// The time of the last tick.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.

@@ -91,7 +91,14 @@ fn decode_in_one_call(compression: Compression, packed: &[u8]) -> Option<Vec<u8>
 fn assert_agreement(batch: &[u8], compression: Compression, packed: &[u8], limit: u64) -> bool {
     let batch = batch::with_records(batch, compression, packed);
     let header = BatchHeader::parse(&batch).unwrap();
-    let fields = |it: Inspected| (it.valid, it.records_bytes, it.framing);
+    let fields = |it: Inspected| {
+        (
+            it.valid,
+            it.records_bytes,
+            it.largest_decompressed_bytes,
+            it.framing,
+        )
+    };
     let chosen = inspect_within(&batch, &RULES, limit, &|| false).map(|it| it.map(fields));
     let streamed = inspect_stream(&header, compression, packed, &RULES, limit, &|| false);
     assert_eq!(chosen, streamed.map(|it| it.map(fields)), "{packed:02x?}");

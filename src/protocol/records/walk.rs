@@ -7,16 +7,17 @@ use crate::base::crc;
 use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::protocol::batch::{self, BatchHeader};
 
-/// Visits every record, and checks that nothing follows the last.
+/// Visits every record, and checks that nothing follows the last. Returns the greatest length field of a record.
 pub(super) fn walk(
     header: &BatchHeader,
     source: &mut impl Source,
     visit: &mut impl FnMut(RecordView),
-) -> io::Result<()> {
+) -> io::Result<u64> {
+    let mut largest_bytes = 0_u64;
     for _ in 0..header.record_count {
         let buffered = source.buffered();
         let mut slice = SliceSource(buffered);
-        let record = match read_record(header, &mut slice) {
+        let (record, bytes) = match read_record(header, &mut slice) {
             Ok(record) => {
                 source.consume(buffered.len() - slice.0.len());
                 record
@@ -24,10 +25,11 @@ pub(super) fn walk(
             // It continues behind the buffer, or it is damaged: only the source can tell.
             Err(_) => read_unbuffered_record(header, source).map_err(Into::into)?,
         };
+        largest_bytes = largest_bytes.max(bytes);
         visit(record);
     }
     if source.is_at_end()? {
-        Ok(())
+        Ok(largest_bytes)
     } else {
         Err(damaged("bytes follow the last record"))
     }
@@ -37,7 +39,7 @@ pub(super) fn walk(
 fn read_unbuffered_record<S: Source>(
     header: &BatchHeader,
     source: &mut S,
-) -> Result<RecordView, S::Error> {
+) -> Result<(RecordView, u64), S::Error> {
     read_record(header, source)
 }
 
@@ -46,7 +48,10 @@ fn read_unbuffered_record<S: Source>(
 ///
 /// This and its parts are always inlined, so that the position in a slice stays in registers.
 #[inline(always)]
-fn read_record<S: Source>(header: &BatchHeader, source: &mut S) -> Result<RecordView, S::Error> {
+fn read_record<S: Source>(
+    header: &BatchHeader,
+    source: &mut S,
+) -> Result<(RecordView, u64), S::Error> {
     let length = source.read_varint()?;
     let length = u64::try_from(length).map_err(|_| Damage::NegativeLength)?;
     let start = source.left();
@@ -68,11 +73,12 @@ fn read_record<S: Source>(header: &BatchHeader, source: &mut S) -> Result<Record
     if start - source.left() != length {
         return Err(Damage::WrongLength.into());
     }
-    Ok(RecordView {
+    let record = RecordView {
         offset_delta,
         timestamp: header.timestamp_at(timestamp_delta),
         has_key,
-    })
+    };
+    Ok((record, length))
 }
 
 /// Why bytes are not a record. Unlike an `io::Error` it allocates nothing: every buffer ends with one.
