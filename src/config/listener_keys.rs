@@ -1,6 +1,7 @@
 //! Settings of one listener: `listener.name.LISTENER.KEY` and `listener.name.LISTENER.MECHANISM.KEY`.
 
 use super::families::Family;
+use super::network::LISTENER_LIMITS;
 use super::security::LISTENER_PREFIX;
 use super::table::{self, Setting};
 
@@ -11,6 +12,9 @@ const MECHANISMS: [&str; 5] = [
     "oauthbearer",
     "gssapi",
 ];
+
+pub(super) const ADDRESS_LIMIT_ADVICE: &str =
+    "limits by address apply to the whole node; set it without `listener.name.NAME.`";
 
 pub(super) const FAMILY: Family = Family {
     prefix: LISTENER_PREFIX,
@@ -72,16 +76,18 @@ pub(super) fn canonical(key: &str) -> String {
     ListenerKey::parse(key).map_or_else(|| key.to_owned(), |it| it.canonical())
 }
 
-pub(super) fn is_connection_limit(key: &str) -> bool {
-    split(key).is_some_and(|(_, setting)| setting.name.starts_with("max.connection"))
+/// As in Kafka, a listener has none of its own.
+pub(super) fn is_address_limit(key: &str) -> bool {
+    split(key).is_some_and(|(_, setting)| setting.name.starts_with("max.connections.per.ip"))
 }
 
 fn advice(key: &str) -> &'static str {
-    match is_connection_limit(key) {
-        true => "connection limits of single listeners are not supported yet; remove the key",
+    match is_address_limit(key) {
+        true => ADDRESS_LIMIT_ADVICE,
         false => {
             "is no setting of a listener; `listener.name.NAME.` can precede `ssl.*`, `sasl.*`, \
-             `connections.max.reauth.ms` and `principal.builder.class`"
+             `max.connections`, `max.connection.creation.rate`, `connections.max.reauth.ms` and \
+             `principal.builder.class`"
         }
     }
 }
@@ -96,6 +102,7 @@ fn split(key: &str) -> Option<(&str, &'static Setting)> {
 fn is_per_listener(name: &str) -> bool {
     name.starts_with("ssl.")
         || name.starts_with("sasl.")
+        || LISTENER_LIMITS.contains(&name)
         || matches!(
             name,
             "connections.max.reauth.ms" | "principal.builder.class" | "num.network.threads"

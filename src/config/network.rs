@@ -5,10 +5,15 @@ use std::net::IpAddr;
 
 use super::broker::BrokerConfig;
 use super::layers::{BrokerSettings, Reader};
+use super::listener_keys::ListenerKey;
 
 const MAX: &str = "max.connections";
+const RATE: &str = "max.connection.creation.rate";
 const PER_IP: &str = "max.connections.per.ip";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
+
+/// What a listener can have of its own.
+pub(super) const LISTENER_LIMITS: [&str; 2] = [MAX, RATE];
 
 /// The limits that can change at runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,9 +24,18 @@ pub(crate) struct ConnectionLimits {
     pub by_host_name: BTreeMap<String, usize>,
     /// At least 1.
     pub per_second: u32,
+    /// By the name in lower case. They apply in addition to the node's.
+    pub by_listener: BTreeMap<String, ListenerLimits>,
     /// Values that cannot be applied, as key and reason. In a file or in stored metadata they only
     /// cause a warning, so that an upgrade never keeps a broker from starting.
     pub ignored: Vec<(&'static str, String)>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ListenerLimits {
+    pub total: Option<usize>,
+    /// At least 1.
+    pub per_second: Option<u32>,
 }
 
 impl ConnectionLimits {
@@ -32,9 +46,8 @@ impl ConnectionLimits {
             per_ip: reader.unsigned(PER_IP),
             by_address: BTreeMap::new(),
             by_host_name: BTreeMap::new(),
-            per_second: reader
-                .unsigned::<u32>("max.connection.creation.rate")
-                .max(1),
+            per_second: reader.unsigned::<u32>(RATE).max(1),
+            by_listener: BTreeMap::new(),
             ignored: Vec::new(),
         };
         let overrides = reader.text(OVERRIDES).unwrap_or_default();
@@ -56,7 +69,33 @@ impl ConnectionLimits {
                 format!("0 would lock out every client; list the allowed ones in {OVERRIDES}");
             limits.ignored.push((PER_IP, reason));
         }
+        // The layer that counts comes last.
+        for (_, entries) in settings.layers().into_iter().rev() {
+            for (key, text) in entries {
+                limits.add_listener_limit(key, text);
+            }
+        }
         limits
+    }
+
+    /// `None` for any other entry.
+    fn add_listener_limit(&mut self, key: &str, text: &str) -> Option<()> {
+        let parsed =
+            ListenerKey::parse(key).filter(|it| LISTENER_LIMITS.contains(&it.setting.name))?;
+        let value = u32::try_from(parsed.setting.parse(text).ok()?.as_integer()?).ok()?;
+        let own = self
+            .by_listener
+            .entry(parsed.listener.to_ascii_lowercase())
+            .or_default();
+        match (parsed.setting.name, value) {
+            (MAX, 0) => {
+                let reason = format!("{key}=0 would lock out every client; use 1 or more");
+                self.ignored.push((MAX, reason));
+            }
+            (MAX, _) => own.total = Some(value as usize),
+            _ => own.per_second = Some(value.max(1)),
+        }
+        Some(())
     }
 
     fn add_override(&mut self, entry: &str) -> Option<()> {

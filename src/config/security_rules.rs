@@ -4,6 +4,7 @@ use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
 use super::listener_keys::ListenerKey;
 use super::listeners;
+use super::network::LISTENER_LIMITS;
 use super::security::SecurityProtocol;
 
 const SUPER_USERS: &str = "super.users";
@@ -58,6 +59,10 @@ pub(super) fn warning(settings: &BrokerSettings, key: &str) -> Option<String> {
                 || (setting.name == "ssl.client.auth" && !protocol.has_tls())
             {
                 format!("the listener's protocol is {protocol}")
+            } else if LISTENER_LIMITS.contains(&setting.name)
+                && listeners::client_listener_index(settings, setting.name, listener).is_err()
+            {
+                "only clients are limited, and they do not use the controller listener".to_owned()
             } else {
                 return None;
             }

@@ -1,5 +1,5 @@
-//! Enforces the node's connection limits. Shared by all cores, and used only when a connection
-//! opens or closes.
+//! Enforces the connection limits of the node and its listeners. Shared by all cores, and used only when a
+//! connection opens or closes.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -11,12 +11,15 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::config::network::ConnectionLimits;
+use crate::config::security::LISTENER_PREFIX;
 use crate::io::executor;
 use crate::io::ring::across_threads;
 use crate::observability::rate_limit::RateLimit;
 
 /// An address may have this many unidentified connections even if its limit is lower, since it may be a node's.
 const UNIDENTIFIED_PER_IP_MIN: usize = 16;
+
+const PER_IP_SETTING: &str = "max.connections.per.ip or its override";
 
 pub(crate) struct ConnectionQuotas {
     state: Mutex<State>,
@@ -29,6 +32,7 @@ pub(crate) struct ConnectionQuotas {
 /// Counts a connection as open until it is dropped.
 pub(crate) struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
+    listener: String,
     address: IpAddr,
 }
 
@@ -42,20 +46,41 @@ struct State {
     limits: ConnectionLimits,
     /// The overrides that were given by host name.
     resolved: BTreeMap<IpAddr, usize>,
-    open: usize,
+    node: Usage,
+    /// By the name in lower case. Also for those without limits, which may get some.
+    listeners: HashMap<String, ListenerState>,
     open_by_address: HashMap<IpAddr, usize>,
     /// Connections that may be a node's or a client's. They do not count as open.
     unidentified_by_address: HashMap<IpAddr, usize>,
-    /// A token bucket that holds one second's worth of new connections.
-    tokens: f64,
-    refilled_at: Instant,
     /// By setting.
-    warnings: HashMap<&'static str, RateLimit<1, 10>>,
+    warnings: HashMap<String, RateLimit<1, 10>>,
+}
+
+#[derive(Default)]
+struct ListenerState {
+    usage: Usage,
+    /// Only the first of these connections joins the node's queue, so a listener at its limit delays no other.
+    queue: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The connections of the node, or of one listener.
+#[derive(Default)]
+struct Usage {
+    open: usize,
+    /// What is missing from a token bucket that holds one second's worth of new connections.
+    spent_tokens: f64,
+    refilled_at: Option<Instant>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Exceeded {
     PerIp,
+    Listener(Limit),
+    Node(Limit),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Limit {
     Total,
     Rate { wait: Duration },
 }
@@ -63,7 +88,7 @@ enum Exceeded {
 impl ConnectionQuotas {
     pub(crate) fn new(limits: ConnectionLimits) -> Self {
         Self {
-            state: Mutex::new(State::new(limits, Instant::now())),
+            state: Mutex::new(State::new(limits)),
             changed: Notify::new(),
             queue: tokio::sync::Mutex::new(()),
         }
@@ -99,21 +124,46 @@ impl ConnectionQuotas {
         }
     }
 
-    /// Waits while the node is at its connection count or rate limit. Returns `None` if the address
+    /// Waits while the node or the listener is at its connection count or rate limit. Returns `None` if the address
     /// is at its own limit: the connection must then be closed.
-    pub(crate) async fn admit(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
-        let _first_in_line = across_threads(self.queue.lock()).await;
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        listener: &str,
+        address: IpAddr,
+    ) -> Option<ConnectionPermit> {
+        let listener = listener.to_ascii_lowercase();
+        let queue = self.lock().queue_of(&listener);
+        let _first_of_listener = across_threads(queue.lock()).await;
+        let mut first_of_node = None;
         loop {
+            if first_of_node.is_none() {
+                first_of_node = Some(across_threads(self.queue.lock()).await);
+            }
             let changed = self.changed.notified();
-            let Err(exceeded) = self.lock().open(address, Instant::now()) else {
-                let quotas = Arc::clone(self);
-                return Some(ConnectionPermit { quotas, address });
+            let opened = self.lock().open(&listener, address, Instant::now());
+            let (prefix, limit) = match opened {
+                Ok(()) => {
+                    let quotas = Arc::clone(self);
+                    return Some(ConnectionPermit {
+                        quotas,
+                        listener,
+                        address,
+                    });
+                }
+                Err(Exceeded::PerIp) => {
+                    self.warn("rejecting", PER_IP_SETTING, address);
+                    return None;
+                }
+                Err(Exceeded::Listener(limit)) => {
+                    first_of_node = None;
+                    (format!("{LISTENER_PREFIX}{listener}."), limit)
+                }
+                Err(Exceeded::Node(limit)) => (String::new(), limit),
             };
-            self.warn(&exceeded, address);
-            match exceeded {
-                Exceeded::PerIp => return None,
-                Exceeded::Total => across_threads(changed).await,
-                Exceeded::Rate { wait } => executor::sleep(wait).await,
+            self.warn("delaying", &(prefix + limit.setting()), address);
+            match limit {
+                Limit::Total => across_threads(changed).await,
+                Limit::Rate { wait } => executor::sleep(wait).await,
             }
         }
     }
@@ -129,7 +179,7 @@ impl ConnectionQuotas {
         let count = state.unidentified_by_address.entry(address).or_default();
         if *count >= limit {
             drop(state);
-            self.warn(&Exceeded::PerIp, address);
+            self.warn("rejecting", PER_IP_SETTING, address);
             return None;
         }
         *count += 1;
@@ -137,13 +187,14 @@ impl ConnectionQuotas {
         Some(UnidentifiedPermit { quotas, address })
     }
 
-    fn warn(&self, exceeded: &Exceeded, address: IpAddr) {
-        let (setting, action) = match exceeded {
-            Exceeded::PerIp => ("max.connections.per.ip or its override", "rejecting"),
-            Exceeded::Total => ("max.connections", "delaying"),
-            Exceeded::Rate { .. } => ("max.connection.creation.rate", "delaying"),
-        };
-        if self.lock().warnings.entry(setting).or_default().allows() {
+    fn warn(&self, action: &str, setting: &str, address: IpAddr) {
+        if self
+            .lock()
+            .warnings
+            .entry(setting.to_owned())
+            .or_default()
+            .allows()
+        {
             warn!(%address, "{action} new connections: {setting} is reached");
         }
     }
@@ -155,7 +206,7 @@ impl ConnectionQuotas {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.quotas.lock().close(self.address);
+        self.quotas.lock().close(&self.listener, self.address);
         self.quotas.changed.notify_waiters();
     }
 }
@@ -170,15 +221,14 @@ impl Drop for UnidentifiedPermit {
 }
 
 impl State {
-    fn new(limits: ConnectionLimits, now: Instant) -> Self {
+    fn new(limits: ConnectionLimits) -> Self {
         Self {
-            tokens: limits.per_second.into(),
             limits,
             resolved: BTreeMap::new(),
-            open: 0,
+            node: Usage::default(),
+            listeners: HashMap::new(),
             open_by_address: HashMap::new(),
             unidentified_by_address: HashMap::new(),
-            refilled_at: now,
             warnings: HashMap::new(),
         }
     }
@@ -190,30 +240,72 @@ impl State {
             .unwrap_or(&self.limits.per_ip)
     }
 
-    fn open(&mut self, address: IpAddr, now: Instant) -> Result<(), Exceeded> {
+    fn open(&mut self, listener: &str, address: IpAddr, now: Instant) -> Result<(), Exceeded> {
         if *self.open_by_address.get(&address).unwrap_or(&0) >= self.limit_of(address) {
             return Err(Exceeded::PerIp);
         }
-        if self.open >= self.limits.total {
-            return Err(Exceeded::Total);
+        let limits = &self.limits;
+        let own = limits
+            .by_listener
+            .get(listener)
+            .copied()
+            .unwrap_or_default();
+        let usage = &mut self.listeners.entry(listener.to_owned()).or_default().usage;
+        usage
+            .check(
+                own.total.unwrap_or(usize::MAX),
+                own.per_second.unwrap_or(u32::MAX),
+                now,
+            )
+            .map_err(Exceeded::Listener)?;
+        self.node
+            .check(limits.total, limits.per_second, now)
+            .map_err(Exceeded::Node)?;
+        for usage in [usage, &mut self.node] {
+            usage.open += 1;
+            usage.spent_tokens += 1.0;
         }
-        let rate = f64::from(self.limits.per_second);
-        let elapsed = now.saturating_duration_since(self.refilled_at);
-        self.tokens = (self.tokens + elapsed.as_secs_f64() * rate).min(rate);
-        self.refilled_at = now;
-        if self.tokens < 1.0 {
-            let wait = Duration::from_secs_f64((1.0 - self.tokens) / rate);
-            return Err(Exceeded::Rate { wait });
-        }
-        self.tokens -= 1.0;
-        self.open += 1;
         *self.open_by_address.entry(address).or_default() += 1;
         Ok(())
     }
 
-    fn close(&mut self, address: IpAddr) {
-        self.open -= 1;
+    fn close(&mut self, listener: &str, address: IpAddr) {
+        self.node.open -= 1;
+        if let Some(listener) = self.listeners.get_mut(listener) {
+            listener.usage.open -= 1;
+        }
         decrement(&mut self.open_by_address, address);
+    }
+
+    fn queue_of(&mut self, listener: &str) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(&self.listeners.entry(listener.to_owned()).or_default().queue)
+    }
+}
+
+impl Usage {
+    /// Whether one more connection is within the limits.
+    fn check(&mut self, total: usize, per_second: u32, now: Instant) -> Result<(), Limit> {
+        if self.open >= total {
+            return Err(Limit::Total);
+        }
+        let rate = f64::from(per_second);
+        let elapsed = now.saturating_duration_since(self.refilled_at.replace(now).unwrap_or(now));
+        self.spent_tokens = (self.spent_tokens - elapsed.as_secs_f64() * rate).clamp(0.0, rate);
+        let missing = self.spent_tokens + 1.0 - rate;
+        if missing > 0.0 {
+            let wait = Duration::from_secs_f64(missing / rate);
+            return Err(Limit::Rate { wait });
+        }
+        Ok(())
+    }
+}
+
+impl Limit {
+    fn setting(self) -> &'static str {
+        match self {
+            Self::Total => "max.connections",
+            Self::Rate { .. } => "max.connection.creation.rate",
+        }
     }
 }
 
@@ -239,18 +331,50 @@ mod tests {
             ..ConnectionLimits::from_settings(&BrokerSettings::default())
         };
         let [a, b, c] = [1, 2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
+        let mut state = State::new(limits);
         let start = Instant::now();
-        let mut state = State::new(limits, start);
+        assert_eq!(state.open("in", a, start), Ok(()));
+        state.close("in", a);
         let now = start + Duration::from_secs(60);
-        assert_eq!(state.open(a, now), Ok(()));
-        assert_eq!(state.open(a, now), Err(Exceeded::PerIp));
-        assert_eq!(state.open(b, now), Ok(()));
+        assert_eq!(state.open("in", a, now), Ok(()));
+        assert_eq!(state.open("in", a, now), Err(Exceeded::PerIp));
+        assert_eq!(state.open("in", b, now), Ok(()));
         let wait = Duration::from_millis(500);
-        assert_eq!(state.open(c, now), Err(Exceeded::Rate { wait }));
-        assert_eq!(state.open(c, now + wait), Ok(()));
+        assert_eq!(
+            state.open("in", c, now),
+            Err(Exceeded::Node(Limit::Rate { wait }))
+        );
+        assert_eq!(state.open("in", c, now + wait), Ok(()));
         for address in [a, b, c] {
-            state.close(address);
+            state.close("in", address);
         }
-        assert_eq!((state.open, state.open_by_address.len()), (0, 0));
+        assert_eq!((state.node.open, state.open_by_address.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_listeners_limits_apply_in_addition_to_the_nodes() {
+        let entries = [
+            ("max.connections", "3"),
+            ("listener.name.few.max.connections", "1"),
+            ("listener.name.many.max.connections", "9"),
+            ("listener.name.slow.max.connection.creation.rate", "1"),
+        ];
+        let entries = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let settings = BrokerSettings::from_static(entries.into());
+        let mut state = State::new(ConnectionLimits::from_settings(&settings));
+        let (address, now) = (IpAddr::from([127, 0, 0, 1]), Instant::now());
+        let wait = Duration::from_secs(1);
+        for (listener, second) in [
+            ("few", Exceeded::Listener(Limit::Total)),
+            ("slow", Exceeded::Listener(Limit::Rate { wait })),
+            ("many", Exceeded::Node(Limit::Total)),
+        ] {
+            assert_eq!(state.open(listener, address, now), Ok(()), "{listener}");
+            assert_eq!(state.open(listener, address, now), Err(second));
+        }
+        for listener in ["few", "slow"] {
+            state.close(listener, address);
+            assert_eq!(state.open(listener, address, now + wait), Ok(()));
+        }
     }
 }

@@ -2,11 +2,13 @@
 
 use std::net::{SocketAddr, TcpListener};
 
-use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, DescribeClusterRequest, FindCoordinatorRequest,
+};
 
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    create_topic, fetch_all, init_producer_id, metadata_request, produce_ok, text,
+    alter_brokers, create_topic, fetch_all, init_producer_id, metadata_request, produce_ok, text,
 };
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, temp_dir, wait_until};
@@ -77,6 +79,39 @@ fn each_listener_advertises_its_own_address_for_the_same_data() {
         fetch_all(&mut Wire::connect(external), "shared", 0, 0).len(),
         24
     );
+}
+
+#[test]
+fn a_listener_at_its_own_connection_limit_delays_no_other() {
+    const KEY: &str = "listener.name.external.max.connections";
+    const INVALID_REQUEST: i16 = 42;
+    let config = format!(
+        "listeners = 'INTERNAL://127.0.0.1:0,EXTERNAL://127.0.0.1:0'
+        {KEY} = 1
+        {PROTOCOLS}"
+    );
+    let broker = Settings::default().config(&config).start();
+    let external = bound_address(&broker, "EXTERNAL");
+    let connect = || {
+        let mut wire = Wire::connect(external);
+        wire.send(0, &ApiVersionsRequest::default());
+        wire
+    };
+    let mut first = connect();
+    first.read_frame().expect("a response");
+    let mut second = connect();
+    wait_until("the warning", || {
+        broker.stderr().contains(&format!("{KEY} is reached"))
+    });
+    let set = |value: &str| alter_brokers(&mut broker.wire(), &[""], KEY, value);
+    assert_eq!(set("0"), [INVALID_REQUEST]);
+    assert!(second.is_silent());
+    assert_eq!(set("2"), [0]);
+    second.read_frame().expect("a response");
+    let mut third = connect();
+    assert!(third.is_silent());
+    drop(first);
+    third.read_frame().expect("a response");
 }
 
 #[test]

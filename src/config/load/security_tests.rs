@@ -113,7 +113,11 @@ fn mistakes_in_security_settings_are_errors_or_warnings() {
         ("authorizer.class.name=", "every client may do everything"),
         ("sasl.kerberos.min.time.before.relogin=1", "Kerberos"),
         ("security.protocol=SSL", "a setting of clients"),
-        ("listener.name.ssl.max.connections=5", "the whole node"),
+        (
+            "listener.name.ssl.max.connections.per.ip=5",
+            "the whole node",
+        ),
+        ("listener.name.controller.max.connections=5", "only clients"),
         (
             "listeners=A://a:1,CONTROLLER://a:9093\nlistener.security.protocol.map=A:PLAINTEXT",
             "so that listener is PLAINTEXT",

@@ -161,9 +161,7 @@ fn judge(written: &str, origin: Origin) -> Result<String, Problem> {
 fn why_ignored(key: &str) -> Option<&'static str> {
     match key {
         _ if CLIENT_KEYS.contains(&key) => Some("it is a setting of clients"),
-        _ if listener_keys::is_connection_limit(key) => {
-            Some("connection limits apply to the whole node; set it without `listener.name.NAME.`")
-        }
+        _ if listener_keys::is_address_limit(key) => Some(listener_keys::ADDRESS_LIMIT_ADVICE),
         "logs.dir" => {
             Some("Bitnami's chart sets it, and Kafka ignores it too; the data is in `log.dirs`")
         }
@@ -232,8 +230,8 @@ mod tests {
             "delegation.token.master.key",
             "logs.dir",
             "bootstrap.servers",
-            "listener.name.external.max.connections",
-            "listener.name.external.max.connection.creation.rate",
+            "listener.name.external.max.connections.per.ip",
+            "listener.name.external.max.connections.per.ip.overrides",
             "foo",
             "confluent.balancer.topic.replication.factor",
             "confluent.license.topic.replication.factor",

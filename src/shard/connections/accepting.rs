@@ -174,7 +174,7 @@ impl<S: Service<File>> Acceptor<S> {
         None
     }
 
-    /// Waits while the node's connection limits ask for it.
+    /// Waits while the connection limits of the node or the listener ask for it.
     async fn accept_client(
         self: Rc<Self>,
         socket: Rc<Socket>,
@@ -185,7 +185,7 @@ impl<S: Service<File>> Acceptor<S> {
         let Some(permit) = connections
             .places
             .connection_quotas
-            .admit(socket.peer().ip())
+            .admit(self.security.name(), socket.peer().ip())
             .await
         else {
             connections.shard.metrics().connection_rejected();
