@@ -60,10 +60,10 @@ enum ClusterCommand {
     Decommission(scaling::DecommissionArgs),
     /// Let a decommissioned node take replicas again.
     #[command(after_help = "Examples:\n  ringmain cluster recommission 4")]
-    Recommission(scaling::NodeArgs),
+    Recommission(scaling::MembershipArgs),
     /// Remove an empty, stopped node from the cluster's metadata.
     #[command(after_help = "Examples:\n  ringmain cluster unregister 4")]
-    Unregister(scaling::NodeArgs),
+    Unregister(scaling::MembershipArgs),
     Reassignments(reassignments::ReassignmentsArgs),
     Dev(dev::DevArgs),
     /// Make a running node a voter of the metadata quorum.

@@ -154,6 +154,29 @@ mod tests {
         options.len() + command.get_subcommands().map(check_options).sum::<usize>()
     }
 
+    fn commands_without_json(command: &Command) -> Vec<String> {
+        let name = command.get_name();
+        if command.has_subcommands() {
+            let below = command.get_subcommands().flat_map(commands_without_json);
+            return below.map(|it| format!("{name} {it}")).collect();
+        }
+        match command
+            .get_arguments()
+            .any(|it| it.get_long() == Some("json"))
+        {
+            true => Vec::new(),
+            false => vec![name.to_owned()],
+        }
+    }
+
+    #[test]
+    fn every_command_takes_json_except_servers_and_generators() {
+        assert_eq!(
+            commands_without_json(&Cli::command()),
+            ["serve", "cluster dev", "completions", "man"].map(|it| format!("ringmain {it}"))
+        );
+    }
+
     #[test]
     fn every_option_in_seconds_takes_a_unit() {
         assert!(check_options(&Cli::command()) > 0);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 use super::Failure;
 use super::output::{print_json, print_line, print_lines, print_result};
@@ -73,6 +74,9 @@ struct ApplyArgs {
     /// Restore the values from before the first `tune apply`
     #[arg(long)]
     undo: bool,
+    /// Print one JSON object; after a failure, it has the changes that were made
+    #[arg(long)]
+    json: bool,
 }
 
 /// Try settings on this machine, and write those that help to a profile.
@@ -140,26 +144,30 @@ fn apply(machine: &Machine, args: ApplyArgs) -> Result<(), Failure> {
         false => apply::advised(machine, check::check(machine, &args.broker.plan()?))?,
     };
     // All changes are made, whether or not somebody still reads.
-    let mut printed = Ok(());
+    let (mut printed, mut made) = (Ok(()), Vec::new());
     let told = |change: &apply::Change| {
-        if printed.is_ok() {
+        if args.json {
+            made.push(change.clone());
+        } else if printed.is_ok() {
             printed = print_line(&change.to_string());
         }
     };
-    let done = match (args.dry_run, args.undo) {
+    let (outcome, done) = match (args.dry_run, args.undo) {
         (true, _) => {
             changes.iter().for_each(told);
-            "would be changed"
+            (Ok(()), "would be changed")
         }
-        (false, true) => {
-            apply::undo(machine, &changes, told)?;
-            "restored"
-        }
-        (false, false) => {
-            apply::apply(machine, &changes, told)?;
-            "changed until the next reboot"
-        }
+        (false, true) => (apply::undo(machine, &changes, told), "restored"),
+        (false, false) => (
+            apply::apply(machine, &changes, told),
+            "changed until the next reboot",
+        ),
     };
+    if args.json {
+        let result = json!({"changes": made, "dry_run": args.dry_run, "undo": args.undo});
+        return outcome.and(print_json(&result));
+    }
+    outcome?;
     printed.and(match changes.len() as u64 {
         0 => print_line("nothing to change"),
         count => print_line(&format!("{} {done}", counted(count, "setting"))),

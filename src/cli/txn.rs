@@ -3,8 +3,9 @@
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
 use serde::Serialize;
+use serde_json::json;
 
-use super::output::{confirm, print_json, print_line, print_lines};
+use super::output::{confirm, print_json, print_line, print_lines, print_result};
 use super::when::{parse_time, show_time};
 use crate::base::TimestampMs;
 use crate::base::text::printable;
@@ -128,6 +129,9 @@ struct AbortArgs {
     /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -293,6 +297,10 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
         };
         confirm(args.yes, question, "nothing was aborted")?;
         cluster.fence(id)?;
+        if args.json {
+            let aborted = info.state == "Ongoing";
+            return print_json(&json!({"id": id, "former_state": info.state, "aborted": aborted}));
+        }
         return print_line(&match info.state.as_str() {
             "Ongoing" => format!("the producer of `{id}` is fenced, and its transaction aborted"),
             state => format!(
@@ -324,8 +332,17 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
     };
     confirm(args.yes, question, "nothing was aborted")?;
     cluster.abort_writer(&topic, &writer)?;
-    print_line(&format!(
-        "aborted the transaction in {}-{partition}",
-        topic.name
-    ))
+    let result = json!({
+        "topic": topic.name,
+        "partition": partition,
+        "start_offset": offset,
+        "producer_id": writer.producer_id,
+        "aborted": true,
+    });
+    print_result(args.json, &result, || {
+        format!(
+            "aborted the transaction in {}-{partition}",
+            printable(&topic.name)
+        )
+    })
 }

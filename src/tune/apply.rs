@@ -3,6 +3,8 @@
 
 use std::{fmt, io};
 
+use serde::Serialize;
+
 use super::finding::{Finding, Setting};
 use super::machine::Machine;
 use super::system::chosen;
@@ -12,8 +14,9 @@ use crate::command::Failure;
 pub const FORMER: &str = "/run/ringmain/tune-former.json";
 
 /// A value that differs from the one that is to be there.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Change {
+    #[serde(flatten)]
     setting: Setting,
     former: String,
 }

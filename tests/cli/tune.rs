@@ -48,6 +48,19 @@ fn tune_apply_shows_what_it_would_change() {
     assert_eq!(changes.count(), settings.count(), "{}", shown.text());
     let again = run("", &["tune", "apply", "--dry-run"], b"").ok();
     assert_eq!(again.text(), shown.text(), "it changed nothing");
+    let report = run("", &["tune", "apply", "--dry-run", "--json"], b"")
+        .ok()
+        .json();
+    assert_eq!(report["dry_run"], true);
+    let changes = report["changes"].as_array().expect("changes");
+    assert_eq!(changes.len(), shown.text().matches(" -> ").count());
+    for change in changes {
+        assert!(
+            ["path", "value", "former"]
+                .iter()
+                .all(|it| change[*it].is_string())
+        );
+    }
 }
 
 fn first_core() -> String {

@@ -170,7 +170,7 @@ fn a_node_becomes_a_controller_once_it_has_no_replicas_and_can_leave() {
     cluster.run("cluster remove-voter 4");
     assert_refused(&cluster, "cluster unregister 4", "is running");
     cluster[4].stop();
-    cluster.run("cluster unregister 4");
+    assert_eq!(cluster.json("cluster unregister 4")["unregistered"], 4);
     wait_equal("the controllers", json!([]), || {
         cluster[1].status()["dedicated_controllers"].take()
     });

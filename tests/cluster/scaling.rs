@@ -66,7 +66,7 @@ fn a_decommissioned_node_gets_nothing_until_it_is_recommissioned() {
         counts(&cluster)
     });
 
-    cluster.run("cluster recommission 3");
+    assert_eq!(cluster.json("cluster recommission 3")["recommissioned"], 3);
     cluster.run("cluster rebalance");
     wait_equal("the counts", vec![(8, 4); 3], || counts(&cluster));
     assert_eq!(cluster.json("cluster rebalance")["moves"], json!([]));

@@ -283,10 +283,14 @@ fn the_command_line_finds_and_aborts_transactions() {
     assert_eq!(hanging[0]["producer_id"], 77_777);
     assert_eq!(hanging[0]["start_offset"], 0);
     let place = ["--topic", &topic, "--partition", "1", "--start-offset", "0"];
-    ringmain(&broker, &[&["txn", "abort"][..], &place].concat());
+    let aborted = ringmain(&broker, &[&["txn", "abort", "--json"][..], &place].concat());
+    assert_eq!(aborted["producer_id"], 77_777);
     assert_eq!(ringmain(&broker, &find), json!([]));
 
-    ringmain(&broker, &["txn", "abort", "tx"]);
+    assert_eq!(
+        ringmain(&broker, &["txn", "abort", "tx", "--json"]),
+        json!({"id": "tx", "former_state": "Ongoing", "aborted": true})
+    );
     assert_eq!(
         add(&mut wire, "tx", session, &topic, &[0]),
         code::PRODUCER_FENCED

@@ -1,9 +1,10 @@
 //! `ringmain cluster rebalance`, `decommission`, `recommission` and `unregister`.
 
 use clap::Args;
+use serde_json::json;
 
 use crate::base::text::counted;
-use crate::cli::output::print_line;
+use crate::cli::output::print_result;
 use crate::cli::reassign::snapshot::Snapshot;
 use crate::cli::reassign::{MoveArgs, execute, planner};
 use crate::command::{ConnectArgs, Failure};
@@ -37,7 +38,16 @@ pub(super) struct DecommissionArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct NodeArgs {
+pub(super) struct MembershipArgs {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: NodeArgs,
+}
+
+#[derive(Debug, Args)]
+struct NodeArgs {
     /// The node's id
     node: i32,
     #[command(flatten)]
@@ -88,17 +98,17 @@ pub(super) fn decommission(
     report.print(moves.json)
 }
 
-pub(super) fn recommission(args: &NodeArgs) -> Result<(), Failure> {
-    let (mut cluster, id) = (args.connect.connect()?, args.node);
+pub(super) fn recommission(args: &MembershipArgs) -> Result<(), Failure> {
+    let (mut cluster, id) = (args.target.connect.connect()?, args.target.node);
     Snapshot::take(&mut cluster)?.node(id)?;
     cluster.with_failover(|it| it.home().set_cordoned(id, false))?;
-    print_line(&format!(
-        "node {id} takes new replicas; `ringmain cluster rebalance` gives it its share"
-    ))
+    print_result(args.json, &json!({"recommissioned": id}), || {
+        format!("node {id} takes new replicas; `ringmain cluster rebalance` gives it its share")
+    })
 }
 
-pub(super) fn unregister(args: &NodeArgs) -> Result<(), Failure> {
-    let (mut cluster, id) = (args.connect.connect()?, args.node);
+pub(super) fn unregister(args: &MembershipArgs) -> Result<(), Failure> {
+    let (mut cluster, id) = (args.target.connect.connect()?, args.target.node);
     let snapshot = Snapshot::take(&mut cluster)?;
     let held = snapshot
         .layout
@@ -121,5 +131,7 @@ pub(super) fn unregister(args: &NodeArgs) -> Result<(), Failure> {
         return Err(Failure::run(format!("node {id} is running; stop it first")));
     }
     cluster.with_failover(|it| it.home().unregister_broker(id))?;
-    print_line(&format!("unregistered node {id}"))
+    print_result(args.json, &json!({"unregistered": id}), || {
+        format!("unregistered node {id}")
+    })
 }
