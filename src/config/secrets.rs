@@ -7,7 +7,7 @@ use super::table;
 use super::value::Kind;
 use crate::base::text::shortened;
 
-pub(super) const HIDDEN: &str = "[hidden]";
+pub(crate) const HIDDEN: &str = "[hidden]";
 
 /// Whether the key's value is a secret. The key may have a prefix, or be misspelled.
 pub(super) fn is_secret(key: &str) -> bool {

@@ -1,6 +1,7 @@
 //! The settings of tiered storage: the node's object store, and what a topic does with it.
 
-use std::fmt;
+mod credentials;
+
 use std::path::{Component, PathBuf};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use super::error::Problem;
 use super::layers::{BrokerSettings, Entries, Reader};
 use super::topic::TopicDefaults;
 use super::value::Value;
+pub(crate) use credentials::Credentials;
 
 pub(crate) const URL: &str = "ringmain.tier.url";
 pub(crate) const ENABLE: &str = "remote.storage.enable";
@@ -16,9 +18,8 @@ const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const CACHE: &str = "ringmain.tier.cache.bytes";
 const ENDPOINT: &str = "ringmain.tier.s3.endpoint";
-const ACCESS_KEY: &str = "ringmain.tier.s3.access.key.id";
-const SECRET_KEY: &str = "ringmain.tier.s3.secret.access.key";
-const METADATA_URL: &str = "ringmain.tier.s3.instance.metadata.url";
+const SSE: &str = "ringmain.tier.s3.sse";
+const KMS_KEY: &str = "ringmain.tier.s3.sse.kms.key.id";
 const REGION: &str = "ringmain.tier.s3.region";
 
 /// Their coordinators read them from the local log, and a restore leaves them out.
@@ -43,7 +44,7 @@ pub(crate) struct StoreConfig {
 #[derive(Debug, Clone)]
 pub(crate) enum Location {
     Directory(PathBuf),
-    S3(S3Config),
+    S3(Box<S3Config>),
 }
 
 #[derive(Debug, Clone)]
@@ -55,20 +56,14 @@ pub(crate) struct S3Config {
     pub region: String,
     pub is_path_style: bool,
     pub ca_file: Option<PathBuf>,
+    /// How long a request may be silent.
     pub request_timeout: Duration,
     pub credentials: Credentials,
-}
-
-#[derive(Clone)]
-pub(crate) enum Credentials {
-    Keys { id: String, secret: String },
-    InstanceRole { metadata_url: String },
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(super::secrets::HIDDEN)
-    }
+    /// As in the header `x-amz-server-side-encryption`.
+    pub encryption: Option<String>,
+    pub kms_key_id: Option<String>,
+    /// The name of an algorithm.
+    pub checksum: Option<String>,
 }
 
 fn text(settings: &BrokerSettings, name: &str) -> Option<String> {
@@ -86,7 +81,7 @@ pub(super) fn has_store(settings: &BrokerSettings) -> bool {
 }
 
 /// No message repeats a value: a URL may hold a secret by mistake.
-pub(super) fn location(settings: &BrokerSettings) -> Result<Option<Location>, Problem> {
+pub(crate) fn location(settings: &BrokerSettings) -> Result<Option<Location>, Problem> {
     let Some(url) = text(settings, URL) else {
         let is_enabled = Reader(|name: &str| settings.value(name)).boolean(SYSTEM_ENABLE);
         let is_wanted = is_enabled || text(settings, ENDPOINT).is_some();
@@ -99,7 +94,7 @@ pub(super) fn location(settings: &BrokerSettings) -> Result<Option<Location>, Pr
     let scheme = url.split_once("://");
     let location = match scheme.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
         Some((scheme, path)) if scheme == "file" => Location::Directory(directory(path)?),
-        Some((scheme, rest)) if scheme == "s3" => Location::S3(s3(settings, rest)?),
+        Some((scheme, rest)) if scheme == "s3" => Location::S3(Box::new(s3(settings, rest)?)),
         _ => {
             let sentence = "must be s3://BUCKET/PREFIX or file:///DIRECTORY";
             return Err(Problem::unusable(URL, sentence));
@@ -139,6 +134,18 @@ fn s3(settings: &BrokerSettings, path: &str) -> Result<S3Config, Problem> {
     let region = text(settings, REGION).filter(|it| is_plain_name(it));
     let region =
         region.ok_or_else(|| Problem::unusable(REGION, "must be a name such as eu-west-1"))?;
+    let chosen = |key: &str| text(settings, key).filter(|it| !it.eq_ignore_ascii_case("none"));
+    let (encryption, kms_key_id) = (chosen(SSE), header_text(settings, KMS_KEY)?);
+    if kms_key_id.is_some()
+        && !encryption
+            .as_ref()
+            .is_some_and(|it| it.starts_with("aws:kms"))
+    {
+        return Err(Problem::unusable(
+            KMS_KEY,
+            format!("needs `{SSE}` to be aws:kms or aws:kms:dsse"),
+        ));
+    }
     Ok(S3Config {
         bucket: bucket.to_owned(),
         prefix: prefix.to_owned(),
@@ -149,28 +156,21 @@ fn s3(settings: &BrokerSettings, path: &str) -> Result<S3Config, Problem> {
         request_timeout: Duration::from_millis(
             reader.unsigned("ringmain.tier.s3.request.timeout.ms"),
         ),
-        credentials: credentials(settings)?,
+        credentials: Credentials::from_settings(settings)?,
+        encryption,
+        kms_key_id,
+        checksum: chosen("ringmain.tier.s3.checksum.algorithm"),
     })
 }
 
-fn credentials(settings: &BrokerSettings) -> Result<Credentials, Problem> {
-    let keys = (text(settings, ACCESS_KEY), text(settings, SECRET_KEY));
-    match (keys, http_url(settings, METADATA_URL)?) {
-        ((Some(id), Some(_)), None) if !id.bytes().all(|it| it.is_ascii_graphic()) => Err(
-            Problem::unusable(ACCESS_KEY, "has a space or a character that is not ASCII"),
-        ),
-        ((Some(id), Some(secret)), None) => Ok(Credentials::Keys { id, secret }),
-        ((None, None), Some(metadata_url)) => Ok(Credentials::InstanceRole { metadata_url }),
-        (_, Some(_)) => Err(Problem::unusable(
-            METADATA_URL,
-            "is set beside an access key; keep one source of credentials",
+/// A value that is sent in a header.
+fn header_text(settings: &BrokerSettings, key: &'static str) -> Result<Option<String>, Problem> {
+    match text(settings, key) {
+        Some(text) if !text.bytes().all(|it| it.is_ascii_graphic()) => Err(Problem::unusable(
+            key,
+            "has a space or a character that is not ASCII",
         )),
-        ((id, _), None) => Err(Problem::unusable(
-            if id.is_none() { ACCESS_KEY } else { SECRET_KEY },
-            format!(
-                "is not set; an s3:// store needs both keys, or `{METADATA_URL}` for an instance role"
-            ),
-        )),
+        text => Ok(text),
     }
 }
 
@@ -397,6 +397,27 @@ mod tests {
                 Some("access.key` is not"),
             ),
             (format!("{s3} {keys} {role}"), Some("keep one")),
+            (
+                format!("{s3} {role} ~s3.session.token=hunter2"),
+                Some("keep one"),
+            ),
+            (
+                format!("{s3} ~s3.credentials.profile=a"),
+                Some("file` is not set"),
+            ),
+            (
+                format!("{s3} ~s3.container.token.file=/t"),
+                Some("url` is not set"),
+            ),
+            (
+                format!("{s3} ~s3.container.credentials.url=/v2/hunter2"),
+                Some("http://"),
+            ),
+            (
+                format!("{s3} ~s3.role.arn=r ~s3.web.identity.token.file=/t"),
+                Some("sts.endpoint` is not set"),
+            ),
+            (format!("{s3} {keys} ~s3.sse.kms.key.id=k"), Some("aws:kms")),
             (format!("{s3} {keys} ~s3.endpoint=host:9"), Some("https://")),
             (
                 format!("{s3} {keys} ~s3.endpoint=http://h:x"),

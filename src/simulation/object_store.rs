@@ -1,7 +1,7 @@
 //! An object store that loses, delays and repeats requests, and the checks of what is in it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -23,6 +23,8 @@ const LATE_MS_MAX: u64 = 3_000;
 #[derive(Default)]
 pub struct Objects {
     pub contents: RefCell<BTreeMap<String, Bytes>>,
+    /// The keys that may not be read.
+    pub denied: RefCell<BTreeSet<String>>,
     pub fault_percent: Cell<u64>,
     pub is_down: Cell<bool>,
     /// The node whose listings wait, and whether one has.
@@ -79,7 +81,13 @@ impl Store for SimStore {
     ) -> Result<T, StoreError> {
         let name = key.clone();
         let found = self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
-        let mut bytes = found.await?.ok_or(StoreError::Missing(key))?;
+        let found = found.await?;
+        if self.world.objects.denied.borrow().contains(&key) {
+            self.world.trace.count(self.process.node, "denied read");
+            let reason = "403".to_owned();
+            return Err(StoreError::Denied { key, reason });
+        }
+        let mut bytes = found.ok_or(StoreError::Missing(key))?;
         if let Some(range) = range {
             bytes = bytes.slice(range.start as usize..range.end as usize);
         }

@@ -115,6 +115,27 @@ fn nothing_local_goes_during_an_outage() {
 }
 
 #[test]
+fn uploads_go_on_when_older_objects_are_denied() {
+    // The ending of the denied keys, and whether the leader loses the manifest that it has in memory.
+    for (suffix, restarts) in [(".meta", true), ("manifest", true), ("", false)] {
+        let script = start(1, false);
+        script.write_into_the_tier();
+        script.run_for(5_000);
+        let keys = script.objects.contents.borrow().clone().into_keys();
+        *script.objects.denied.borrow_mut() = keys.filter(|it| it.ends_with(suffix)).collect();
+        if restarts {
+            script.power_off(1);
+            script.start_node(NodeId(1));
+        }
+        script.run_for(10_000);
+        script.write_into_the_tier();
+        assert!(script.trace.count_of("denied read") > 0, "{suffix}");
+        script.objects.denied.borrow_mut().clear();
+        script.finish_tiered();
+    }
+}
+
+#[test]
 fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
     fn scenario() {
         let script = start(3, false);

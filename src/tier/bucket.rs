@@ -1,6 +1,12 @@
 //! The store of `ringmain.tier.url`. Requests run on threads of its own, and any executor can await them.
 
+mod concurrency;
+mod credentials;
+mod multipart;
 mod s3;
+#[cfg(test)]
+mod s3_tests;
+mod transport;
 mod upload;
 
 use std::fmt;
@@ -8,7 +14,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
@@ -37,6 +43,10 @@ use upload::BucketUpload;
 const REQUESTS_MAX: usize = 64;
 /// The threads yield to the shards, whose cores they share.
 const NICENESS: i32 = 5;
+/// From a write's first failure until its upload is given up. The partition's retention waits meanwhile.
+const WRITE_RETRY_TIME_MAX: Duration = Duration::from_secs(120);
+const WRITE_BACKOFF_MIN: Duration = Duration::from_millis(200);
+const WRITE_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// Clones are the same.
 #[derive(Clone)]
@@ -61,6 +71,8 @@ impl Drop for Threads {
 struct Client {
     config: StoreConfig,
     objects: Box<dyn ObjectStore>,
+    /// `None` for a directory.
+    s3: Option<s3::S3>,
     /// Of all keys; empty, or with a slash at its end.
     prefix: String,
     /// Of a store that is a directory.
@@ -83,13 +95,21 @@ impl fmt::Debug for Bucket {
 impl Bucket {
     /// Sends no request.
     pub fn open(config: StoreConfig, metrics: Arc<TierMetrics>) -> Result<Self, String> {
-        let (objects, prefix, root): (Box<dyn ObjectStore>, _, _) = match &config.location {
+        let (objects, prefix, root, s3): (Box<dyn ObjectStore>, _, _, _) = match &config.location {
             Location::Directory(root) => {
                 let path = Path::from_absolute_path(root).map_err(|error| error.to_string())?;
                 let files = LocalFileSystem::new().with_fsync(true);
-                (Box::new(files), path.to_string(), Some(root.clone()))
+                (Box::new(files), path.to_string(), Some(root.clone()), None)
             }
-            Location::S3(s3) => (Box::new(s3::connect(s3)?), s3.prefix.clone(), None),
+            Location::S3(config) => {
+                let s3 = s3::connect(config)?;
+                (
+                    Box::new(s3.objects.clone()),
+                    config.prefix.clone(),
+                    None,
+                    Some(s3),
+                )
+            }
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(config.threads)
@@ -101,6 +121,7 @@ impl Bucket {
             .map_err(|error| format!("cannot start its threads: {error}"))?;
         let client = Client {
             objects,
+            s3,
             prefix: if prefix.is_empty() {
                 prefix
             } else {
@@ -235,12 +256,27 @@ impl Store for Bucket {
     }
 
     fn dismiss(&self, error: &StoreError) {
-        self.metrics().dismiss(Operation::Get, &error.to_string());
+        // Its cause may deny the replacement too.
+        if !matches!(error, StoreError::Denied { .. }) {
+            self.metrics().dismiss(Operation::Get, &error.to_string());
+        }
     }
 
     async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
         let client = self.client();
         let task = async move { client.put(&key, vec![bytes]).await };
+        self.spawn(task).wait().await
+    }
+
+    async fn put_with_retries(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
+        let client = self.client();
+        let task = async move {
+            let path = client.path(&key)?;
+            let request = || client.objects.put(&path, bytes.clone().into());
+            client.write_with_retries(request).await?;
+            client.metrics.count_uploaded(bytes.len());
+            Ok::<_, StoreError>(())
+        };
         self.spawn(task).wait().await
     }
 
@@ -298,6 +334,38 @@ impl Client {
         result
     }
 
+    async fn write<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, StoreError> {
+        let request = async { request.await.map_err(|error| self.failure(&error)) };
+        self.run(Operation::Put, request).await
+    }
+
+    /// Unlike the library's few retries, each of these is reported and signed anew, so it also outlasts a change of keys.
+    async fn write_with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let (mut failing_since, mut backoff) = (None::<Instant>, WRITE_BACKOFF_MIN);
+        loop {
+            let mut is_final = self.s3.is_none();
+            let attempt = async {
+                let result = request().await;
+                // The bucket or the multipart upload is gone.
+                is_final |= matches!(result, Err(object_store::Error::NotFound { .. }));
+                result
+            };
+            let result = self.write(attempt).await;
+            let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
+            if result.is_ok() || is_final || failing_for >= WRITE_RETRY_TIME_MAX {
+                return result;
+            }
+            tokio::time::sleep(backoff).await;
+            backoff = (2 * backoff).min(WRITE_BACKOFF_MAX);
+        }
+    }
+
     async fn check_directory(&self) -> Result<(), StoreError> {
         let Some(root) = self.root.clone() else {
             return Ok(());
@@ -311,7 +379,7 @@ impl Client {
     }
 
     fn failure(&self, error: &object_store::Error) -> StoreError {
-        unavailable(s3::explain(error, &self.config.location))
+        unavailable(s3::explain(error, self.s3.as_ref()))
     }
 
     async fn get_decoded<T>(
@@ -327,13 +395,20 @@ impl Client {
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
         let path = self.path(key)?;
-        let read = match range.clone() {
-            Some(range) => self.objects.get_range(&path, range).await,
-            None => match self.objects.get(&path).await {
-                Ok(found) => found.bytes().await,
-                Err(error) => Err(error),
-            },
-        };
+        let mut read = self.read(&path, range.clone()).await;
+        let is_suspect = read.as_ref().is_err_and(s3::is_refusal);
+        if is_suspect && self.can_list_beside(key).await {
+            // The credentials may have been renewed since the refusal.
+            read = self.read(&path, range.clone()).await;
+            if let Err(error) = &read
+                && s3::is_refusal(error)
+            {
+                return Err(StoreError::Denied {
+                    key: key.to_owned(),
+                    reason: s3::explain(error, self.s3.as_ref()),
+                });
+            }
+        }
         let error = match read {
             Ok(bytes) => return Ok(bytes),
             Err(error) => error,
@@ -357,14 +432,24 @@ impl Client {
         Err(self.failure(&error))
     }
 
+    async fn read(&self, path: &Path, range: Option<Range<u64>>) -> object_store::Result<Bytes> {
+        match range {
+            Some(range) => self.objects.get_range(path, range).await,
+            None => self.objects.get(path).await?.bytes().await,
+        }
+    }
+
+    /// Shows whether the credentials work. Error codes do not: `AccessDenied` is also what a revoked role gets.
+    async fn can_list_beside(&self, key: &str) -> bool {
+        let folder = key.rsplit_once('/').map_or(key, |it| it.0);
+        self.list(folder.to_owned()).await.is_ok()
+    }
+
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), StoreError> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
-        let request = async {
-            let path = self.path(key)?;
-            let written = self.objects.put(&path, pieces.into_iter().collect()).await;
-            written.map_err(|error| self.failure(&error))
-        };
-        self.run(Operation::Put, request).await?;
+        let path = self.path(key)?;
+        self.write(self.objects.put(&path, pieces.into_iter().collect()))
+            .await?;
         self.metrics.count_uploaded(bytes);
         Ok(())
     }
@@ -396,13 +481,16 @@ impl Client {
             paths.push(Ok(self.path(key)?));
         }
         let mut results = self.objects.delete_stream(Box::pin(stream::iter(paths)));
+        let mut outcome = Ok(());
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                // One protected object must not keep the others.
+                Err(error) if s3::is_refusal(&error) => outcome = Err(self.failure(&error)),
                 Err(error) => return Err(self.failure(&error)),
             }
         }
-        Ok(())
+        outcome
     }
 }
 

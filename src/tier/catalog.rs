@@ -191,7 +191,9 @@ pub(crate) async fn load_progress(
         }
         let saved: Saved<Progress> = match load(store, listed.key).await {
             Ok(saved) => saved,
-            Err(error @ StoreError::Unavailable(_)) => return Err(error),
+            Err(error @ (StoreError::Unavailable(_) | StoreError::Denied { .. })) => {
+                return Err(error);
+            }
             Err(error) => {
                 last.problems.push(error.to_string());
                 continue;

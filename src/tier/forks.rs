@@ -59,7 +59,9 @@ pub(crate) async fn merge(
         if !listed.is_unfinished() {
             match catalog::load::<Catalog>(store, listed.key).await {
                 Ok(saved) => forks.push(saved),
-                Err(error @ StoreError::Unavailable(_)) => return Err(error),
+                Err(error @ (StoreError::Unavailable(_) | StoreError::Denied { .. })) => {
+                    return Err(error);
+                }
                 Err(error) => problems.push(error.to_string()),
             }
         }

@@ -55,7 +55,7 @@ impl Listing {
         store: &impl Store,
         place: &Place,
     ) -> Result<Option<Offset>, StoreError> {
-        let Some(highest) = newest_manifest(store, place, self).await? else {
+        let Some(highest) = newest_manifest(store, place, self, None).await? else {
             return Ok(None);
         };
         let mut uploads = self.uploads(place);
@@ -99,11 +99,12 @@ pub(crate) async fn read_whole(
 }
 
 /// The highest manifest of the last generation that can be read. Even one that was never committed lists only committed
-/// records.
+/// records. A denied one above `committed` is an error, since it may list uploads that nothing else knows.
 pub(crate) async fn newest_manifest(
     store: &impl Store,
     place: &Place,
     listing: &Listing,
+    committed: Option<Stamp>,
 ) -> Result<Option<Manifest>, StoreError> {
     let manifests = listing.0.keys().filter(|key| key.ends_with(MANIFEST));
     let mut stamps: Vec<_> = manifests.filter_map(|key| place.stamp_of(key)).collect();
@@ -119,6 +120,7 @@ pub(crate) async fn newest_manifest(
         match store.get_manifest(place, stamp).await {
             Ok(manifest) => return Ok(Some(manifest)),
             Err(error @ StoreError::Unavailable(_)) => return Err(error),
+            Err(error @ StoreError::Denied { .. }) if Some(stamp) > committed => return Err(error),
             Err(error) => store.dismiss(&error),
         }
     }

@@ -50,7 +50,7 @@ impl<S: Store> Rebuild<'_, S> {
         let earlier = uploads.iter().filter(|it| it.0 <= start);
         let first = earlier.max_by_key(|it| (it.1.generation, it.0));
         manifest.end = first.ok_or_else(|| gap_at(start))?.0;
-        let hint = newest_manifest(self.store, self.place, self.listing).await?;
+        let hint = newest_manifest(self.store, self.place, self.listing, Some(stamp)).await?;
         self.extend(&mut manifest, &uploads, hint.as_ref()).await?;
         if manifest.end < end {
             return Err(gap_at(manifest.end));
@@ -67,9 +67,9 @@ impl<S: Store> Rebuild<'_, S> {
     }
 
     /// The highest manifest with the uploads behind it, which hold only committed records even if they were never
-    /// committed themselves. `None` if there is neither.
-    pub async fn newest(&self) -> Result<Option<Newest>, StoreError> {
-        let stored = newest_manifest(self.store, self.place, self.listing).await?;
+    /// committed themselves. `None` if there is neither. See [`newest_manifest`] for `committed`.
+    pub async fn newest(&self, committed: Option<Stamp>) -> Result<Option<Newest>, StoreError> {
+        let stored = newest_manifest(self.store, self.place, self.listing, committed).await?;
         let mut uploads = self.listing.uploads(self.place);
         uploads.retain(|it| stored.as_ref().is_none_or(|stored| it.1 > stored.stamp));
         let first = uploads.first();

@@ -15,6 +15,9 @@ pub(crate) enum StoreError {
     /// It is down, slow or throttling, or refuses the credentials.
     #[error("the object store is unavailable: {0}")]
     Unavailable(String),
+    /// The store accepts the credentials, but not for this object. It may be intact, and become readable again.
+    #[error("the object {key} may not be read: {reason}")]
+    Denied { key: String, reason: String },
     #[error("the object {0} is missing")]
     Missing(String),
     #[error("the object {key} is damaged: {reason}")]
@@ -56,6 +59,11 @@ pub(crate) trait Store {
     ) -> Result<T, StoreError>;
 
     async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError>;
+
+    /// A [`Store::put`] whose failure would waste an upload. It may retry for minutes.
+    async fn put_with_retries(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
+        self.put(key, bytes).await
+    }
 
     /// For an object that is too large for memory.
     fn upload(&self, key: String) -> Self::Upload;

@@ -1,9 +1,6 @@
-//! The formats, the directory store, and the S3 client against a mock on loopback.
+//! The formats and the directory store.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future::block_on;
@@ -16,7 +13,7 @@ use super::store::{Store, StoreError, Upload};
 use super::{catalog, forks, writers};
 use crate::base::ids::PartitionKey;
 use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
-use crate::config::tier::{Credentials, Location, S3Config, StoreConfig};
+use crate::config::tier::{Location, StoreConfig};
 use crate::protocol::batch::{self, Compression};
 use crate::protocol::builder::BatchBuilder;
 use crate::storage::BatchView;
@@ -142,7 +139,7 @@ fn a_read_takes_whole_visible_batches_within_its_limit() {
     );
 }
 
-fn open(location: Location) -> Bucket {
+pub(super) fn open(location: Location) -> Bucket {
     let config = StoreConfig {
         url: "test".to_owned(),
         location,
@@ -152,7 +149,7 @@ fn open(location: Location) -> Bucket {
     Bucket::open(config, Arc::default()).unwrap()
 }
 
-fn read(
+pub(super) fn read(
     bucket: &Bucket,
     key: &str,
     range: Option<std::ops::Range<u64>>,
@@ -309,145 +306,7 @@ fn a_restore_prefers_the_longer_history_to_the_higher_stamp() {
         Ok(Some(Offset(9)))
     );
     assert_eq!(
-        block_on(newest_manifest(&bucket, &place, &listing)),
+        block_on(newest_manifest(&bucket, &place, &listing, None)),
         Ok(Some(longer))
-    );
-}
-
-/// The heads of the requests that a mock has got.
-type Heads = Arc<Mutex<Vec<String>>>;
-
-/// An HTTP server for requests without a body. `respond` gets a request's head and number.
-fn mock(respond: fn(&str, usize) -> (u16, String)) -> (String, Heads) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, heads) = (
-        format!("http://{}", listener.local_addr().unwrap()),
-        Heads::default(),
-    );
-    let seen = Arc::clone(&heads);
-    std::thread::spawn(move || {
-        for (number, stream) in listener.incoming().map_while(Result::ok).enumerate() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head = Vec::from_iter(lines.take_while(|it| !it.is_empty())).join("\n");
-            let (status, body) = respond(&head, number);
-            seen.lock().unwrap().push(head);
-            let length = body.len();
-            let head = format!(
-                "HTTP/1.1 {status} -\r\nconnection: close\r\nlocation: /moved\r\ncontent-length: {length}"
-            );
-            let _ = write!(&stream, "{head}\r\n\r\n{body}");
-        }
-    });
-    (url, heads)
-}
-
-fn s3(endpoint: String, credentials: Credentials) -> Bucket {
-    open(Location::S3(S3Config {
-        bucket: "bucket".to_owned(),
-        prefix: "prefix".to_owned(),
-        endpoint,
-        region: "us-east-1".to_owned(),
-        is_path_style: true,
-        ca_file: None,
-        request_timeout: Duration::from_secs(60),
-        credentials,
-    }))
-}
-
-fn keys() -> Credentials {
-    Credentials::Keys {
-        id: "the-id".to_owned(),
-        secret: "hunter2".to_owned(),
-    }
-}
-
-fn page(key: &str, token: &str) -> (u16, String) {
-    let contents = format!(
-        "<Contents><Key>prefix/{key}</Key><Size>3</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
-    );
-    (
-        200,
-        format!("<ListBucketResult>{contents}{token}</ListBucketResult>"),
-    )
-}
-
-#[test]
-fn a_listing_outlasts_throttling_and_takes_all_pages() {
-    let (url, heads) = mock(
-        |head, number| match head.contains("continuation-token=more") {
-            _ if number == 0 => (503, "<Error><Code>SlowDown</Code></Error>".to_owned()),
-            false => page("t/a", "<NextContinuationToken>more</NextContinuationToken>"),
-            true => page("t/b", ""),
-        },
-    );
-    let listed = block_on(s3(url, keys()).list("t".to_owned())).unwrap();
-    assert_eq!(
-        Vec::from_iter(listed.iter().map(|it| &it.key)),
-        ["t/a", "t/b"]
-    );
-    let heads = heads.lock().unwrap();
-    assert!(
-        heads
-            .iter()
-            .all(|it| it.contains("prefix=prefix%2Ft%2F") && it.contains("the-id/"))
-    );
-}
-
-#[test]
-fn a_refusal_is_named_without_the_rest_of_its_body() {
-    let (url, _) = mock(|head, _| {
-        match head.contains("/denied") {
-        true => (403, "<Error><Code>SignatureDoesNotMatch</Code><Message>not hunter2</Message><StringToSign>private</StringToSign></Error>".to_owned()),
-        false if head.contains("/absent") => (404, "<Error><Code>NoSuchKey</Code></Error>".to_owned()),
-        false => (404, "<Error><Code>NoSuchBucket</Code></Error>".to_owned()),
-    }
-    });
-    let bucket = s3(url, keys());
-    let error = |key| read(&bucket, key, None).unwrap_err().to_string();
-    let denied = error("denied");
-    assert!(
-        denied.contains("SignatureDoesNotMatch") && denied.contains("check the credentials"),
-        "{denied}"
-    );
-    assert!(
-        !denied.contains("hunter2") && !denied.contains("private"),
-        "{denied}"
-    );
-    assert_eq!(error("absent"), "the object absent is missing");
-    assert!(error("other").contains("create the bucket"));
-}
-
-#[test]
-fn an_instance_role_comes_from_the_address_that_the_setting_names() {
-    let (metadata_url, asked) = mock(|head, _| {
-        let role = r#"{"AccessKeyId":"role-id","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
-        let body = match head.contains("security-credentials/the-role") {
-            true => role,
-            false => "the-role",
-        };
-        (200, body.to_owned())
-    });
-    let (url, heads) = mock(|_, _| page("t/a", ""));
-    let bucket = s3(url, Credentials::InstanceRole { metadata_url });
-    assert!(asked.lock().unwrap().is_empty());
-    assert_eq!(block_on(bucket.list("t".to_owned())).unwrap().len(), 1);
-    assert!(asked.lock().unwrap()[0].starts_with("PUT /latest/api/token"));
-    assert!(heads.lock().unwrap()[0].contains("role-id/"));
-}
-
-#[test]
-fn a_redirect_is_not_followed() {
-    let (url, heads) = mock(|_, _| (307, String::new()));
-    let found = read(&s3(url, keys()), "a", None);
-    assert!(
-        matches!(found, Err(StoreError::Unavailable(_))),
-        "{found:?}"
-    );
-    assert!(
-        heads
-            .lock()
-            .unwrap()
-            .iter()
-            .all(|it| !it.contains("/moved"))
     );
 }

@@ -60,7 +60,7 @@ async fn restored_end(
     };
     let place = image.tier_place(key);
     let listing = Listing::of(store, &place).await?;
-    let manifest = newest_manifest(store, &place, &listing).await?;
+    let manifest = newest_manifest(store, &place, &listing, None).await?;
     let listed = manifest.iter().flat_map(|it| &it.objects);
     let uploads = listed
         .map(|it| (it.base, it.stamp))

@@ -359,7 +359,7 @@ impl<S: Store> Restore<'_, S> {
         if let Some(state) = &mut state
             && state.manifest.is_some_and(|it| it.generation == place.generation)
             // The image's may have been replaced during this run.
-            && let Some(manifest) = newest_manifest(self.store, &place, &Listing::of(self.store, &place).await?).await?
+            && let Some(manifest) = newest_manifest(self.store, &place, &Listing::of(self.store, &place).await?, None).await?
         {
             (state.end.offset, state.bytes) = (state.start, 0);
             for object in manifest.objects_from(state.start) {

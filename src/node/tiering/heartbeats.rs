@@ -21,7 +21,7 @@ use crate::observability::tier::Scope;
 use crate::tier::bucket::Bucket;
 use crate::tier::catalog;
 use crate::tier::store::{Store, StoreError};
-use crate::tier::writers::tracker::Tracker;
+use crate::tier::writers::tracker::{Tracker, Verdict};
 use crate::tier::writers::{
     Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Writer, Writers, load_heartbeats,
     timeout_of,
@@ -118,9 +118,18 @@ impl Heartbeats {
         let mut registered = image.tier_writers();
         registered.insert(own.clone());
         let others = &listed.processes - &registered;
-        let heartbeats = load_heartbeats(bucket, &cluster_id, others).await?;
+        let heartbeats = load_heartbeats(bucket, &cluster_id, others).await;
         let (directory, now) = ((own, &self.file.sequences), monotonic_now());
-        let verdict = self.tracker.judge(directory, &registered, &heartbeats, now);
+        let verdict = match heartbeats {
+            Ok(heartbeats) => self.tracker.judge(directory, &registered, &heartbeats, now),
+            // It may be another writer's, which stops deletions but not uploads.
+            Err(StoreError::Denied { .. }) => Verdict {
+                access: Access::Add,
+                other_writer: None,
+                stopped: Vec::new(),
+            },
+            Err(error) => return Err(error),
+        };
 
         self.file.may_be_unshared &= image.brokers().len() > 1;
         let is_alone =

@@ -35,7 +35,7 @@ pub(in crate::partition) struct Tiered {
     pub place: Arc<Place>,
     /// The last committed one that was read or written.
     pub manifest: Option<Arc<Manifest>>,
-    /// A committed one that is missing or damaged in the store.
+    /// A committed one that is missing, damaged or denied in the store.
     pub lost_manifest: Option<Stamp>,
     /// One in the store that has other records than this log.
     pub differing_manifest: Option<Stamp>,
@@ -401,7 +401,8 @@ async fn successor(
     place: &Place,
     tier: TierState,
 ) -> Result<Option<Arc<Manifest>>, StoreError> {
-    let newest = newest_manifest(store, place, &Listing::of(store, place).await?).await?;
+    let listing = Listing::of(store, place).await?;
+    let newest = newest_manifest(store, place, &listing, tier.manifest).await?;
     Ok(newest
         .filter(|it| Some(it.stamp) > tier.manifest)
         .map(Arc::new))

@@ -307,7 +307,12 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     ) -> Result<(), String> {
         let (replica, stamp) = (self.replica, next.stamp);
         let key = self.place.manifest_key(stamp);
-        self.host.store().put(key, next.encode()).await?;
+        let store = self.host.store();
+        let has_upload = next.objects.last().is_some_and(|it| it.stamp == stamp);
+        match has_upload {
+            true => store.put_with_retries(key, next.encode()).await?,
+            false => store.put(key, next.encode()).await?,
+        }
         let update = TierUpdate::Manifest {
             previous,
             end: LogEnd {

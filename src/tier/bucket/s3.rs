@@ -1,30 +1,44 @@
 //! The client of an S3-compatible store, and its errors in words that are safe to log.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::client::{HttpClient, HttpConnector};
-use object_store::{ClientOptions, RetryConfig};
-use reqwest::{Certificate, NoProxy, Proxy, redirect};
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 
+use super::credentials::Provider;
+use super::transport::Transport;
 use crate::base::text::{printable, shortened_to};
-use crate::config::tier::{Credentials, Location, S3Config};
+use crate::config::tier::S3Config;
 
 /// Of a request that fails with a 5xx status, a 429 or a broken connection. Callers try again later in any case.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-const MESSAGE_BYTES_MAX: usize = 600;
+pub(super) const MESSAGE_BYTES_MAX: usize = 600;
+/// S3 gives these with status 400, for an object whose encryption key is gone.
+const LOST_KEY_CODES: [&str; 3] = [
+    "KMS.DisabledException",
+    "KMS.KMSInvalidStateException",
+    "KMS.NotFoundException",
+];
+
+pub(super) struct S3 {
+    pub objects: AmazonS3,
+    credentials: Arc<Provider>,
+}
 
 /// Reads nothing of AWS's environment variables or files.
-pub(super) fn connect(config: &S3Config) -> Result<AmazonS3, String> {
+pub(super) fn connect(config: &S3Config) -> Result<S3, String> {
     let endpoint = match config.is_path_style {
         true => config.endpoint.clone(),
         false => (config.endpoint).replacen("://", &format!("://{}.", config.bucket), 1),
     };
-    let builder = AmazonS3Builder::new()
-        .with_http_connector(Connector(http_client(config)?))
+    let credentials = Arc::new(Provider::new(config)?);
+    let mut builder = AmazonS3Builder::new()
+        // Without this, the library would ask its default metadata address.
+        .with_credentials(Arc::<Provider>::clone(&credentials))
+        .with_http_connector(Transport::new(config)?)
         .with_allow_http(true)
         .with_endpoint(endpoint)
         .with_virtual_hosted_style_request(!config.is_path_style)
@@ -37,68 +51,55 @@ pub(super) fn connect(config: &S3Config) -> Result<AmazonS3, String> {
             retry_timeout: RETRY_TIME_MAX,
             ..RetryConfig::default()
         });
-    // With neither of these, the library would ask its default metadata address.
-    let builder = match &config.credentials {
-        Credentials::Keys { id, secret } => builder
-            .with_access_key_id(id)
-            .with_secret_access_key(secret),
-        Credentials::InstanceRole { metadata_url } => builder.with_metadata_endpoint(metadata_url),
-    };
-    builder.build().map_err(|error| error.to_string())
-}
-
-#[derive(Debug)]
-struct Connector(reqwest::Client);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
-    }
-}
-
-/// The library's own would follow a redirect to any address, and send plain HTTP with a role's credentials to a proxy.
-fn http_client(config: &S3Config) -> Result<reqwest::Client, String> {
-    // It fails only if a provider is installed already.
-    let _ = crate::security::tls::ring_provider().install_default();
-    let mut builder = reqwest::Client::builder()
-        .user_agent(concat!("ringmain/", env!("CARGO_PKG_VERSION")))
-        .redirect(redirect::Policy::none())
-        .no_proxy()
-        .http1_only()
-        .connect_timeout(CONNECT_TIME_MAX)
-        .timeout(config.request_timeout);
-    let mut proxies = ["HTTPS_PROXY", "https_proxy"]
-        .map(std::env::var)
-        .into_iter();
-    if let Some(url) = proxies.find_map(|it| it.ok().filter(|it| !it.is_empty())) {
-        // The URL may hold a password.
-        let proxy = Proxy::https(url).map_err(|_| "HTTPS_PROXY is not a URL".to_owned())?;
-        builder = builder.proxy(proxy.no_proxy(NoProxy::from_env()));
-    }
-    if let Some(file) = &config.ca_file {
-        let unusable = |reason: String| {
-            let file = file.display();
-            format!("`ringmain.tier.s3.ca.file` ({file}) cannot be used: {reason}")
-        };
-        let pem = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
-        let certificates =
-            Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
-        if certificates.is_empty() {
-            return Err(unusable("it has no PEM certificate".to_owned()));
+    for (key, value) in [
+        ("server_side_encryption", &config.encryption),
+        ("sse_kms_key_id", &config.kms_key_id),
+        ("checksum_algorithm", &config.checksum),
+    ] {
+        if let Some(value) = value {
+            let key = key.parse::<AmazonS3ConfigKey>();
+            builder = builder.with_config(key.map_err(|error| error.to_string())?, value);
         }
-        builder = builder.tls_certs_only(certificates);
-    } else if config.endpoint.starts_with("http://") {
-        // The system may have none.
-        builder = builder.tls_certs_only(Vec::new());
     }
-    builder.build().map_err(|error| match error.source() {
-        Some(cause) => cause.to_string(),
-        None => error.to_string(),
+    let objects = builder.build().map_err(|error| error.to_string())?;
+    Ok(S3 {
+        objects,
+        credentials,
     })
 }
 
-/// Of a response's body only the code and the message are kept: the rest may repeat the request's headers.
-pub(super) fn explain(error: &object_store::Error, location: &Location) -> String {
+/// Whether the store has refused either the object or the credentials.
+pub(super) fn is_refusal(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    matches!(error, object_store::Error::PermissionDenied { .. })
+        || element(&text, "Code").is_some_and(|it| LOST_KEY_CODES.contains(&it))
+}
+
+/// `s3` is `None` for a directory.
+pub(super) fn explain(error: &object_store::Error, s3: Option<&S3>) -> String {
+    let mut text = with_causes(error);
+    if let Some((head, body)) = text.split_once('<') {
+        text = format!("{head}{}", code_and_message(body));
+    }
+    if let Some(s3) = s3 {
+        text = shortened_to(&s3.credentials.hide_secrets(text), MESSAGE_BYTES_MAX).into_owned();
+        if ["403 Forbidden", "401 Unauthorized", "ExpiredToken"]
+            .iter()
+            .any(|it| text.contains(it))
+        {
+            text.push_str(
+                "; check the credentials in ringmain.tier.s3.*, the bucket's policy and the clock",
+            );
+        } else if text.contains("NoSuchBucket") {
+            text.push_str("; create the bucket, or correct ringmain.tier.url");
+        } else if text.to_ascii_lowercase().contains("content-md5") {
+            text.push_str("; for Object Lock, set ringmain.tier.s3.checksum.algorithm");
+        }
+    }
+    printable(&text)
+}
+
+pub(super) fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {
@@ -108,29 +109,17 @@ pub(super) fn explain(error: &object_store::Error, location: &Location) -> Strin
         }
         cause = next.source();
     }
-    if let Some((head, body)) = text.split_once('<') {
-        let element = |name: &str| {
-            let (_, rest) = body.split_once(&format!("<{name}>"))?;
-            rest.split('<').next()
-        };
-        let told: Vec<_> = ["Code", "Message"]
-            .into_iter()
-            .filter_map(element)
-            .collect();
-        text = format!("{head}{}", told.join(": "));
-    }
-    if let Location::S3(config) = location {
-        if let Credentials::Keys { secret, .. } = &config.credentials {
-            text = text.replace(secret, "[hidden]");
-        }
-        text = shortened_to(&text, MESSAGE_BYTES_MAX).into_owned();
-        if text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
-            text.push_str(
-                "; check the credentials in ringmain.tier.s3.*, the bucket's policy and the clock",
-            );
-        } else if text.contains("NoSuchBucket") {
-            text.push_str("; create the bucket, or correct ringmain.tier.url");
-        }
-    }
-    printable(&text)
+    text
+}
+
+/// The rest of an error's body may repeat the request's headers.
+pub(super) fn code_and_message(xml: &str) -> String {
+    let found = ["Code", "Message"].map(|name| element(xml, name));
+    Vec::from_iter(found.into_iter().flatten()).join(": ")
+}
+
+/// The text of the first element with that name.
+pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    rest.split('<').next()
 }

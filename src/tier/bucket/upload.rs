@@ -1,15 +1,15 @@
 //! Streams an object into the store: with one request if it is small, and else in parts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use object_store::{MultipartUpload, ObjectStoreExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
+use super::multipart::Multipart;
 use super::{Bucket, Client, Outcome, unavailable};
 use crate::io::ring::across_threads;
-use crate::observability::tier::Operation;
 use crate::tier::store::{StoreError, Upload};
 
 /// S3 takes up to 10,000 parts, of at least 5 MiB but for the last. Some stores need them all of one size.
@@ -72,39 +72,32 @@ impl Source {
             let _memory = first.memory;
             return client.put(&key, first.pieces).await;
         }
-        let path = client.path(&key)?;
-        let begin = async {
-            let begun = client.objects.put_multipart(&path).await;
-            begun.map_err(|error| client.failure(&error))
-        };
-        let mut upload = client.run(Operation::Put, begin).await?;
+        let mut upload = Multipart::begin(client, &key).await?;
         let result = self.upload_parts(&mut upload, first).await;
         if result.is_err() {
-            // The bucket's lifecycle rule removes what this leaves.
-            let _ = upload.abort().await;
+            upload.abort().await;
         }
         result
     }
 
     async fn upload_parts(
         &mut self,
-        upload: &mut Box<dyn MultipartUpload>,
+        upload: &mut Multipart,
         mut part: Part,
     ) -> Result<(), StoreError> {
-        let mut in_flight = JoinSet::new();
+        let (mut in_flight, mut receipts) = (JoinSet::new(), BTreeMap::new());
         while part.bytes > 0 {
             let (client, bytes, memory) = (Arc::clone(&self.client), part.bytes, part.memory);
             let sent = upload.put_part(part.pieces.into_iter().collect());
             in_flight.spawn(async move {
                 let _memory = memory;
-                let request = async { sent.await.map_err(|error| client.failure(&error)) };
-                let result = client.run(Operation::Put, request).await;
-                result.map(|()| client.metrics.count_uploaded(bytes))
+                sent.await.inspect(|_| client.metrics.count_uploaded(bytes))
             });
             while in_flight.len() >= PARTS_IN_FLIGHT_MAX
                 && let Some(result) = in_flight.join_next().await
             {
-                result.map_err(unavailable)??;
+                let (index, id) = result.map_err(unavailable)??;
+                receipts.insert(index, id);
             }
             if bytes < PART_BYTES {
                 break;
@@ -112,14 +105,10 @@ impl Source {
             part = self.next_part().await?;
         }
         while let Some(result) = in_flight.join_next().await {
-            result.map_err(unavailable)??;
+            let (index, id) = result.map_err(unavailable)??;
+            receipts.insert(index, id);
         }
-        let client = &self.client;
-        let complete = async {
-            let completed = upload.complete().await;
-            completed.map(drop).map_err(|error| client.failure(&error))
-        };
-        client.run(Operation::Put, complete).await
+        upload.complete(receipts).await
     }
 
     /// Only the last one is shorter than [`PART_BYTES`].

@@ -52,7 +52,7 @@ impl<S: Store> Restore<'_, S> {
                 end.plus(-1)
             )
         };
-        let Some(newest) = rebuild.newest().await? else {
+        let Some(newest) = rebuild.newest(None).await? else {
             let damaged = listing
                 .0
                 .keys()

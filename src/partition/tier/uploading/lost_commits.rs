@@ -40,12 +40,15 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 listing: &listing,
                 untimed_from: H::Runtime::timestamp().0,
             };
-            let found = rebuild.newest().await?;
+            let found = rebuild.newest(self.named()).await?;
             found.map_or((None, false), |it| {
                 (Some(it.manifest), it.obstacle.is_some())
             })
         } else {
-            (newest_manifest(store, &self.place, &listing).await?, false)
+            (
+                newest_manifest(store, &self.place, &listing, self.named()).await?,
+                false,
+            )
         };
         if !self.is_leader() || replica.tier() != before {
             return Ok(true);
@@ -74,7 +77,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         self.replica.tier()?.manifest
     }
 
-    /// Whether the image's manifest is missing or damaged.
+    /// Whether the image's manifest is missing, damaged or denied.
     pub(super) fn is_named_lost(&self) -> bool {
         let lost = self.replica.with_tiered(|it| it.lost_manifest).flatten();
         lost.is_some() && lost == self.named()

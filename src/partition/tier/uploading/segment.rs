@@ -72,7 +72,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         scan.producers.producers.forget_transactions();
         scan.meta.producers = scan.producers.encode_snapshot();
         let key = self.place.meta_key(&object);
-        store.put(key, scan.meta.encode()).await?;
+        store.put_with_retries(key, scan.meta.encode()).await?;
         let times = scan.meta.ranges.iter().map(|it| it.max_timestamp);
         object.max_timestamp = times.max().unwrap_or(-1);
         object.aged_from = (object.max_timestamp).max(if scan.has_untimed { now.0 } else { -1 });

@@ -1,0 +1,262 @@
+//! HTTP below `object_store`. A request may take any time while its bytes move, and large transfers adapt their concurrency.
+
+use std::error::Error;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_lite::future::or;
+use futures_lite::{StreamExt, stream};
+use futures_util::future::BoxFuture;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpResponseBody, HttpService,
+};
+use reqwest::{Body, Certificate, NoProxy, Proxy, header, redirect};
+use tokio::time::{Instant, sleep_until};
+
+use super::REQUESTS_MAX;
+use super::concurrency::{Limiter, Signal};
+use crate::base::sync::lock;
+use crate::config::tier::S3Config;
+
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+/// A request's body shows its progress in steps of this size. One that is no larger never waits behind uploads.
+const CHUNK_BYTES: usize = 64 << 10;
+/// What is allocated for a response on the strength of its `Content-Length`.
+const RESERVED_BYTES_MAX: u64 = 64 << 20;
+const UPLOADS_AT_FIRST: usize = 4;
+/// So that an object which hangs does not hold up all consumers.
+const DOWNLOADS_MIN: usize = 4;
+
+#[derive(Debug, Clone)]
+pub(super) struct Transport {
+    http: reqwest::Client,
+    silence_max: Duration,
+    uploads: Arc<Limiter>,
+    downloads: Arc<Limiter>,
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl HttpService for Transport {
+    fn call<'a, 'future>(
+        &'a self,
+        request: HttpRequest,
+    ) -> BoxFuture<'future, Result<HttpResponse, HttpError>>
+    where
+        'a: 'future,
+        Self: 'future,
+    {
+        Box::pin(self.send(request))
+    }
+}
+
+impl Transport {
+    pub fn new(config: &S3Config) -> Result<Self, String> {
+        Ok(Self {
+            http: http_client(config, &config.endpoint)?,
+            silence_max: config.request_timeout,
+            uploads: Arc::new(Limiter::new(1, UPLOADS_AT_FIRST)),
+            downloads: Arc::new(Limiter::new(DOWNLOADS_MIN, REQUESTS_MAX)),
+        })
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let mut permit = if request.body().content_length() > CHUNK_BYTES {
+            Some(self.uploads.acquire().await)
+        } else if request.headers().contains_key(header::RANGE) {
+            Some(self.downloads.acquire().await)
+        } else {
+            None
+        };
+        let watchdog = Arc::new(Watchdog::new(self.silence_max));
+        let expired = async { Err(watchdog.expired().await) };
+        let result = or(self.exchange(request, &watchdog), expired).await;
+        if let Some(permit) = &mut permit {
+            permit.report(match &result {
+                Ok(response) if response.status().is_success() => watchdog.signal(),
+                Ok(response) if matches!(response.status().as_u16(), 408 | 429 | 503 | 504) => {
+                    Signal::Congested
+                }
+                // A store that throttles may close the connection before it has read the body.
+                Err(error) if error.kind() != HttpErrorKind::Connect => Signal::Congested,
+                _ => Signal::Neutral,
+            });
+        }
+        result
+    }
+
+    /// Resolves with the whole response.
+    async fn exchange(
+        &self,
+        request: HttpRequest,
+        watchdog: &Arc<Watchdog>,
+    ) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let body = watched(body, Arc::clone(watchdog)).await?;
+        let request = self.http.request(head.method, head.uri.to_string());
+        let sent = request.headers(head.headers).body(body).send();
+        let mut received = sent.await.map_err(broken)?;
+        watchdog.note_received();
+        let length = received.content_length().unwrap_or(0);
+        let mut bytes = Vec::<u8>::with_capacity(length.min(RESERVED_BYTES_MAX) as usize);
+        while let Some(chunk) = received.chunk().await.map_err(broken)? {
+            watchdog.note_received();
+            bytes.extend_from_slice(&chunk);
+        }
+        let mut response = HttpResponse::new(bytes.into());
+        *response.status_mut() = received.status();
+        *response.headers_mut() = std::mem::take(received.headers_mut());
+        Ok(response)
+    }
+}
+
+/// A body that tells the watchdog when the connection takes a chunk. Nothing is copied.
+async fn watched(body: HttpRequestBody, watchdog: Arc<Watchdog>) -> Result<Body, HttpError> {
+    // Only an object's contents come with a `Content-Length`, which a stream needs.
+    if let Some(bytes) = body.as_bytes() {
+        return Ok(bytes.clone().into());
+    }
+    let (mut pieces, mut chunks) = (HttpResponseBody::new(body).bytes_stream(), Vec::new());
+    while let Some(piece) = pieces.next().await {
+        let mut piece = piece?;
+        while !piece.is_empty() {
+            chunks.push(piece.split_to(piece.len().min(CHUNK_BYTES)));
+        }
+    }
+    Ok(Body::wrap_stream(stream::iter(chunks).map(move |chunk| {
+        watchdog.note_sent();
+        Ok::<Bytes, HttpError>(chunk)
+    })))
+}
+
+/// The library retries both kinds. All our requests can be repeated.
+fn broken(error: reqwest::Error) -> HttpError {
+    let kind = match error.is_connect() {
+        true => HttpErrorKind::Connect,
+        false => HttpErrorKind::Request,
+    };
+    HttpError::new(kind, error.without_url())
+}
+
+/// Times the silences of one request. reqwest's read timeout would also count the time that sending takes.
+struct Watchdog {
+    silence_max: Duration,
+    began_at: Instant,
+    progress: Mutex<Progress>,
+}
+
+struct Progress {
+    at: Instant,
+    deadline: Instant,
+    longest_silence: Duration,
+}
+
+impl Watchdog {
+    fn new(silence_max: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            silence_max,
+            began_at: now,
+            progress: Mutex::new(Progress {
+                at: now,
+                deadline: now + silence_max,
+                longest_silence: Duration::ZERO,
+            }),
+        }
+    }
+
+    /// Socket buffers drain unseen, and the slower the network, the longer. So the time spent sending is granted once more.
+    fn note_sent(&self) {
+        self.extend(self.silence_max + self.began_at.elapsed());
+    }
+
+    fn note_received(&self) {
+        self.extend(self.silence_max);
+    }
+
+    fn extend(&self, time: Duration) {
+        let (mut progress, now) = (lock(&self.progress), Instant::now());
+        *progress = Progress {
+            at: now,
+            deadline: now + time,
+            longest_silence: progress.longest_silence.max(now - progress.at),
+        };
+    }
+
+    async fn expired(&self) -> HttpError {
+        loop {
+            let deadline = lock(&self.progress).deadline;
+            if Instant::now() >= deadline {
+                let ms = self.silence_max.as_millis();
+                let reason = format!(
+                    "no byte was sent or received for {ms} ms (ringmain.tier.s3.request.timeout.ms)"
+                );
+                return HttpError::new_boxed(HttpErrorKind::Timeout, reason.into());
+            }
+            sleep_until(deadline).await;
+        }
+    }
+
+    /// Of a request that has succeeded. Transfers that starve each other become fewer before one times out.
+    fn signal(&self) -> Signal {
+        match lock(&self.progress).longest_silence {
+            silence if silence > self.silence_max / 2 => Signal::Congested,
+            silence if silence > self.silence_max / 4 => Signal::Neutral,
+            _ => Signal::Clear,
+        }
+    }
+}
+
+/// For requests to `url`: the store, or the issuer of its credentials.
+///
+/// The library's own would follow a redirect to any address, and send plain HTTP with a role's credentials to a proxy.
+pub(super) fn http_client(config: &S3Config, url: &str) -> Result<reqwest::Client, String> {
+    // It fails only if a provider is installed already.
+    let _ = crate::security::tls::ring_provider().install_default();
+    let mut builder = reqwest::Client::builder()
+        .user_agent(concat!("ringmain/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .no_proxy()
+        .http1_only()
+        .connect_timeout(CONNECT_TIME_MAX)
+        // Its default of 30 s would override a longer timeout.
+        .tcp_user_timeout(None::<Duration>);
+    let mut proxies = ["HTTPS_PROXY", "https_proxy"]
+        .map(std::env::var)
+        .into_iter();
+    if let Some(url) = proxies.find_map(|it| it.ok().filter(|it| !it.is_empty())) {
+        // The URL may hold a password.
+        let proxy = Proxy::https(url).map_err(|_| "HTTPS_PROXY is not a URL".to_owned())?;
+        builder = builder.proxy(proxy.no_proxy(NoProxy::from_env()));
+    }
+    let mut certificates = Vec::new();
+    if let Some(file) = &config.ca_file {
+        let unusable = |reason: String| {
+            let file = file.display();
+            format!("`ringmain.tier.s3.ca.file` ({file}) cannot be used: {reason}")
+        };
+        let pem = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
+        certificates =
+            Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
+        if certificates.is_empty() {
+            return Err(unusable("it has no PEM certificate".to_owned()));
+        }
+    }
+    // Plain HTTP must work on a system without authorities. An issuer may have a public certificate beside a private store.
+    let is_private = url == config.endpoint && config.ca_file.is_some();
+    builder = match is_private || !url.starts_with("https://") {
+        true => builder.tls_certs_only(certificates),
+        false => builder.tls_certs_merge(certificates),
+    };
+    builder.build().map_err(|error| match error.source() {
+        Some(cause) => cause.to_string(),
+        None => error.to_string(),
+    })
+}
