@@ -28,6 +28,15 @@ pub struct FetchedPartition {
     pub records: Range<usize>,
 }
 
+/// What a response says of the whole request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FetchHead {
+    pub throttle_ms: i32,
+    pub error_code: i16,
+    /// 0 without a session.
+    pub session_id: i32,
+}
+
 /// What else a response says of a partition.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FetchedFrom<'a> {
@@ -41,27 +50,26 @@ pub(crate) struct FetchedFrom<'a> {
 /// Reads a response's body, behind its header.
 pub fn read_fetch_answer(body: &[u8], version: i16) -> Result<FetchAnswer, WireError> {
     let mut partitions = Vec::new();
-    let error_code = read_fetch_with(body, version, |_, partition| partitions.push(partition))?;
+    let head = read_fetch_with(body, version, |_, partition| partitions.push(partition))?;
     Ok(FetchAnswer {
-        error_code,
+        error_code: head.error_code,
         partitions,
     })
 }
 
-/// Hands out the partitions in the order of the body, and returns the error code of the whole request.
+/// Hands out the partitions in the order of the body.
 pub(crate) fn read_fetch_with<'a>(
     body: &'a [u8],
     version: i16,
     mut take: impl FnMut(FetchedFrom<'a>, FetchedPartition),
-) -> Result<i16, WireError> {
+) -> Result<FetchHead, WireError> {
     let flexible = version >= FLEXIBLE_FROM;
     let mut reader = Reader::of_response(body);
-    let mut error_code = 0;
-    reader.read_i32()?; // throttle time
-    if version >= 7 {
-        error_code = reader.read_i16()?;
-        reader.read_i32()?; // session id
-    }
+    let throttle_ms = reader.read_i32()?;
+    let (error_code, session_id) = match version {
+        7.. => (reader.read_i16()?, reader.read_i32()?),
+        _ => (0, 0),
+    };
     for _ in 0..reader.read_count(flexible, 2)? {
         let mut from = FetchedFrom::default();
         match version >= TOPIC_IDS_FROM {
@@ -74,7 +82,11 @@ pub(crate) fn read_fetch_with<'a>(
         }
         reader.skip_tagged_fields(flexible)?;
     }
-    Ok(error_code)
+    Ok(FetchHead {
+        throttle_ms,
+        error_code,
+        session_id,
+    })
 }
 
 fn read_partition(

@@ -1,5 +1,7 @@
 //! What a link asks a broker of its source, about many topics at once. None of these requests changes anything there.
 
+pub(crate) mod session;
+
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BytesMut};
@@ -11,11 +13,12 @@ use kafka_protocol::messages::{
 
 use super::connection::Client;
 use super::error::ClientError;
-use super::fetched::{FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
+use super::fetched::{FetchHead, FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
 use super::responses::text;
 use super::topics::topic_name;
 use crate::base::TopicId;
 use crate::protocol::wire::{Reader, WireError};
+use session::FetchSession;
 
 /// The first version with zstd.
 const FETCH_VERSION_MIN: i16 = 10;
@@ -63,34 +66,52 @@ impl Client {
         wanted: &[SourceFetch<'_>],
         limits: FetchLimits,
     ) -> Result<Vec<Option<SourceFetched>>, ClientError> {
+        let version = self.fetch_version(wanted)?;
+        let request = fetch_request(wanted, limits, version);
+        Ok(self.send_fetch(&request, version, wanted)?.1)
+    }
+
+    /// Like [`Self::fetch_from_source`], and partitions without news cost no bytes.
+    pub(crate) fn fetch_in_session(
+        &mut self,
+        session: &mut FetchSession,
+        wanted: &[SourceFetch<'_>],
+        limits: FetchLimits,
+    ) -> Result<Vec<Option<SourceFetched>>, ClientError> {
+        let version = self.fetch_version(wanted)?;
+        loop {
+            let request = session.request(wanted, limits, version);
+            match self.send_fetch(&request, version, wanted) {
+                Ok((head, mut results)) => {
+                    session.handle_response(&request, head, wanted, &mut results);
+                    return Ok(results);
+                }
+                // The broker may evict a session at any time. The next request is a full one.
+                Err(ClientError::Refused { .. }) if request.session_epoch != 0 => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn fetch_version(&self, wanted: &[SourceFetch<'_>]) -> Result<i16, ClientError> {
         let has_ids = wanted.iter().all(|it| it.topic_id != TopicId::ZERO);
         let version_max = TOPIC_IDS_FROM - i16::from(!has_ids);
-        let version = self.version(ApiKey::Fetch, FETCH_VERSION_MIN, version_max)?;
-        let topics = wanted.chunk_by(|a, b| a.topic == b.topic).map(|run| {
-            let partitions = run.iter().map(|it| {
-                FetchPartition::default()
-                    .with_partition(it.partition)
-                    .with_current_leader_epoch(it.leader_epoch)
-                    .with_fetch_offset(it.offset)
-                    .with_partition_max_bytes(limits.partition_bytes)
-            });
-            let topic = FetchTopic::default().with_partitions(partitions.collect());
-            match version >= TOPIC_IDS_FROM {
-                true => topic.with_topic_id(run[0].topic_id.0),
-                false => topic.with_topic(topic_name(run[0].topic)),
-            }
-        });
-        let request = FetchRequest::default()
-            .with_max_wait_ms(limits.wait_ms)
-            .with_min_bytes(1)
-            .with_max_bytes(limits.bytes)
-            .with_topics(topics.collect());
-        let body = self.call(ApiKey::Fetch, version, &request)?;
+        self.version(ApiKey::Fetch, FETCH_VERSION_MIN, version_max)
+    }
+
+    fn send_fetch(
+        &mut self,
+        request: &FetchRequest,
+        version: i16,
+        wanted: &[SourceFetch<'_>],
+    ) -> Result<(FetchHead, Vec<Option<SourceFetched>>), ClientError> {
+        let body = self.call(ApiKey::Fetch, version, request)?;
         // The only reference to its buffer, so this copies nothing.
         let read = read_source_fetch(body.into(), version, wanted);
-        match read.map_err(|it| self.unreadable(ApiKey::Fetch, it))? {
-            (0, results) => Ok(results),
-            (code, _) => Err(ClientError::refused(
+        let (head, results) = read.map_err(|it| self.unreadable(ApiKey::Fetch, it))?;
+        match head.error_code {
+            0 => Ok((head, results)),
+            code => Err(ClientError::refused(
                 format!("{} refused a fetch", self.address()),
                 code,
                 None,
@@ -144,12 +165,35 @@ impl Client {
     }
 }
 
-/// The response's error code, and a result for each of `wanted`.
+/// Without a session.
+fn fetch_request(wanted: &[SourceFetch<'_>], limits: FetchLimits, version: i16) -> FetchRequest {
+    let topics = wanted.chunk_by(|a, b| a.topic == b.topic).map(|run| {
+        let partitions = run.iter().map(|it| {
+            FetchPartition::default()
+                .with_partition(it.partition)
+                .with_current_leader_epoch(it.leader_epoch)
+                .with_fetch_offset(it.offset)
+                .with_partition_max_bytes(limits.partition_bytes)
+        });
+        let topic = FetchTopic::default().with_partitions(partitions.collect());
+        match version >= TOPIC_IDS_FROM {
+            true => topic.with_topic_id(run[0].topic_id.0),
+            false => topic.with_topic(topic_name(run[0].topic)),
+        }
+    });
+    FetchRequest::default()
+        .with_max_wait_ms(limits.wait_ms)
+        .with_min_bytes(1)
+        .with_max_bytes(limits.bytes)
+        .with_topics(topics.collect())
+}
+
+/// With a result for each of `wanted`.
 pub(crate) fn read_source_fetch(
     mut body: BytesMut,
     version: i16,
     wanted: &[SourceFetch<'_>],
-) -> Result<(i16, Vec<Option<SourceFetched>>), WireError> {
+) -> Result<(FetchHead, Vec<Option<SourceFetched>>), WireError> {
     let mut places = BTreeMap::new();
     places.extend(
         wanted
@@ -161,7 +205,7 @@ pub(crate) fn read_source_fetch(
             }),
     );
     let mut found = Vec::new();
-    let code = read_fetch_with(&body, version, |from: FetchedFrom<'_>, partition| {
+    let head = read_fetch_with(&body, version, |from: FetchedFrom<'_>, partition| {
         if let Some(place) = places.remove(&(from.topic, from.topic_id, partition.partition)) {
             found.push((place, from.log_start, from.high_watermark, partition));
         }
@@ -179,7 +223,7 @@ pub(crate) fn read_source_fetch(
             batches: body.split_to(partition.records.len()),
         });
     }
-    Ok((code, results))
+    Ok((head, results))
 }
 
 /// ListOffsets 2, behind the throttle time.

@@ -1,5 +1,5 @@
-//! Reads the source's high watermarks on connections of its own. A fetcher learns none while a quota, the link's throttle or
-//! a disk holds it up.
+//! Reads the source's high watermarks on connections of its own, where no fetcher has just seen them. A fetcher learns none
+//! while a quota, the link's throttle or a disk holds it up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ pub(super) fn run(runner: &Runner) {
         return;
     };
     let (mut source, mut due) = (Source::new(access), Instant::now());
+    let mut last_pass = Instant::now();
     while runner.sleep(TICK) {
         if Instant::now() < due
             && !runner
@@ -33,13 +34,17 @@ pub(super) fn run(runner: &Runner) {
         due = Instant::now() + INTERVAL;
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
         for (key, progress) in &runner.shared().progress {
-            if let Some((address, topic)) = progress.probe.clone() {
+            let is_seen = progress.source.is_some_and(|it| it.received > last_pass);
+            if (!is_seen || progress.awaits_probe())
+                && let Some((address, topic)) = progress.probe.clone()
+            {
                 by_leader.entry(address).or_default().push((*key, topic));
             }
         }
         for (address, partitions) in by_leader {
             probe(runner, &mut source, &address, &partitions);
         }
+        last_pass = Instant::now();
     }
 }
 

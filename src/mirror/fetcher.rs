@@ -15,6 +15,7 @@ use super::tombstones::TombstoneRetentions;
 use crate::base::compact::SortCompact;
 use crate::base::time::monotonic_now;
 use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use crate::client::source::session::FetchSession;
 use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
 use crate::client::topics::EARLIEST;
 use crate::client::{Client, ClientError};
@@ -55,7 +56,8 @@ struct Copying {
     assigned: Assigned,
     cursor: Option<Cursor>,
     retry_at: Instant,
-    /// The last round in which it got batches. Those that have waited longest come first in a fetch.
+    /// The last round in which it got batches or was left out. Those that have waited longest come first in a fetch,
+    /// which is also the order that the source keeps in a session.
     served_in: u64,
     /// For the runner, at the end of the round.
     news: News,
@@ -126,6 +128,7 @@ struct Fetcher<'a> {
     partitions: BTreeMap<PartitionKey, Copying>,
     appending: Option<(Vec<PartitionKey>, PendingAppends)>,
     retentions: TombstoneRetentions,
+    session: FetchSession,
     round: u64,
     /// Bytes and offsets of this round.
     copied: (u64, u64),
@@ -139,6 +142,7 @@ pub(super) fn run(runner: &Runner, address: &str) {
         partitions: BTreeMap::new(),
         appending: None,
         retentions: TombstoneRetentions::default(),
+        session: FetchSession::default(),
         round: 0,
         copied: (0, 0),
     };
@@ -186,7 +190,7 @@ impl Fetcher<'_> {
                     assigned: assigned.clone(),
                     cursor: None,
                     retry_at: Instant::now(),
-                    served_in: 0,
+                    served_in: self.round,
                     news: News::default(),
                 });
                 if partition.assigned.source_epoch != assigned.source_epoch {
@@ -231,21 +235,25 @@ impl Fetcher<'_> {
         }
         self.retentions.refresh(client, &self.assignment)?;
         self.open_cursors(started);
-        let mut due: Vec<_> = (self.partitions.values())
-            .filter_map(|it| Some((it, it.cursor.as_ref().filter(|_| it.retry_at <= started)?)))
-            .collect();
+        let mut due = Vec::with_capacity(self.partitions.len());
+        for partition in self.partitions.values_mut() {
+            match partition.cursor.as_ref().map(Cursor::fetch_offset) {
+                Some(offset) if partition.retry_at <= started => due.push((&*partition, offset)),
+                _ => partition.served_in = self.round + 1,
+            }
+        }
         if due.is_empty() {
             self.await_append();
             return Ok(RETRY_TIME / 4);
         }
         due.sort_compact_by_key(|(it, _)| it.served_in);
         let keys: Vec<PartitionKey> = due.iter().map(|(it, _)| it.assigned.key).collect();
-        let wanted = due.iter().map(|(it, cursor)| SourceFetch {
+        let wanted = due.iter().map(|(it, offset)| SourceFetch {
             topic: &it.assigned.topic,
             topic_id: it.assigned.source_id,
             partition: it.assigned.key.partition,
             leader_epoch: it.assigned.source_epoch,
-            offset: cursor.fetch_offset().0,
+            offset: offset.0,
         });
         let bytes = throttle.map_or(FETCH_BYTES, |(rate, _)| (rate / 4).clamp(1, FETCH_BYTES));
         let limits = FetchLimits {
@@ -254,7 +262,8 @@ impl Fetcher<'_> {
             partition_bytes: bytes.min(PARTITION_BYTES) as i32,
         };
         let asked = TimestampMs::now();
-        let results = client.fetch_from_source(&wanted.collect::<Vec<_>>(), limits)?;
+        let results =
+            client.fetch_in_session(&mut self.session, &wanted.collect::<Vec<_>>(), limits)?;
         let received = Instant::now();
         self.await_append();
         self.round += 1;

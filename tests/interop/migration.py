@@ -340,7 +340,8 @@ def fence_and_quota(move: Move) -> None:
     move.wait_until_same("fenced", "stalled")
     print("  the fence stops producers, and not the link")
 
-    move.ringmain(source, "quota", "set", "--client-id", "ringmain-link", "--consumer-byte-rate", 100)
+    # Less than even the empty responses of a fetch session take.
+    move.ringmain(source, "quota", "set", "--client-id", "ringmain-link", "--consumer-byte-rate", 1)
     move.wait_for_status(lambda it: "quota" in json.dumps(it), "the quota")
     move.produce(source, "stalled", 2000)
     move.wait_for_status(lambda it: it["problems"] and it["lag"], "the stall")
