@@ -156,17 +156,18 @@ impl Client {
         })
     }
 
-    /// All settings of each topic, by its name.
+    /// All settings of each topic, or those named, by its name.
     pub(crate) fn describe_topics_configs(
         &mut self,
         topics: &[&str],
+        names: Option<&[&str]>,
     ) -> Result<Vec<(String, Described)>, ClientError> {
         let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
         let resources = topics.iter().map(|topic| {
             DescribeConfigsResource::default()
                 .with_resource_type(Resource::Topic(topic).kind())
                 .with_resource_name(text(topic))
-                .with_configuration_keys(None)
+                .with_configuration_keys(names.map(|it| it.iter().copied().map(text).collect()))
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
         self.query(ApiKey::DescribeConfigs, version, &request, read_resources)
@@ -180,18 +181,9 @@ impl Client {
         name: &str,
     ) -> Result<Vec<(String, String)>, ClientError> {
         const TOPICS_PER_REQUEST: usize = 500;
-        let version = self.version(ApiKey::DescribeConfigs, 1, 4)?;
         let mut overrides = Vec::new();
         for topics in topics.chunks(TOPICS_PER_REQUEST) {
-            let resources = topics.iter().map(|topic| {
-                DescribeConfigsResource::default()
-                    .with_resource_type(Resource::Topic(topic).kind())
-                    .with_resource_name(text(topic))
-                    .with_configuration_keys(Some(vec![text(name)]))
-            });
-            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            let results = self.query(ApiKey::DescribeConfigs, version, &request, read_resources)?;
-            for (topic, configs) in results {
+            for (topic, configs) in self.describe_topics_configs(topics, Some(&[name]))? {
                 let mut configs = configs.into_iter().flatten();
                 let own = configs.find(|it| it.name == name && it.source == ConfigSource::Topic);
                 overrides.extend(own.and_then(|it| Some((topic, it.value?))));

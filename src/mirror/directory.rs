@@ -11,6 +11,8 @@ use crate::base::TopicId;
 use crate::client::TopicInfo;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// While nothing suggests a change.
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// After a fetcher has asked, or the source has failed.
 const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
@@ -89,6 +91,7 @@ pub(super) fn run(runner: &Runner) {
         Err(error) => return runner.set_problem(SUBJECT, Some(error)),
     };
     let (mut source, mut due) = (Source::new(access), Instant::now());
+    let mut expiry = due;
     while runner.sleep(INTERVAL_MIN) {
         let (topics, is_stale) = {
             let mut shared = runner.shared();
@@ -104,10 +107,15 @@ pub(super) fn run(runner: &Runner) {
         if !is_stale && Instant::now() < due {
             continue;
         }
+        if !is_stale && Instant::now() < expiry && seems_current(runner, &mut source) {
+            due = Instant::now() + INTERVAL;
+            continue;
+        }
         let names: Vec<&str> = topics.iter().map(|it| &**it).collect();
         match source.metadata(Some(&names)) {
             Ok(directory) => {
                 due = Instant::now() + INTERVAL;
+                expiry = Instant::now() + INTERVAL_MAX;
                 runner.set_problem(SUBJECT, None);
                 runner.shared().directory = Arc::new(directory);
                 runner.wake(false);
@@ -116,7 +124,20 @@ pub(super) fn run(runner: &Runner) {
                 runner.set_problem(SUBJECT, Some(error));
                 runner.sleep(FAILURE_INTERVAL);
                 due = Instant::now();
+                expiry = due;
             }
         }
     }
+}
+
+/// A former leader refuses requests, unless it is cut off from its cluster. The other brokers then no longer list it.
+fn seems_current(runner: &Runner, source: &mut Source) -> bool {
+    let (shared, now) = (runner.shared(), Instant::now());
+    let are_served = shared
+        .progress
+        .values()
+        .all(|it| it.trouble.is_none() && it.is_source_responding(now));
+    let directory = Arc::clone(&shared.directory);
+    drop(shared);
+    are_served && source.has_brokers_of(&directory.info)
 }

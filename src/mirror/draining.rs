@@ -8,6 +8,7 @@ use super::api::{Note, explain_unmirrored};
 use super::runner::Runner;
 use super::source::Source;
 use super::sync;
+use super::topics::CheckedTopics;
 use crate::base::text::printable;
 use crate::base::time::monotonic_now;
 use crate::base::{Offset, TopicId};
@@ -68,7 +69,9 @@ fn finish(
     let Some(link) = image.links().get(&runner.name) else {
         return Ok(());
     };
-    if let Err(error) = sync::follow(runner, source, link, Some(&drained)) {
+    // The last pass reads the settings of all topics.
+    let checked = &mut CheckedTopics::default();
+    if let Err(error) = sync::follow(runner, source, link, checked, Some(&drained)) {
         runner.sleep(RETRY_TIME);
         return Err(error);
     }

@@ -60,9 +60,13 @@ impl Progress {
     pub fn lag(&self, high_watermark: Offset, now: Instant) -> Option<u64> {
         let source = self.source?;
         let lag = (source.end.0 - high_watermark.max(source.start).0).max(0);
-        let has_failed_since = self.probed > Some(source.received);
-        let is_current = !has_failed_since && now < source.asked + SIGHTING_AGE_MAX;
-        (lag > 0 || is_current).then_some(lag.unsigned_abs())
+        (lag > 0 || self.is_source_responding(now)).then_some(lag.unsigned_abs())
+    }
+
+    /// Whether the source's end was seen recently, and no attempt has failed since.
+    pub fn is_source_responding(&self, now: Instant) -> bool {
+        self.source
+            .is_some_and(|it| self.probed <= Some(it.received) && now < it.asked + SIGHTING_AGE_MAX)
     }
 
     /// `None` if the replica does not tell. Returns whether it has moved.

@@ -1,6 +1,6 @@
 //! Connections to the brokers of a link's source. Errors are text for the link's user.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -266,6 +266,19 @@ impl Source {
             }
         }
         Ok(newest)
+    }
+
+    /// Whether two brokers, as in [`Self::metadata`], list the brokers of `info`.
+    pub fn has_brokers_of(&mut self, info: &ClusterInfo) -> bool {
+        let addresses = |info: &ClusterInfo| -> BTreeSet<String> {
+            info.brokers.iter().map(|it| it.address.clone()).collect()
+        };
+        !self.known.is_empty()
+            && (0..self.known.len().min(2)).all(|_| {
+                self.known.rotate_left(1);
+                self.metadata_of_any(Some(&[]))
+                    .is_ok_and(|it| addresses(&it.info) == addresses(info))
+            })
     }
 
     fn metadata_of_any(&mut self, topics: Option<&[&str]>) -> Result<SourceMetadata, String> {

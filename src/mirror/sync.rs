@@ -12,7 +12,7 @@ use super::groups::{self, GroupsStatus};
 use super::runner::Runner;
 use super::security;
 use super::source::Source;
-use super::topics::Survey;
+use super::topics::{CheckedTopics, Survey};
 use crate::base::Offset;
 use crate::client::topics::LATEST;
 use crate::cluster::MetadataImage;
@@ -46,6 +46,7 @@ pub(super) fn run(runner: &Runner) {
     let (mut source, mut drains, mut due) =
         (Source::new(access), Drains::default(), Instant::now());
     let (mut spec, mut catch_up) = (None, CatchUp::default());
+    let mut checked = CheckedTopics::default();
     while runner.sleep(TICK) {
         let image = runner.host.state.image();
         let first = image
@@ -56,13 +57,14 @@ pub(super) fn run(runner: &Runner) {
         let Some(link) = image.links().get(&runner.name).filter(|_| is_here) else {
             (runner.shared().sync, drains, due) =
                 (SyncStatus::default(), Drains::default(), Instant::now());
+            checked = CheckedTopics::default();
             runner.set_problem(SUBJECT, None);
             runner.set_problem(UNMIRRORED_SUBJECT, None);
             continue;
         };
         if Instant::now() >= due || spec.as_ref() != Some(&link.spec) {
             spec = Some(link.spec.clone());
-            let result = follow(runner, &mut source, link, None);
+            let result = follow(runner, &mut source, link, &mut checked, None);
             due = Instant::now()
                 + if result.is_ok() {
                     INTERVAL
@@ -92,10 +94,11 @@ pub(super) fn follow(
     runner: &Runner,
     source: &mut Source,
     link: &Link,
+    checked: &mut CheckedTopics,
     drained: Option<&Drained>,
 ) -> Result<(), String> {
     let (host, name) = (&runner.host, runner.name.as_str());
-    let mut survey = Survey::take(source, host, name, link)?;
+    let mut survey = Survey::take_after(checked, source, host, name, link)?;
     let followed = survey.follow(host, name);
     let image = host.state.image();
     let unmirrored = survey.unmirrored(&image, name)?;

@@ -10,6 +10,9 @@ use crate::client::configs::DescribedConfig;
 use crate::client::{Client, ClientError};
 use crate::partition::mirror::MirrorRules;
 
+const POLICY: &str = "cleanup.policy";
+const RETENTION: &str = "delete.retention.ms";
+
 /// Of one connection, by topic.
 #[derive(Default)]
 pub(super) struct TombstoneRetentions(BTreeMap<Arc<str>, Retention>);
@@ -46,7 +49,9 @@ impl TombstoneRetentions {
             }
         }
         for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
-            for (topic, configs) in client.describe_topics_configs(names)? {
+            for (topic, configs) in
+                client.describe_topics_configs(names, Some(&[POLICY, RETENTION]))?
+            {
                 if let Some(retention) = self.0.get_mut(topic.as_str()) {
                     retention.source_ms = retention_ms(&configs.unwrap_or_default());
                 }
@@ -73,6 +78,6 @@ fn retention_ms(configs: &[DescribedConfig]) -> Option<i64> {
             .find(|it| it.name == name)
             .and_then(|it| it.value.as_deref())
     };
-    value("cleanup.policy").filter(|it| it.contains("compact"))?;
-    value("delete.retention.ms")?.parse().ok()
+    value(POLICY).filter(|it| it.contains("compact"))?;
+    value(RETENTION)?.parse().ok()
 }

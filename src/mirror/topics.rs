@@ -1,6 +1,6 @@
 //! Finds the source's topics that a link copies, with the settings that carry over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::Host;
 use super::api::Note;
@@ -22,6 +22,9 @@ use crate::config::table::{Support, topic_setting};
 use crate::protocol::pattern::{Pattern, Subject};
 
 pub(super) const TOPICS_PER_REQUEST: usize = 500;
+/// A topic's settings take over a kilobyte. So a periodic survey reads those of a few mirrors, and of all within so many surveys.
+const SURVEYS_PER_ROTATION: usize = 24;
+const TOPICS_PER_SURVEY_MIN: usize = 16;
 /// Kafka's own, beside those that it marks as internal.
 const INTERNAL_TOPICS: [&str; 5] = [
     "__cluster_metadata",
@@ -82,16 +85,42 @@ impl Matcher {
     }
 }
 
+/// The topics whose mirrors had the source's settings when those were last read, oldest first, with the notes on them.
+#[derive(Default)]
+pub(super) struct CheckedTopics(VecDeque<(String, Vec<Note>)>);
+
+impl CheckedTopics {
+    /// Forgets those that are to be read again.
+    fn expire(&mut self) {
+        let count = self.0.len();
+        let due = count
+            .div_ceil(SURVEYS_PER_ROTATION)
+            .max(TOPICS_PER_SURVEY_MIN);
+        self.0.drain(..due.min(count));
+    }
+}
+
 /// The source at one time.
 pub(super) struct Survey {
     pub info: ClusterInfo,
-    /// Those that have a mirror that fetches, or are to get one.
+    /// Those that have a mirror that fetches, or are to get one, except for recently checked ones.
     pub topics: Vec<SourceTopic>,
     pub notes: Vec<Note>,
 }
 
 impl Survey {
     pub fn take(source: &mut Source, host: &Host, name: &str, link: &Link) -> Result<Self, String> {
+        Self::take_after(&mut CheckedTopics::default(), source, host, name, link)
+    }
+
+    /// Reads the settings of only the oldest `checked` topics again.
+    pub fn take_after(
+        checked: &mut CheckedTopics,
+        source: &mut Source,
+        host: &Host,
+        name: &str,
+        link: &Link,
+    ) -> Result<Self, String> {
         let (image, mut matcher) = (host.state.image(), Matcher::new(&link.spec.topics)?);
         let defaults = host
             .state
@@ -110,13 +139,29 @@ impl Survey {
                 Treatment::Leave => {}
             }
         }
+        checked.expire();
+        checked.0.retain(|(topic, _)| {
+            let theirs = wanted.get(topic.as_str());
+            theirs.is_some_and(|it| it.partitions.len() <= mirrored_partitions(&image, topic))
+        });
+        for (topic, known) in &checked.0 {
+            wanted.remove(topic.as_str());
+            notes.extend_from_slice(known);
+        }
         let (names, mut topics): (Vec<&str>, _) = (wanted.keys().copied().collect(), Vec::new());
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let described = source.try_ask_any(|it| it.describe_topics_configs(names))?;
+            let described = source.try_ask_any(|it| it.describe_topics_configs(names, None))?;
             for (topic, configs) in described.map_err(explain)? {
                 match (wanted.remove(topic.as_str()), configs) {
                     (Some(topic), Ok(configs)) => {
-                        topics.push(source_topic(topic, &configs, &defaults, &mut notes))
+                        let first_note = notes.len();
+                        let topic = source_topic(topic, &configs, &defaults, &mut notes);
+                        if is_followed(&image, &topic) {
+                            checked
+                                .0
+                                .push_back((topic.name.clone(), notes[first_note..].to_vec()));
+                        }
+                        topics.push(topic);
                     }
                     (Some(_), Err((code, _))) => {
                         let reason = format!("its settings cannot be read: {}", refusal(code));
@@ -304,6 +349,20 @@ mod tests {
                 (Err(found), Err(part)) => assert!(found.contains(part), "{name}: {found}"),
                 (found, expected) => assert_eq!(found.ok(), expected.ok(), "{name}={value}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_survey_reads_the_settings_of_the_topics_that_were_checked_longest_ago() {
+        for (count, expected) in [(3_usize, 3), (100, 16), (500, 21), (24_000, 1000)] {
+            let topics = (0..count).map(|it| (it.to_string(), Vec::new()));
+            let mut checked = CheckedTopics(topics.collect());
+            checked.expire();
+            let kept = checked.0.into_iter().map(|it| it.0);
+            assert!(
+                kept.eq((expected..count).map(|it| it.to_string())),
+                "{count}"
+            );
         }
     }
 
