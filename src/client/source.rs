@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ApiKey, BrokerId, FetchRequest, GroupId, ListOffsetsRequest, OffsetFetchRequest,
 };
@@ -14,7 +15,7 @@ use kafka_protocol::messages::{
 use super::connection::Client;
 use super::error::ClientError;
 use super::fetched::{FetchHead, FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
-use super::responses::text;
+use super::responses::{read_structs, text};
 use super::topics::topic_name;
 use crate::base::TopicId;
 use crate::protocol::wire::{Reader, WireError};
@@ -22,6 +23,8 @@ use session::FetchSession;
 
 /// The first version with zstd.
 const FETCH_VERSION_MIN: i16 = 10;
+/// The first version of OffsetFetch for many groups (KIP-709, Kafka 3.0).
+const MANY_GROUPS_FROM: i16 = 8;
 
 /// One partition of a fetch.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +61,9 @@ pub(crate) struct SourceOffset {
     pub offset: Option<i64>,
     pub metadata: String,
 }
+
+/// All that a group has committed, or an error code.
+pub(crate) type Committed = Result<Vec<SourceOffset>, i16>;
 
 impl Client {
     /// Fetches `read_uncommitted`. One result for each of `wanted`; `None` if the response lacks it.
@@ -148,20 +154,31 @@ impl Client {
         })
     }
 
-    /// All that a group has committed. With `must_be_stable`, those of open transactions are told apart. Ask its coordinator.
+    /// One result for each group. With `must_be_stable`, offsets of open transactions are told apart. Ask their coordinator.
     pub(crate) fn source_group_offsets(
         &mut self,
-        group: &str,
+        groups: &[&str],
         must_be_stable: bool,
-    ) -> Result<Vec<SourceOffset>, ClientError> {
-        let request = OffsetFetchRequest::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(None)
-            .with_require_stable(must_be_stable);
-        match self.call_and_read(ApiKey::OffsetFetch, 7, &request, read_group_offsets)? {
-            (0, offsets) => Ok(offsets),
-            (code, _) => Err(ClientError::refused("cannot read its offsets", code, None)),
+    ) -> Result<Vec<Committed>, ClientError> {
+        let version = self.version(ApiKey::OffsetFetch, 7, MANY_GROUPS_FROM)?;
+        let request = OffsetFetchRequest::default().with_require_stable(must_be_stable);
+        let ids = groups.iter().map(|it| GroupId(text(it)));
+        if version < MANY_GROUPS_FROM {
+            let results = ids.map(|id| {
+                let request = request.clone().with_group_id(id).with_topics(None);
+                self.call_and_read(ApiKey::OffsetFetch, version, &request, read_group)
+            });
+            return results.collect();
         }
+        let asked = ids.map(|id| {
+            OffsetFetchRequestGroup::default()
+                .with_group_id(id)
+                .with_topics(None)
+        });
+        let request = request.with_groups(asked.collect());
+        self.call_and_read(ApiKey::OffsetFetch, version, &request, |reader| {
+            read_group_offsets(reader, groups)
+        })
     }
 }
 
@@ -252,10 +269,22 @@ pub(crate) fn read_offsets(
     Ok(wanted.iter().map(|it| found[it]).collect())
 }
 
-/// OffsetFetch 7, behind the throttle time: the first error code, and the offsets.
+/// OffsetFetch 8, behind the throttle time: one result for each of `groups`.
 pub(crate) fn read_group_offsets(
     reader: &mut Reader<'_>,
-) -> Result<(i16, Vec<SourceOffset>), WireError> {
+    groups: &[&str],
+) -> Result<Vec<Committed>, WireError> {
+    let missing = kafka_protocol::ResponseError::UnknownServerError.code();
+    let found = read_structs(reader, |it| Ok((it.read_string(true)?, read_group(it)?)))?;
+    let mut found = BTreeMap::from_iter(found);
+    Ok(groups
+        .iter()
+        .map(|it| found.remove(*it).unwrap_or(Err(missing)))
+        .collect())
+}
+
+/// OffsetFetch 7 behind the throttle time, or a group of version 8 behind its name.
+fn read_group(reader: &mut Reader<'_>) -> Result<Committed, WireError> {
     let (mut offsets, mut first_code) = (Vec::new(), 0);
     for _ in 0..reader.read_count(true, 3)? {
         let topic = reader.read_string(true)?;
@@ -283,6 +312,8 @@ pub(crate) fn read_group_offsets(
         }
         reader.skip_tagged_fields(true)?;
     }
-    let code = reader.read_i16()?;
-    Ok((if code == 0 { first_code } else { code }, offsets))
+    Ok(match (reader.read_i16()?, first_code) {
+        (0, 0) => Ok(offsets),
+        (0, code) | (code, _) => Err(code),
+    })
 }

@@ -23,7 +23,7 @@ pub fn source_bytes(data: &[u8]) -> bool {
     let _ = metadata::read_metadata(bytes, pick(1, 12), &mut |_, _, _| ());
     let _ = configs::read_resources(bytes, pick(1, 4));
     let _ = read_offsets(&mut Reader::of_response(bytes), &[("t", 0)]);
-    let _ = read_group_offsets(&mut Reader::of_response(bytes));
+    let _ = read_group_offsets(&mut Reader::of_response(bytes), &["g"]);
     let _ = serde_json::from_slice::<super::api::Request>(bytes);
     let wanted = [0, 1].map(|partition| SourceFetch {
         topic: "t",

@@ -16,7 +16,8 @@ use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::base::text::{printable, shortened};
 use crate::base::{Offset, TimestampMs};
 use crate::broker::topics::offsets_topic;
-use crate::client::source::SourceOffset;
+use crate::client::groups::GroupListing;
+use crate::client::source::{Committed, SourceOffset};
 use crate::client::{ClientError, TopicInfo};
 use crate::cluster::Command;
 use crate::cluster::links::{Link, Stop};
@@ -27,6 +28,8 @@ use crate::storage::log_manager::PartitionKey;
 /// With their metadata, they fit one message between nodes.
 const OFFSETS_PER_COMMIT: usize = 100;
 const COMMITS_AT_A_TIME: usize = 256;
+/// Fewer if their response is too large.
+const GROUPS_PER_FETCH: usize = 500;
 const SHARE: &str = "share";
 
 #[derive(Debug, Clone, Default)]
@@ -51,6 +54,25 @@ pub(super) struct SourceGroup {
 }
 
 impl SourceGroup {
+    fn new(listing: &GroupListing, committed: Committed) -> Self {
+        Self {
+            name: listing.name.clone(),
+            is_active: !matches!(listing.state.as_deref(), None | Some("Empty" | "Dead")),
+            kind: listing.kind.clone(),
+            offsets: committed.or_else(|code| match ResponseError::try_from_code(code) {
+                Some(ResponseError::GroupIdNotFound) => Ok(Vec::new()),
+                Some(ResponseError::NotCoordinator) => {
+                    Err("it has no coordinator at the source at present".to_owned())
+                }
+                _ => Err(explain(ClientError::refused(
+                    "cannot read its offsets",
+                    code,
+                    None,
+                ))),
+            }),
+        }
+    }
+
     /// What does not carry over of a group of its type.
     pub fn note(&self) -> Option<Note> {
         let reason = match self.kind.as_deref()?.to_ascii_lowercase().as_str() {
@@ -75,38 +97,58 @@ pub(super) fn read(
     for broker in &survey.info.brokers {
         let mut ask = || {
             // A broker lists the groups that it coordinates.
-            for group in source.ask(&broker.address, |it| it.list_groups())? {
-                if !matcher.matches(&group.name) {
-                    continue;
-                }
-                let offsets = match &group.kind {
+            let listed = source.ask(&broker.address, |it| it.list_groups())?;
+            let mut groups = Vec::new();
+            for group in listed.into_iter().filter(|it| matcher.matches(&it.name)) {
+                match &group.kind {
                     // OffsetFetch is not for share groups.
-                    Some(kind) if kind.eq_ignore_ascii_case(SHARE) => Ok(Vec::new()),
-                    _ => source.try_ask(&broker.address, |it| {
-                        it.source_group_offsets(&group.name, must_be_stable)
-                    })?,
-                };
-                take(SourceGroup {
-                    is_active: !matches!(group.state.as_deref(), None | Some("Empty" | "Dead")),
-                    offsets: offsets.or_else(none_if_unknown),
-                    name: group.name,
-                    kind: group.kind,
-                });
+                    Some(kind) if kind.eq_ignore_ascii_case(SHARE) => {
+                        take(SourceGroup::new(&group, Ok(Vec::new())))
+                    }
+                    _ => groups.push(group),
+                }
             }
-            Ok(())
+            fetch_offsets(
+                source,
+                &broker.address,
+                &groups,
+                must_be_stable,
+                &mut |group, committed| take(SourceGroup::new(group, committed)),
+            )
         };
         result = result.and(ask());
     }
     result
 }
 
-fn none_if_unknown(error: ClientError) -> Result<Vec<SourceOffset>, String> {
-    match error {
-        ClientError::Refused { code, .. } if code == ResponseError::GroupIdNotFound.code() => {
-            Ok(Vec::new())
+/// Asks one broker about many groups at a time.
+fn fetch_offsets(
+    source: &mut Source,
+    address: &str,
+    mut groups: &[GroupListing],
+    must_be_stable: bool,
+    take: &mut dyn FnMut(&GroupListing, Committed),
+) -> Result<(), String> {
+    let mut count = GROUPS_PER_FETCH;
+    while !groups.is_empty() {
+        let (asked, rest) = groups.split_at(count.min(groups.len()));
+        let names: Vec<&str> = asked.iter().map(|it| it.name.as_str()).collect();
+        let mut is_too_large = false;
+        let results = source.ask(address, |client| {
+            let results = client.source_group_offsets(&names, must_be_stable);
+            is_too_large = matches!(results, Err(ClientError::Frame { .. }));
+            results
+        });
+        if is_too_large && asked.len() > 1 {
+            count = asked.len() / 2;
+            continue;
         }
-        error => Err(explain(error)),
+        for (group, committed) in asked.iter().zip(results?) {
+            take(group, committed);
+        }
+        groups = rest;
     }
+    Ok(())
 }
 
 /// A group that no broker lists may be deleted, moving, or hidden from the link's user. Its coordinator tells which. All
@@ -114,19 +156,29 @@ fn none_if_unknown(error: ClientError) -> Result<Vec<SourceOffset>, String> {
 fn read_unlisted(
     source: &mut Source,
     survey: &Survey,
-    group: &str,
+    names: BTreeSet<&String>,
     must_be_stable: bool,
-) -> Result<Vec<SourceOffset>, String> {
+    take: &mut dyn FnMut(SourceGroup),
+) -> Result<(), String> {
+    let elsewhere: Committed = Err(ResponseError::NotCoordinator.code());
+    let listing = |name| GroupListing {
+        name,
+        state: None,
+        kind: None,
+    };
+    let mut groups: Vec<_> = names.into_iter().cloned().map(listing).collect();
     for broker in &survey.info.brokers {
-        match source.try_ask(&broker.address, |it| {
-            it.source_group_offsets(group, must_be_stable)
-        })? {
-            Err(ClientError::Refused { code, .. })
-                if code == ResponseError::NotCoordinator.code() => {}
-            answer => return answer.or_else(none_if_unknown),
-        }
+        let asked = std::mem::take(&mut groups);
+        let mut sort = |group: &GroupListing, committed: Committed| match committed == elsewhere {
+            true => groups.push(group.clone()),
+            false => take(SourceGroup::new(group, committed)),
+        };
+        fetch_offsets(source, &broker.address, &asked, must_be_stable, &mut sort)?;
     }
-    Err("it has no coordinator at the source at present".to_owned())
+    for group in &groups {
+        take(SourceGroup::new(group, elsewhere.clone()));
+    }
+    Ok(())
 }
 
 /// One pass. An error means that some offsets may be missing or old. The last pass before a promotion is given the
@@ -296,25 +348,24 @@ impl<'a> Pass<'a> {
                 None => Ok(()),
             };
         };
-        let (mut matcher, mut deleted) = (Matcher::new(&link.spec.groups)?, Vec::new());
+        let (mut deleted, mut unlisted) = (Vec::new(), BTreeSet::new());
         for (group, topic, partition) in &copied {
             let key = self.keys.get(&(topic.as_str(), *partition)).copied();
-            let Some(key) = key.filter(|it| self.matters(it)) else {
-                continue;
-            };
-            if !self.found.contains_key(group) && matcher.matches(group) {
-                let offsets = read_unlisted(source, survey, group, self.drained.is_some());
-                self.add(SourceGroup {
-                    name: group.clone(),
-                    is_active: false,
-                    kind: None,
-                    offsets,
-                });
-            }
-            if matches!(self.found.get(group), Some(Some(found)) if !found.contains(&key)) {
+            if let Some(key) = key.filter(|it| self.matters(it)) {
                 deleted.push((group.as_str(), topic.as_str(), key));
+                unlisted.insert(group);
             }
         }
+        let (mut matcher, must_be_stable) =
+            (Matcher::new(&link.spec.groups)?, self.drained.is_some());
+        unlisted.retain(|it| !self.found.contains_key(*it) && matcher.matches(it));
+        read_unlisted(source, survey, unlisted, must_be_stable, &mut |it| {
+            self.add(it)
+        })?;
+        deleted.retain(|(group, _, key)| {
+            let found = self.found.get(*group).and_then(Option::as_ref);
+            found.is_some_and(|it| !it.contains(key))
+        });
         if deleted.is_empty() {
             return Ok(());
         }

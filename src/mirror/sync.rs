@@ -19,7 +19,9 @@ use crate::cluster::MetadataImage;
 use crate::cluster::links::Link;
 use crate::storage::log_manager::PartitionKey;
 
+/// From the start of one pass to that of the next.
 const INTERVAL: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(250);
 const SUBJECT: &str = "sync";
@@ -64,10 +66,11 @@ pub(super) fn run(runner: &Runner) {
         };
         if Instant::now() >= due || spec.as_ref() != Some(&link.spec) {
             spec = Some(link.spec.clone());
+            let started = Instant::now();
             let result = follow(runner, &mut source, link, &mut checked, None);
             due = Instant::now()
                 + if result.is_ok() {
-                    INTERVAL
+                    INTERVAL.saturating_sub(started.elapsed()).max(PAUSE_MIN)
                 } else {
                     FAILURE_INTERVAL
                 };

@@ -5,6 +5,7 @@ mod coverage;
 mod producers;
 mod stalls;
 mod tombstones;
+mod traffic;
 
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -127,6 +128,13 @@ impl Pair {
         for topic in topics {
             calls::create_topic(&mut source.wire(), topic, 1);
         }
+        Self { source, target }
+    }
+
+    fn with_source_settings(settings: &str) -> Self {
+        let settings = format!("{SETTINGS}{settings}\n");
+        let [source, target] =
+            [settings.as_str(), SETTINGS].map(|it| Settings::default().config(it).start());
         Self { source, target }
     }
 
