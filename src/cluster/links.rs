@@ -110,9 +110,38 @@ pub(crate) struct Mirror {
     /// time whose records all partitions have committed.
     pub since_ms: i64,
     pub stops: BTreeMap<PartitionIndex, Stop>,
-    /// Partitions that may once go on behind what they have missed.
-    pub skipping: BTreeSet<PartitionIndex>,
+    pub skipping: Skipping,
     pub seals: BTreeMap<PartitionIndex, Seal>,
+}
+
+/// The partitions that may go on behind what they have missed.
+///
+/// Both sets are stored in one list, with `-1 - index` for a first copy. Release 0.2.0 refuses a new field, but keeps
+/// these numbers and ignores them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<i32>", into = "Vec<i32>")]
+pub(crate) struct Skipping {
+    /// After `link resume --skip`.
+    pub once: BTreeSet<PartitionIndex>,
+    /// Those that have never been caught up. They skip deleted records, but no missed tombstone.
+    pub first_copy: BTreeSet<PartitionIndex>,
+}
+
+impl From<Vec<i32>> for Skipping {
+    fn from(stored: Vec<i32>) -> Self {
+        let (once, negative): (BTreeSet<i32>, _) = stored.into_iter().partition(|it| *it >= 0);
+        Self {
+            once,
+            first_copy: negative.into_iter().map(|it| -1 - it).collect(),
+        }
+    }
+}
+
+impl From<Skipping> for Vec<i32> {
+    fn from(skipping: Skipping) -> Self {
+        let negative = skipping.first_copy.into_iter().rev().map(|it| -1 - it);
+        negative.chain(skipping.once).collect()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,7 +204,7 @@ impl Mirror {
             phase: Phase::Copying,
             since_ms: now.0,
             stops: BTreeMap::new(),
-            skipping: BTreeSet::new(),
+            skipping: Skipping::default(),
             seals: BTreeMap::new(),
         }
     }

@@ -19,6 +19,7 @@ use crate::client::source::session::FetchSession;
 use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
 use crate::client::topics::EARLIEST;
 use crate::client::{Client, ClientError};
+use crate::cluster::controller::links::LinkCommand;
 use crate::cluster::links::Stop;
 use crate::partition::PartitionError;
 use crate::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
@@ -106,8 +107,8 @@ impl Copying {
         self.news.trouble = Some(Some(trouble));
     }
 
-    /// This node's own replica has failed.
-    fn fail_here(&mut self, error: &dyn std::error::Error) {
+    /// This node's own replica, or its quorum, has failed.
+    fn fail_here(&mut self, error: &dyn std::fmt::Display) {
         self.cursor = None;
         self.fail(Trouble::passing(format!(
             "the mirror takes nothing at present: {error}"
@@ -283,6 +284,7 @@ impl Fetcher<'_> {
                 None => {}
             }
         }
+        self.end_first_copies(&mut appends);
         if !appends.is_empty() {
             let keys = appends.iter().map(|(key, _)| *key).collect();
             self.appending = Some((keys, self.runner.host.shards.append(appends)));
@@ -300,6 +302,32 @@ impl Fetcher<'_> {
             true => ROUND_TIME_MIN.saturating_sub(started.elapsed()),
             false => Duration::ZERO,
         })
+    }
+
+    /// See [`Cursor::ends_first_copy`]. If that cannot be stored, those partitions lose their `appends` and fetch again.
+    fn end_first_copies(&mut self, appends: &mut Vec<(PartitionKey, MirrorAppend)>) {
+        let ending = self.partitions.values_mut().filter(|it| {
+            it.cursor
+                .as_ref()
+                .is_some_and(|cursor| cursor.ends_first_copy(&it.assigned.rules))
+        });
+        let ending: Vec<&mut Copying> = ending.collect();
+        if ending.is_empty() {
+            return;
+        }
+        let command = LinkCommand::EndFirstCopy(ending.iter().map(|it| it.assigned.key).collect());
+        let stored = self.runner.host.change(&self.runner.name, command);
+        for partition in ending {
+            match &stored {
+                Ok(_) => partition.assigned.rules.is_first_copy = false,
+                Err(error) => partition.fail_here(&error.message),
+            }
+        }
+        appends.retain(|(key, _)| {
+            self.partitions
+                .get(key)
+                .is_some_and(|it| it.cursor.is_some())
+        });
     }
 
     fn report_quota(&mut self, keys: &[PartitionKey], pause: Duration) {

@@ -63,6 +63,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bo
     let rules = MirrorRules {
         tombstone_retention_ms: (choice & 16 != 0).then_some(1000),
         may_skip: choice & 32 != 0,
+        is_first_copy: choice & 8 != 0,
         since_ms: 0,
     };
     let position = MirrorPosition {

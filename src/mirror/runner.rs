@@ -228,10 +228,12 @@ impl Runner {
                             source_id: mirror.source_id,
                             source_epoch,
                             leader_epoch: partition.leader_epoch,
-                            skips_once: mirror.skipping.contains(&key.partition),
+                            skips_once: mirror.skipping.once.contains(&key.partition),
                             rules: MirrorRules {
                                 tombstone_retention_ms,
-                                may_skip: is_purged || mirror.skipping.contains(&key.partition),
+                                may_skip: is_purged
+                                    || mirror.skipping.once.contains(&key.partition),
+                                is_first_copy: mirror.skipping.first_copy.contains(&key.partition),
                                 since_ms: mirror.since_ms,
                             },
                         }),

@@ -2,6 +2,7 @@
 
 mod acls;
 mod coverage;
+mod first_copy;
 mod producers;
 mod stalls;
 mod tombstones;

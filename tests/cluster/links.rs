@@ -62,6 +62,30 @@ fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
 }
 
 #[test]
+fn a_first_copy_skips_deleted_records_after_elections_on_both_sides() {
+    let (mut source, mut target) = (Cluster::start(&[]), Cluster::start(&[]));
+    source.create("t", &[1, 2, 3], &[]);
+    // Each uses up many minutes of a leader's throttle.
+    let value = "x".repeat(2000);
+    for _ in 0..9 {
+        source.write("t", &value);
+    }
+    source.write("t", "kept");
+    target.run(&format!(
+        "link create l --source {} --throttle 1",
+        source.bootstrap()
+    ));
+    wait_until("the first batch", || target.offset("t", LATEST) > 0);
+    source.run("topic delete-records t --before 9 --yes");
+    let leader = target.leader("t").id;
+    source[1].kill();
+    target[leader].kill();
+    target.leader("t");
+    target.run("link alter l --throttle off");
+    wait_equal("the copy", 10, || target.offset("t", LATEST));
+}
+
+#[test]
 fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
     let network = match Network::enter(3) {
         Ok(network) => network,

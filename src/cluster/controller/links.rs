@@ -11,7 +11,7 @@ use crate::base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::image::{MetadataImage, TopicImage};
 use crate::cluster::links::{
-    Link, LinkChange, LinkSpec, Mirror, NameFilter, PROMOTED_EPOCH, Phase, Seal, Stop,
+    Link, LinkChange, LinkSpec, Mirror, NameFilter, PROMOTED_EPOCH, Phase, Seal, Skipping, Stop,
 };
 use crate::cluster::records::MetadataRecord;
 use crate::security::image::SecurityChange;
@@ -46,6 +46,8 @@ pub(crate) enum LinkCommand {
     /// By the leader of that epoch. A former one may have a shorter log.
     Stopped(Vec<(PartitionKey, LeaderEpoch, Stop)>),
     Skipped(Vec<PartitionKey>),
+    /// These partitions catch up for the first time with their next append.
+    EndFirstCopy(Vec<PartitionKey>),
     /// These mirrors have committed all that the source had at that time.
     CaughtUp(Vec<(TopicId, TimestampMs)>),
     /// These mirrors, with so many partitions each, have all that the source has.
@@ -111,7 +113,14 @@ pub(crate) fn decide(
         LinkCommand::Skipped(keys) => {
             for key in keys {
                 if let Some(mirror) = draft.mirror(key.topic_id) {
-                    mirror.skipping.remove(&key.partition);
+                    mirror.skipping.once.remove(&key.partition);
+                }
+            }
+        }
+        LinkCommand::EndFirstCopy(keys) => {
+            for key in keys {
+                if let Some(mirror) = draft.mirror(key.topic_id) {
+                    mirror.skipping.first_copy.remove(&key.partition);
                 }
             }
         }
@@ -292,7 +301,7 @@ impl LinkDraft<'_> {
                 if stays(&stop) {
                     mirror.stops.insert(partition, stop);
                 } else if skips && matches!(stop, Stop::Outrun { .. } | Stop::Compacted { .. }) {
-                    mirror.skipping.insert(partition);
+                    mirror.skipping.once.insert(partition);
                 }
             }
         }
@@ -395,7 +404,7 @@ impl LinkDraft<'_> {
                 partitions: count.unwrap_or(PartitionIndex::MAX),
             };
             mirror.stops.clear();
-            mirror.skipping.clear();
+            mirror.skipping = Skipping::default();
             let raised = partitions().map(|(key, partition)| {
                 let mut partition = partition.clone();
                 partition.leader_epoch = PROMOTED_EPOCH;

@@ -43,6 +43,8 @@ pub(crate) struct MirrorRules {
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
     pub may_skip: bool,
+    /// It has never been caught up. What the source deletes meanwhile, a link that was created later would lack too.
+    pub is_first_copy: bool,
     /// See [`crate::cluster::links::Mirror::since_ms`].
     pub since_ms: i64,
 }
@@ -101,6 +103,7 @@ pub(crate) struct Cursor {
     /// The source's high watermark at a later time.
     goal: Option<(Offset, i64)>,
     is_uninterrupted: bool,
+    has_caught_up: bool,
 }
 
 impl Cursor {
@@ -111,6 +114,7 @@ impl Cursor {
             caught_up_ms: rules.since_ms,
             goal: None,
             is_uninterrupted: false,
+            has_caught_up: false,
         };
         cursor.interrupt();
         cursor
@@ -132,6 +136,12 @@ impl Cursor {
     /// Whether the source is known to have what this log has.
     pub fn is_following(&self) -> bool {
         self.next == Next::Copy && self.is_uninterrupted
+    }
+
+    /// Whether the end of the first copy must be stored before the next append. In that order, no crash lets a mirror
+    /// skip that was seen to be caught up.
+    pub fn ends_first_copy(&self, rules: &MirrorRules) -> bool {
+        rules.is_first_copy && self.has_caught_up
     }
 
     pub fn fetch_offset(&self) -> Offset {
@@ -159,6 +169,7 @@ impl Cursor {
         self.next = match source_start > end {
             false => Next::Copy,
             true if self.position.is_blank || rules.may_skip => Next::Jump(source_start),
+            true if rules.is_first_copy && !self.has_caught_up => Next::Jump(source_start),
             true => return Err(Stop::Outrun { end, source_start }),
         };
         Ok(())
@@ -196,7 +207,9 @@ impl Cursor {
         if start.0 - from.0 > MIRROR_GAP_OFFSETS_MAX {
             return Err(gap_too_large(from));
         }
-        let begins_anew = self.position.is_blank || rules.may_skip;
+        // The records before a gap are deleted here too, so their tombstones are not missed.
+        let leaves_gap = start > from && !self.position.is_blank;
+        let begins_anew = self.position.is_blank || rules.may_skip || leaves_gap;
         if begins_anew {
             (self.caught_up_ms, self.goal) = (asked.0, None);
         }
@@ -216,6 +229,8 @@ impl Cursor {
         self.note_progress(high_watermark, asked);
         let end = self.position.end;
         self.position.is_blank &= high_watermark > end;
+        // If the append with a gap fails, the next cursor must be allowed to skip again.
+        self.has_caught_up |= high_watermark <= end && !leaves_gap;
         let starts_later = self.position.log_start < log_start && log_start <= end;
         Ok((end > from || starts_later).then(|| MirrorAppend {
             leader_epoch: self.position.leader_epoch,

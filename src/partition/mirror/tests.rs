@@ -11,6 +11,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch(2);
 const PLAIN: MirrorRules = MirrorRules {
     tombstone_retention_ms: None,
     may_skip: false,
+    is_first_copy: false,
     since_ms: NOW.0,
 };
 const COMPACTED: MirrorRules = MirrorRules {
@@ -114,6 +115,37 @@ fn an_empty_mirror_that_was_caught_up_can_be_outrun() {
     let (end, source_start) = (Offset(0), Offset(5));
     assert_eq!(
         cursor.handle_out_of_range(source_start, &PLAIN),
+        Err(Stop::Outrun { end, source_start })
+    );
+}
+
+#[test]
+fn a_first_copy_skips_deleted_records_until_it_has_caught_up_behind_the_gap() {
+    let rules = MirrorRules {
+        is_first_copy: true,
+        since_ms: 0,
+        ..COMPACTED
+    };
+    let mut cursor = Cursor::new(*reconnected().position(), &rules);
+    let compacted = read(0, 12, &[two(0, b"v"), two(6, b"v")]);
+    assert_eq!(
+        cursor.clone().handle_read(compacted, &rules, NOW).err(),
+        Some(Stop::Compacted { offset: Offset(2) }.into())
+    );
+    for start in [6, 10] {
+        cursor.handle_out_of_range(Offset(start), &rules).unwrap();
+        let append = cursor.handle_read(read(start, 12, &[two(start, b"v")]), &rules, NOW);
+        assert_eq!(append.unwrap().unwrap().missed_until, Offset(start));
+        assert!(!cursor.ends_first_copy(&rules));
+        cursor.interrupt();
+    }
+    cursor
+        .handle_read(read(10, 12, &[two(10, b"v")]), &rules, NOW)
+        .unwrap();
+    assert!(cursor.ends_first_copy(&rules));
+    let (end, source_start) = (Offset(12), Offset(14));
+    assert_eq!(
+        cursor.handle_out_of_range(source_start, &rules),
         Err(Stop::Outrun { end, source_start })
     );
 }

@@ -168,10 +168,11 @@ impl LinkDraft<'_> {
         let Reply::TopicsCreated(results) = decision.reply else {
             return;
         };
-        for (result, (topic, _, phase)) in results.into_iter().zip(new) {
+        for (result, (topic, count, phase)) in results.into_iter().zip(new) {
             match result.result {
                 Ok(created) => {
-                    let mirror = Mirror::new(name, topic.id, source.now);
+                    let mut mirror = Mirror::new(name, topic.id, source.now);
+                    mirror.skipping.first_copy = (0..).take(count).collect();
                     self.mirrors.insert(created.id, Mirror { phase, ..mirror });
                 }
                 Err(error) => self.reply.push((result.name, error.message)),
@@ -199,6 +200,10 @@ impl LinkDraft<'_> {
             *room -= missing;
             let added = MetadataRecord::PartitionsAdded { id, partitions };
             self.before.push(MetadataEntry::Record(added));
+            if let Some(mirror) = self.mirror(id) {
+                let indexes = (0_i32..).skip(local.partitions.len()).take(missing);
+                mirror.skipping.first_copy.extend(indexes);
+            }
         }
         let overrides = followed_settings(local, source);
         if overrides != local.overrides {

@@ -156,6 +156,18 @@ fn entries_are_stored_as_level_2_first_wrote_them() {
 }
 
 #[test]
+fn each_new_partition_is_stored_as_a_first_copy_until_it_catches_up() {
+    let mut linked = Linked::new();
+    let key = linked.0.topic("m").unwrap().key(1);
+    linked.run(LinkCommand::EndFirstCopy(vec![key]));
+    linked.follow("m", 3);
+    let skipping = &linked.0.links().mirror(key.topic_id).unwrap().skipping;
+    assert!(skipping.first_copy.iter().copied().eq([0, 2]));
+    assert_eq!(serde_json::to_string(skipping).unwrap(), "[-3,-1]");
+    super::assert_rewritten_alike("link-first-copy-entries.json");
+}
+
+#[test]
 fn a_new_link_abandons_the_producer_ids_that_were_allocated_before_it() {
     for next in [0, 3_000, 1 << 50].map(ProducerId) {
         let allocated = MetadataRecord::ProducerIdsAllocated {
