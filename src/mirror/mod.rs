@@ -8,7 +8,7 @@
 //! | directory | [`directory`] | Finds their leaders at the source |
 //! | ends | [`ends`] | Reads where they end at the source, for their [`progress`] |
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
-//! | sync, at work on one node | [`sync`] | Follows [`topics`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
+//! | sync, at work on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
 //!
 //! [`requests`] serves the [`api`] of the commands and the console, with [`report`], [`status`] and [`verify`].
 //!
@@ -29,6 +29,7 @@ mod report;
 mod requests;
 mod runner;
 mod security;
+mod settings;
 mod source;
 mod status;
 mod sync;
