@@ -1,5 +1,7 @@
 //! Which settings of a source's topic its mirror gets.
 
+use std::sync::LazyLock;
+
 use super::api::Note;
 use crate::base::text::shortened;
 use crate::client::TopicInfo;
@@ -10,7 +12,7 @@ use crate::config::TopicDefaults;
 use crate::config::table::{Support, topic_setting};
 
 /// These carry over also where the source has them by default, since defaults differ.
-const EFFECTIVE_SETTINGS: [&str; 11] = [
+const EFFECTIVE_SETTINGS: [&str; 12] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
@@ -22,17 +24,28 @@ const EFFECTIVE_SETTINGS: [&str; 11] = [
     "min.compaction.lag.ms",
     "retention.bytes",
     "retention.ms",
+    "segment.ms",
 ];
+/// The source's defaults for these carry over if its operator has changed them. Otherwise this cluster's tuning stays.
+const TUNED_SETTINGS: [&str; 4] = [
+    "max.decompressed.message.bytes",
+    "min.cleanable.dirty.ratio",
+    "segment.bytes",
+    "segment.jitter.ms",
+];
+/// The values of `message.format.version` for formats 0 and 1 begin with these.
+const OLD_FORMAT_VERSIONS: [&str; 3] = ["0.8", "0.9", "0.10"];
 
 /// What does not carry over gets a note.
 pub(super) fn source_topic(
     topic: &TopicInfo,
-    configs: &[DescribedConfig],
+    mut configs: Vec<DescribedConfig>,
     defaults: &TopicDefaults,
     notes: &mut Vec<Note>,
 ) -> SourceTopic {
+    split_timestamp_limit(&mut configs);
     let mut settings = Overrides::new();
-    for config in configs {
+    for config in &configs {
         let (name, value) = (&config.name, config.value.as_deref().unwrap_or_default());
         match carries_over(name, value, config.source == ConfigSource::Topic, defaults) {
             Ok(true) => drop(settings.insert(name.clone(), value.to_owned())),
@@ -57,6 +70,41 @@ pub(super) fn source_topic(
     }
 }
 
+/// Kafka 3.x has one limit for timestamps in the past and in the future. From 3.6 on there is one for each direction
+/// too, which counts unless it is unlimited (KIP-937).
+fn split_timestamp_limit(configs: &mut Vec<DescribedConfig>) {
+    let place = configs
+        .iter()
+        .position(|it| it.name == "message.timestamp.difference.max.ms");
+    let Some(both) = place.map(|at| configs.remove(at)) else {
+        return;
+    };
+    let unlimited = Some(i64::MAX.to_string());
+    for name in [
+        "message.timestamp.after.max.ms",
+        "message.timestamp.before.max.ms",
+    ] {
+        let inherited = DescribedConfig {
+            name: name.to_owned(),
+            ..both.clone()
+        };
+        match configs.iter_mut().find(|it| it.name == name) {
+            Some(limit) if limit.value == unlimited && both.value != unlimited => {
+                *limit = inherited
+            }
+            Some(_) => {}
+            None => configs.push(inherited),
+        }
+    }
+}
+
+/// Whether it differs from the built-in default.
+fn is_changed(name: &str, value: &str) -> bool {
+    static BUILT_IN: LazyLock<TopicDefaults> = LazyLock::new(TopicDefaults::default);
+    let parsed = topic_setting(name).and_then(|it| it.parse(value).ok());
+    parsed != BUILT_IN.effective(name, &Overrides::new())
+}
+
 /// Whether the mirror gets the setting as its own, or why it cannot.
 fn carries_over(
     name: &str,
@@ -64,7 +112,13 @@ fn carries_over(
     is_own: bool,
     defaults: &TopicDefaults,
 ) -> Result<bool, String> {
-    if !is_own && !EFFECTIVE_SETTINGS.contains(&name) {
+    if name == "message.format.version"
+        && OLD_FORMAT_VERSIONS.iter().any(|it| value.starts_with(*it))
+    {
+        return Err("a link cannot copy records in a message format from before Kafka 0.11; raise it at the source".to_owned());
+    }
+    let is_tuned = TUNED_SETTINGS.contains(&name) && is_changed(name, value);
+    if !is_own && !is_tuned && !EFFECTIVE_SETTINGS.contains(&name) {
         return Ok(false);
     }
     if is_local_setting(name) {
@@ -83,12 +137,49 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_timestamp_limit_of_kafka_3_holds_where_no_newer_one_does() {
+        const MAX: i64 = i64::MAX;
+        let described = |names: &[&str], values: &[i64]| -> Vec<DescribedConfig> {
+            let configs = names
+                .iter()
+                .zip(values)
+                .map(|(name, value)| DescribedConfig {
+                    name: format!("message.timestamp.{name}.max.ms"),
+                    value: Some(value.to_string()),
+                    source: ConfigSource::Default,
+                    is_read_only: false,
+                    is_sensitive: false,
+                });
+            configs.collect()
+        };
+        for (values, expected) in [
+            (&[MAX][..], [MAX, MAX]),
+            (&[5], [5, 5]),
+            (&[5, MAX, 7], [5, 7]),
+            (&[MAX, 7, MAX], [7, MAX]),
+        ] {
+            let mut configs = described(&["difference", "after", "before"], values);
+            split_timestamp_limit(&mut configs);
+            assert_eq!(configs, described(&["after", "before"], &expected));
+        }
+    }
+
+    #[test]
     fn own_settings_and_differing_defaults_carry_over() {
         for (name, value, is_own, expected) in [
             ("retention.ms", "604800000", false, Ok(false)),
             ("retention.ms", "604800000", true, Ok(true)),
             ("retention.ms", "-1", false, Ok(true)),
-            ("segment.ms", "1", false, Ok(false)),
+            ("segment.ms", "1", false, Ok(true)),
+            ("segment.ms", "604800000", false, Ok(false)),
+            ("segment.bytes", "2097152", false, Ok(true)),
+            ("index.interval.bytes", "1", false, Ok(false)),
+            (
+                "message.format.version",
+                "0.10.2-IV0",
+                false,
+                Err("cannot copy"),
+            ),
             ("message.format.version", "3.0-IV1", false, Ok(false)),
             (
                 "message.format.version",

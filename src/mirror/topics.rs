@@ -137,7 +137,7 @@ impl Survey {
                 match (wanted.remove(topic.as_str()), configs) {
                     (Some(topic), Ok(configs)) => {
                         let first_note = notes.len();
-                        let topic = source_topic(topic, &configs, &defaults, &mut notes);
+                        let topic = source_topic(topic, configs, &defaults, &mut notes);
                         if is_followed(&image, &topic) {
                             checked
                                 .0

@@ -575,6 +575,17 @@ fn a_share_group_is_named_as_not_copied_and_holds_up_no_other() {
 }
 
 #[test]
+fn a_mirror_rolls_its_segments_by_the_sources_default() {
+    let pair = Pair::with_source_settings("\"log.roll.hours\" = 2");
+    calls::create_topic(&mut pair.source.wire(), "t", 1);
+    assert_has(&pair.create(""), &["segment.ms=7200000"]);
+    assert_has(
+        &output(&pair.target, "topic describe t --json"),
+        &["7200000"],
+    );
+}
+
+#[test]
 fn compaction_gaps_stay() {
     let pair = Pair::start(&[]);
     let settings = [
