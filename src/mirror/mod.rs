@@ -10,7 +10,7 @@
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
 //! | sync, at work on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`]; ends a [`draining`] |
 //!
-//! [`requests`] serves the [`api`] of the commands and the console, with [`report`], [`status`] and [`verify`].
+//! [`requests`] serves the [`api`] of the commands and the console, with [`report`] (and its [`formats`]), [`status`] and [`verify`].
 //!
 //! Deliberately absent: any request that changes the source, and the rules, which are in `partition::mirror` and
 //! `cluster::controller::links`.
@@ -21,6 +21,7 @@ mod directory;
 mod draining;
 mod ends;
 mod fetcher;
+mod formats;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod groups;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Host;
 use super::api::{Note, Report, ReportedTopic};
+use super::formats::{self, LogStarts};
 use super::groups;
 use super::security::SourceSecurity;
 use super::source::{Source, explain, refusal};
@@ -37,6 +38,7 @@ pub(super) fn make(
     host: &Host,
     link: &Link,
     survey: &Survey,
+    is_dry_run: bool,
 ) -> Result<Report, String> {
     let mut report = Report {
         source_cluster_id: survey.info.cluster_id.clone().unwrap_or_default(),
@@ -44,7 +46,7 @@ pub(super) fn make(
         not_copied: survey.notes.clone(),
         ..Report::default()
     };
-    add_topics(source, host, (link, survey), &mut report)?;
+    let log_starts = add_topics(source, host, (link, survey), &mut report)?;
     add_groups(source, (link, survey), &mut report);
     add_security(source, link, &mut report);
     let defaults = source.try_ask_any(|it| it.describe_configs(Resource::BrokerDefault, None))?;
@@ -55,16 +57,22 @@ pub(super) fn make(
             .not_copied
             .push(Note::new("setting", config.name, reason));
     }
+    // A link meets an old format with its first fetch. This comes last, since a quota may hold up the connections afterwards.
+    if is_dry_run {
+        report
+            .not_copied
+            .splice(0..0, formats::check(source, &log_starts));
+    }
     (report.not_copied).extend(ALWAYS.map(|(name, reason)| Note::new("feature", name, reason)));
     Ok(report)
 }
 
-fn add_topics(
+fn add_topics<'a>(
     source: &mut Source,
     host: &Host,
-    (link, survey): (&Link, &Survey),
+    (link, survey): (&Link, &'a Survey),
     report: &mut Report,
-) -> Result<(), String> {
+) -> Result<LogStarts<'a>, String> {
     for pattern in &link.spec.topics.include {
         let include = vec![pattern.clone()];
         let mut matcher = Matcher::new(&NameFilter {
@@ -100,9 +108,22 @@ fn add_topics(
     }
     let (image, config) = (host.state.image(), host.state.config());
     let default = config.map_or(1, |it| it.default_replication_factor);
+    let mut log_starts = LogStarts::new();
     for (topic, info) in topics {
         let (mut records, mut bytes) = (Some(0_u64), Some(0_u64));
         for (partition, (start, end)) in info.partitions.iter().zip(&mut ranges) {
+            if let (Some(leader), Ok(start), Ok(end)) = (partition.leader.as_deref(), &start, &end)
+                && start < end
+                && !unreadable.contains_key(topic.name.as_str())
+            {
+                log_starts.entry(leader).or_default().push(SourceFetch {
+                    topic: &topic.name,
+                    topic_id: topic.id,
+                    partition: partition.index,
+                    leader_epoch: -1,
+                    offset: *start,
+                });
+            }
             let add = |sum: Option<u64>, part: Option<u64>| Some(sum?.saturating_add(part?));
             let size = (sizes.get(&partition.leader_id))
                 .and_then(|it| it.get(&(topic.name.clone(), partition.index)));
@@ -139,7 +160,7 @@ fn add_topics(
             settings: topic.settings.clone(),
         });
     }
-    Ok(())
+    Ok(log_starts)
 }
 
 /// Tries a fetch of each topic whose first partition the broker leads. The offset is beyond any log, so no records come.

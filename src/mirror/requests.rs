@@ -239,7 +239,8 @@ impl Mirrors {
                 "the source has no usable cluster id; use Kafka 3.0 or later",
             ));
         }
-        let mut report = report::make(&mut source, &self.host, &link, &survey).map_err(invalid)?;
+        let mut report =
+            report::make(&mut source, &self.host, &link, &survey, is_dry_run).map_err(invalid)?;
         if !is_dry_run {
             let spec = Box::new(link.spec);
             self.host

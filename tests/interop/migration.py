@@ -2,7 +2,10 @@
 
 import collections
 import json
+import struct
 import subprocess
+import time
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -30,6 +33,10 @@ SOURCE_SETTINGS = {
 OPEN_AUTHORIZER: dict[str, object] = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",
+}
+LEGACY_DEFAULTS: dict[str, object] = {
+    "log.roll.hours": 2,
+    "log.message.timestamp.difference.max.ms": 86_400_000,
 }
 
 
@@ -199,7 +206,7 @@ def copy_and_promote(move: Move, protocols: list[str]) -> None:
 
     fill(move)
     consumed = {protocol: move.consume(source, protocol, 3000) for protocol in protocols}
-    report = json.loads(move.link("create", "--source", source.bootstrap, "--dry-run", "--json"))
+    report = dry_run(move)
     topics = ["codecs", "compacted", "paid", "stamped", "trimmed"]
     check([it["name"] for it in report["topics"]], topics, "the dry run's topics")
     check(report["groups"], protocols, "the dry run's groups")
@@ -259,6 +266,50 @@ def copy_and_promote(move: Move, protocols: list[str]) -> None:
 
 def size(partitions: Any) -> int:
     return sum(len(it["records"]) for it in partitions.values())
+
+
+def dry_run(move: Move) -> Any:
+    return json.loads(move.link("create", "--source", move.source.bootstrap, "--dry-run", "--json"))
+
+
+def legacy_defaults(move: Move) -> None:
+    move.create("limited", 1, "message.timestamp.before.max.ms=60000")
+    move.produce(move.source, "limited", 1)
+    expected = {
+        "message.timestamp.after.max.ms": "86400000",
+        "message.timestamp.before.max.ms": "60000",
+        "segment.ms": "7200000",
+    }
+    settings = dry_run(move)["topics"][0]["settings"]
+    check({name: settings.get(name) for name in expected}, expected, "the mirror's settings")
+    print("  the source's segment.ms and timestamp limits carry over")
+
+
+def message_v1(offset: int, key: bytes, value: bytes) -> bytes:
+    body = struct.pack(">bbq", 1, 0, int(time.time() * 1000))
+    body += b"".join(struct.pack(">i", len(it)) + it for it in (key, value))
+    return struct.pack(">qiI", offset, len(body) + 4, zlib.crc32(body)) + body
+
+
+def old_format(move: Move) -> None:
+    """No KRaft broker writes format 1, so the segment is put in its place as an upgrade would leave it."""
+    source = move.source
+    for topic in ["current", "upgraded"]:
+        move.create(topic, 2, "cleanup.policy=compact")
+        check(size(move.read(source, topic)), 0, f"the records of {topic}")
+    source.stop()
+    segment = Path(source.data) / "upgraded-1" / f"{0:020}.log"
+    segment.write_bytes(b"".join(message_v1(it, b"old-%d" % it, b"value") for it in range(10)))
+    source.start()
+    for topic in ["current", "upgraded"]:
+        move.produce(source, topic, 500)
+    check(size(move.read(source, "upgraded")), 510, "the records in both formats")
+    notes = [it for it in dry_run(move)["not_copied"] if it["kind"] == "topic"]
+    check([it["name"] for it in notes], ["upgraded"], "the topics that the dry run warns of")
+    assert "partition 1 begins with message format 1" in notes[0]["reason"], notes
+    move.link("create", "--source", source.bootstrap)
+    move.wait_for_status(lambda it: "message format 1" in json.dumps(it), "the cause")
+    print("  the dry run and the link name the topic in message format 1")
 
 
 def secured_failover(move: Move, home: Path) -> None:

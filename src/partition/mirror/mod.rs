@@ -336,16 +336,14 @@ impl Cursor {
 /// The checked batch at the front. `None` if it is cut off, as the last one of a response may be (KIP-74).
 pub(crate) fn next_batch(bytes: &[u8], due: Offset) -> Result<Option<BatchView<'_>>, Refusal> {
     let invalid = |reason: String| Err(Refusal::Invalid(due, reason));
-    let Some((&magic, &[.., a, b, c, d])) = bytes
+    let Some(&[.., a, b, c, d]) = bytes
         .get(MAGIC_AT)
-        .zip(bytes.first_chunk::<LOG_OVERHEAD_BYTES>())
+        .and(bytes.first_chunk::<LOG_OVERHEAD_BYTES>())
     else {
         return Ok(None);
     };
-    if (0..MAGIC as u8).contains(&magic) {
-        return invalid(format!(
-            "it has message format {magic}, from before Kafka 0.11; delete those records at the source, or copy the topic with a client"
-        ));
+    if let Some(reason) = explain_old_format(bytes) {
+        return invalid(format!("it has {reason}"));
     }
     let length = i64::from(i32::from_be_bytes([a, b, c, d]));
     if length > (bytes.len() - LOG_OVERHEAD_BYTES) as i64 {
@@ -379,6 +377,14 @@ pub(crate) fn next_batch(bytes: &[u8], due: Offset) -> Result<Option<BatchView<'
         }
         Some(_) => Ok(Some(batch)),
     }
+}
+
+/// `None` unless the batch at the front, which may be cut off, has a message format that no log here can hold.
+pub(crate) fn explain_old_format(bytes: &[u8]) -> Option<String> {
+    let magic = bytes.get(MAGIC_AT).filter(|it| **it < MAGIC as u8)?;
+    Some(format!(
+        "message format {magic}, from before Kafka 0.11, which a link cannot copy; delete those records at the source (in a compacted topic, write their keys again and wait for compaction), or exclude the topic and copy it with a client"
+    ))
 }
 
 fn gap_too_large(end: Offset) -> Refusal {
