@@ -90,12 +90,13 @@ struct CreateArgs {
     connect: BothArgs,
 }
 
-/// Change a link's throttle, credentials, addresses or filters
+/// Change a link's throttle, credentials, addresses, filters, or copying of ACLs and quotas
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain link alter old --throttle 20M
   ringmain link alter old --throttle off
+  ringmain link alter old --acls
   ringmain link alter old --command-config new-password.properties
 
 Each filter option replaces its own former list, and leaves the others. --topic '.*' and
@@ -108,6 +109,18 @@ struct AlterArgs {
     source: Option<String>,
     #[command(flatten)]
     filters: FilterArgs,
+    /// Copy the source's ACLs from now on
+    #[arg(long)]
+    acls: bool,
+    /// Stop copying ACLs; those that were copied stay
+    #[arg(long, conflicts_with = "acls")]
+    no_acls: bool,
+    /// Copy the source's quotas from now on
+    #[arg(long)]
+    quotas: bool,
+    /// Stop copying quotas; those that were copied stay
+    #[arg(long, conflicts_with = "quotas")]
+    no_quotas: bool,
     /// Copy at most so many bytes per second, such as 50M, or `off`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     throttle: Option<u64>,
@@ -255,14 +268,18 @@ fn create(args: CreateArgs) -> Result<(), Failure> {
 fn alter(args: AlterArgs) -> Result<(), Failure> {
     let (topics, groups) = args.filters.filters();
     let client = args.connect.source_properties()?;
+    let copies_acls = (args.acls || args.no_acls).then_some(args.acls);
+    let copies_quotas = (args.quotas || args.no_quotas).then_some(args.quotas);
     if args.source.is_none()
         && client.is_none()
         && topics.is_none()
         && groups.is_none()
         && args.throttle.is_none()
+        && copies_acls.is_none()
+        && copies_quotas.is_none()
     {
         return Err(Failure::usage(
-            "say what to change: --throttle, --command-config, --source, or a filter",
+            "say what to change: --throttle, --command-config, --source, --acls, --quotas, or a filter",
         ));
     }
     let changes = Box::new(Changes {
@@ -275,7 +292,12 @@ fn alter(args: AlterArgs) -> Result<(), Failure> {
     let name = args.name.clone();
     api::change::<Vec<String>>(
         &mut args.connect.connect()?,
-        &Request::Alter { name, changes },
+        &Request::Alter {
+            name,
+            changes,
+            copies_acls,
+            copies_quotas,
+        },
     )?;
     print_line(&format!("altered link {}", args.name))
 }

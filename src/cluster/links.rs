@@ -80,7 +80,7 @@ pub(crate) struct Link {
     /// Topics that were promoted or aborted, and get no mirror again.
     pub released: BTreeSet<String>,
     /// Digests of the ACLs and quota entities that follow the source; the link removes no others. From the first copy
-    /// of ACLs on, it also has the digest of the source's cluster id, so it is empty only before that.
+    /// of ACLs on, it also has the digest of the source's cluster id.
     pub copied_security: BTreeSet<u64>,
 }
 

@@ -33,6 +33,11 @@ pub(crate) enum Request {
     Alter {
         name: String,
         changes: Box<Changes>,
+        /// These two are not in `changes`, where a node of 0.2.0 would ignore them and report success.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        copies_acls: Option<bool>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        copies_quotas: Option<bool>,
     },
     Promote {
         name: String,

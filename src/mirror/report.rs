@@ -226,7 +226,7 @@ fn add_groups(source: &mut Source, (link, survey): (&Link, &Survey), report: &mu
 
 fn add_security(source: &mut Source, link: &Link, report: &mut Report) {
     let mut security = SourceSecurity::default();
-    let acls = security.read_acls(source, &link.copied_security);
+    let acls = security.read_acls(source, link);
     let quotas = security.read_quotas(source);
     let parts = [
         (

@@ -84,6 +84,7 @@ impl Mirrors {
                 message,
             ));
         }
+        let mut adds_security = false;
         let (name, verb, command) = match request {
             Request::Status { name } => return self.status(name.as_deref()).map(Response::Status),
             Request::Unmirrored { name } => {
@@ -110,8 +111,19 @@ impl Mirrors {
                 }
                 return Ok(Response::Report(report));
             }
-            Request::Alter { name, changes } => {
-                let spec = self.altered(&name, *changes)?;
+            Request::Alter {
+                name,
+                changes,
+                copies_acls,
+                copies_quotas,
+            } => {
+                let mut spec = self.altered(&name, *changes)?;
+                spec.copies_acls = copies_acls.unwrap_or(spec.copies_acls);
+                spec.copies_quotas = copies_quotas.unwrap_or(spec.copies_quotas);
+                adds_security = copies_acls == Some(true) || copies_quotas == Some(true);
+                if adds_security {
+                    self.check_security(&name, &spec).map_err(invalid)?;
+                }
                 (name, "altered", LinkCommand::Alter(Box::new(spec)))
             }
             Request::Promote {
@@ -154,7 +166,20 @@ impl Mirrors {
             LINK_API_NAME,
             format_args!("{verb} link {name} {topics:?}"),
         );
+        if adds_security {
+            self.copy_security(&name);
+        }
         Ok(Response::Topics(topics))
+    }
+
+    /// So that an ACL that is added once the command has returned is newer than the first copy. After a failure, the
+    /// link's own thread does it.
+    fn copy_security(&self, name: &str) {
+        if let Ok(link) = self.link(name)
+            && let Ok(mut source) = self.source(&link.spec, Some(&link.source_cluster_id))
+        {
+            let _ = security::copy(&mut source, &self.host, name);
+        }
     }
 
     fn no_link(&self, name: &str) -> LinkError {
@@ -204,9 +229,7 @@ impl Mirrors {
                 "link `{name}` exists already; change it with `ringmain link alter`, or choose another name"
             ));
         }
-        if spec.copies_acls && !self.host.has_authorizer {
-            return Err("this cluster has no authorizer, so ACLs would have no effect; set authorizer.class.name on all nodes, or leave out --acls".to_owned());
-        }
+        self.check_security(name, spec)?;
         let brokers = image.uncordoned_broker_count();
         if (spec.replication_factor)
             .is_some_and(|it| !usize::try_from(it).is_ok_and(|it| (1..=brokers).contains(&it)))
@@ -218,6 +241,19 @@ impl Mirrors {
         Matcher::new(&spec.topics)
             .and(Matcher::new(&spec.groups))
             .map(drop)
+    }
+
+    fn check_security(&self, name: &str, spec: &LinkSpec) -> Result<(), String> {
+        if spec.copies_acls && !self.host.has_authorizer {
+            return Err("this cluster has no authorizer, so ACLs would have no effect; set authorizer.class.name on all nodes, or leave out --acls".to_owned());
+        }
+        let image = self.host.state.image();
+        if image.links().get(name).is_some() && image.links().has_ended(name) {
+            return Err(format!(
+                "link `{name}` is promoted and copies nothing any more; copy ACLs or quotas with another link that has --exclude-topic '.*'"
+            ));
+        }
+        Ok(())
     }
 
     fn create(&self, name: &str, spec: &LinkSpec, is_dry_run: bool) -> Result<Report, LinkError> {
@@ -255,10 +291,7 @@ impl Mirrors {
             survey.notes.clear();
             // After a failure, the link's own thread does it.
             let _ = survey.follow(&self.host, name);
-            if let Ok(link) = self.link(name) {
-                // So that an ACL that is added once the command has returned is newer than the first copy.
-                let _ = security::copy(&mut source, &self.host, name, &link);
-            }
+            self.copy_security(name);
             report
                 .topics
                 .retain(|topic| survey.notes.iter().all(|it| it.name != topic.name));

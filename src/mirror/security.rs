@@ -24,24 +24,32 @@ pub(super) struct SourceSecurity {
     pub acls: BTreeSet<Acl>,
     pub quotas: BTreeMap<QuotaEntity, QuotaValues>,
     pub notes: Vec<Note>,
-    /// So its ACLs are unknown, and none counts as revoked.
-    lacks_authorizer: bool,
+    /// Of a kind that was not read, nothing counts as revoked. A source without an authorizer tells no ACLs.
+    knows_acls: bool,
+    knows_quotas: bool,
 }
 
 impl SourceSecurity {
-    /// `copied` is [`Link::copied_security`].
-    pub fn read_acls(&mut self, source: &mut Source, copied: &BTreeSet<u64>) -> Result<(), String> {
+    pub fn read_acls(&mut self, source: &mut Source, link: &Link) -> Result<(), String> {
         let acls = match source.try_ask_any(|it| it.acls())? {
             Err(ClientError::Refused { code, .. })
                 if code == ResponseError::SecurityDisabled.code() =>
             {
-                self.lacks_authorizer = true;
-                Vec::new()
+                return Ok(());
             }
             acls => acls.map_err(explain)?,
         };
+        self.knows_acls = true;
+        // Without the quotas, which the link may have copied before its first copy of ACLs.
+        let digests = acls
+            .iter()
+            .map(digest)
+            .chain([digest(&link.source_cluster_id)]);
+        let copied: BTreeSet<u64> = digests
+            .filter(|it| link.copied_security.contains(it))
+            .collect();
         for acl in acls {
-            if is_fence(&acl, copied) {
+            if is_fence(&acl, &copied) {
                 let reason = "it is taken for the fence that keeps producers off the source, and would keep them off this cluster too";
                 self.notes.push(Note::new("acl", acl, reason));
             } else {
@@ -84,6 +92,7 @@ impl SourceSecurity {
                 }
             }
         }
+        self.knows_quotas = true;
         Ok(())
     }
 
@@ -103,9 +112,9 @@ impl SourceSecurity {
             .acls
             .iter()
             .filter(|it| !self.acls.contains(*it) && copied.contains(&digest(it)));
-        match self.lacks_authorizer {
-            true => kept.extend(gone.map(digest)),
-            false => changes.extend(gone.cloned().map(SecurityChange::AclRemoved)),
+        match self.knows_acls {
+            true => changes.extend(gone.cloned().map(SecurityChange::AclRemoved)),
+            false => kept.extend(gone.map(digest)),
         }
         let edit = |entity: &QuotaEntity, values: &QuotaValues| SecurityChange::QuotasEdited {
             entity: entity.clone(),
@@ -124,7 +133,11 @@ impl SourceSecurity {
         }
         for (entity, _) in local.quotas.iter() {
             if !self.quotas.contains_key(entity) && copied.contains(&digest(entity)) {
-                changes.push(edit(entity, &QuotaValues::new()));
+                if self.knows_quotas {
+                    changes.push(edit(entity, &QuotaValues::new()));
+                } else {
+                    kept.insert(digest(entity));
+                }
             }
         }
         (changes, kept)
@@ -147,41 +160,44 @@ fn digest(item: &impl Serialize) -> u64 {
 }
 
 /// One pass. Returns what does not carry over.
-pub(super) fn copy(
-    source: &mut Source,
-    host: &Host,
-    name: &str,
-    link: &Link,
-) -> Result<Vec<Note>, String> {
+pub(super) fn copy(source: &mut Source, host: &Host, name: &str) -> Result<Vec<Note>, String> {
     let image = host.state.image();
-    let former = image
-        .links()
-        .get(name)
-        .map(|it| it.copied_security.clone())
-        .unwrap_or_default();
+    let Some(link) = image.links().get(name) else {
+        return Ok(Vec::new());
+    };
+    let former = &link.copied_security;
     let mut theirs = SourceSecurity::default();
     if link.spec.copies_acls {
-        theirs.read_acls(source, &former)?;
+        theirs.read_acls(source, link)?;
     }
     if link.spec.copies_quotas {
         theirs.read_quotas(source)?;
     }
-    let (changes, mut copied) = theirs.changes(image.security(), &former);
-    if link.spec.copies_acls {
-        copied.insert(digest(&link.source_cluster_id));
+    let (changes, mut copied) = theirs.changes(image.security(), former);
+    let source_digest = digest(&link.source_cluster_id);
+    if link.spec.copies_acls || former.contains(&source_digest) {
+        copied.insert(source_digest);
     }
     let mut chunks: Vec<_> = changes.chunks(SECURITY_CHANGES_PER_REQUEST_MAX).collect();
-    if chunks.is_empty() && copied != former {
+    if chunks.is_empty() && copied != *former {
         chunks.push(&[]);
     }
+    let kinds = (link.spec.copies_acls, link.spec.copies_quotas);
     for (index, changes) in chunks.iter().enumerate() {
         let mut copied = copied.clone();
         if index + 1 < chunks.len() {
             // Removals may be still to come.
-            copied.extend(&former);
+            copied.extend(former);
         }
         let changes = changes.to_vec();
-        let refused = host.change(name, LinkCommand::FollowSecurity { changes, copied });
+        let refused = host.change(
+            name,
+            LinkCommand::FollowSecurity {
+                changes,
+                copied,
+                kinds,
+            },
+        );
         if let Some((_, reason)) = refused.map_err(|it| it.message)?.pop() {
             return Err(reason);
         }
@@ -243,12 +259,10 @@ mod tests {
         ] {
             let source = SourceSecurity {
                 acls: at_source.iter().map(|it| acl(it)).collect(),
+                knows_acls: true,
                 ..SourceSecurity::default()
             };
-            let unknown = SourceSecurity {
-                lacks_authorizer: true,
-                ..SourceSecurity::default()
-            };
+            let unknown = SourceSecurity::default();
             let (removals, kept) = unknown.changes(&local, &copied);
             assert!(removals.is_empty() && kept == copied);
             let changes;

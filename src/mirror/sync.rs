@@ -115,7 +115,7 @@ pub(super) fn follow(
     let mut status = runner.shared().sync.groups.clone();
     let committed = groups::copy(source, (host, name), (&survey, link), drained, &mut status);
     runner.shared().sync.groups = status;
-    match security::copy(source, host, name, link) {
+    match security::copy(source, host, name) {
         Ok(notes) => runner.shared().sync.security_notes = notes,
         // The link goes on copying them after this promotion.
         Err(_) if drained.is_some() && !link.is_closing => {}

@@ -664,6 +664,7 @@ fn mistakes_are_refused_with_advice_and_without_secrets() {
             "expects no SASL",
         ),
         ("link create a --source nowhere".to_owned(), "HOST:PORT"),
+        ("link alter l --acls".to_owned(), "no authorizer"),
         ("link status other".to_owned(), "the links are: l"),
         ("link promote l".to_owned(), "give --yes"),
         ("link promote l --topic t".to_owned(), "has no topic `t`"),

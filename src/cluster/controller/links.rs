@@ -42,6 +42,8 @@ pub(crate) enum LinkCommand {
     FollowSecurity {
         changes: Vec<SecurityChange>,
         copied: BTreeSet<u64>,
+        /// Whether ACLs and quotas were read. The command does nothing if the link was altered in that since.
+        kinds: (bool, bool),
     },
     /// By the leader of that epoch. A former one may have a shorter log.
     Stopped(Vec<(PartitionKey, LeaderEpoch, Stop)>),
@@ -98,7 +100,15 @@ pub(crate) fn decide(
         LinkCommand::Abort(topics) => draft.abort(topics)?,
         LinkCommand::Delete => draft.delete()?,
         LinkCommand::FollowTopics(source) => draft.follow_topics(&link, source, context),
-        LinkCommand::FollowSecurity { changes, copied } => draft.follow_security(changes, copied),
+        LinkCommand::FollowSecurity {
+            changes,
+            copied,
+            kinds,
+        } => {
+            if *kinds == (link.spec.copies_acls, link.spec.copies_quotas) {
+                draft.follow_security(changes, copied);
+            }
+        }
         LinkCommand::Stopped(stops) => {
             for (key, epoch, stop) in stops {
                 if let Some(mirror) = draft.mirror(key.topic_id).filter(|it| it.is_fetching())

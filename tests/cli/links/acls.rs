@@ -65,3 +65,29 @@ fn the_manuals_fence_stops_the_sources_producers_and_nobody_else() {
     output(target, "link promote l --yes");
     assert_eq!(write(target, "t", &Batch::of(&["b"])), 1);
 }
+
+#[test]
+fn copying_acls_and_quotas_can_begin_later_and_ends_without_removing_any() {
+    let pair = authorizing();
+    let (source, target) = (&pair.source, &pair.target);
+    output(source, "acl add --allow User:a --operation read --topic t");
+    output(source, &format!("{FENCE} read-only"));
+    output(source, "quota set --user a --producer-byte-rate 111111");
+    pair.create("--quotas");
+    assert!(!output(target, "acl list").contains("User:a"));
+
+    output(target, "link alter l --acls --no-quotas");
+    assert_has(&output(target, "acl list"), &["User:a", "read-only"]);
+    assert_has(&output(target, "quota list --json"), &["111111"]);
+
+    output(source, "quota set --user a --producer-byte-rate 222222");
+    output(target, "link alter l --no-acls --quotas");
+    assert_has(&output(target, "acl list"), &["User:a"]);
+    assert_has(&output(target, "quota list --json"), &["222222"]);
+
+    output(source, "acl remove --principal User:a --yes");
+    output(target, "link alter l --acls");
+    wait_until("the revocation", || {
+        !output(target, "acl list").contains("User:a")
+    });
+}
