@@ -124,6 +124,9 @@ struct AlterArgs {
     /// Copy at most so many bytes per second, such as 50M, or `off`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     throttle: Option<u64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     connect: BothArgs,
 }
@@ -168,6 +171,9 @@ Examples:
 struct DeleteArgs {
     /// The link
     name: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -236,6 +242,9 @@ pub fn run(args: LinkArgs) -> Result<(), Failure> {
         LinkCommand::Delete(args) => {
             let name = args.name.clone();
             api::change::<Vec<String>>(&mut args.connect.connect()?, &Request::Delete { name })?;
+            if args.json {
+                return print_json(&json!({"link": args.name}));
+            }
             print_line(&format!("deleted link {}", args.name))
         }
     }
@@ -299,6 +308,9 @@ fn alter(args: AlterArgs) -> Result<(), Failure> {
             copies_quotas,
         },
     )?;
+    if args.json {
+        return print_json(&json!({"link": args.name}));
+    }
     print_line(&format!("altered link {}", args.name))
 }
 

@@ -586,6 +586,16 @@ fn a_mirror_rolls_its_segments_by_the_sources_default() {
 }
 
 #[test]
+fn alter_and_delete_print_json() {
+    let pair = Pair::start(&[]);
+    pair.create("");
+    for line in ["link alter l --throttle 1M --json", "link delete l --json"] {
+        let printed: Value = serde_json::from_str(&output(&pair.target, line)).unwrap();
+        assert_eq!(printed["link"], "l", "{line}");
+    }
+}
+
+#[test]
 fn compaction_gaps_stay() {
     let pair = Pair::start(&[]);
     let settings = [
