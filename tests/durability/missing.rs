@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use rdkafka::Message;
 use serde_json::Value;
@@ -78,6 +79,33 @@ fn what_was_absent_for_a_startup_is_noticed_and_can_be_put_back() {
         broker.start_again();
         assert_librdkafka_reads(&broker, end);
     }
+}
+
+/// `tests/fixtures/inventory/record` says what it holds.
+#[test]
+fn a_stored_inventory_entry_shows_that_a_new_folder_is_missing() {
+    let Some(mut broker) = start("log.retention.ms = -1") else {
+        return;
+    };
+    broker.stop();
+    let fixture = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/inventory/log-entry.tar.gz"
+    );
+    let (data, home) = (&broker.data_dir().to_owned(), temp_dir());
+    let mut tar = Command::new("tar");
+    tar.args(["-xzmf", fixture, "-C"]).arg(home.path());
+    assert!(tar.status().unwrap().success());
+    fs::remove_dir_all(data).unwrap();
+    fs::rename(home.path().join("data"), data).unwrap();
+
+    let (folder, aside) = (&data.join("known-0"), &home.path().join("aside"));
+    fs::rename(folder, aside).unwrap();
+    assert_fails("verify", data, "it is missing, with the records from 0 on");
+    assert_offline(&mut broker, folder);
+    fs::rename(aside, folder).unwrap();
+    broker.start_again();
+    assert_librdkafka_reads(&broker, 1);
 }
 
 #[test]
