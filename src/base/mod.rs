@@ -5,6 +5,7 @@ pub(crate) mod crc;
 pub(crate) mod id_map;
 pub mod ids;
 pub mod limits;
+pub(crate) mod shared_map;
 pub(crate) mod spares;
 pub(crate) mod sync;
 pub(crate) mod text;

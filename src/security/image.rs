@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::acl::{Acl, AclSet};
 use super::quota::{QuotaEdits, QuotaEntity, QuotaSet};
 use super::sasl::credential::{ScramCredential, ScramMechanism};
-use super::shared_map::SharedMap;
 use crate::base::compact::CollectCompact;
+use crate::base::shared_map::SharedMap;
 use crate::base::text::printable;
 
 /// Cheap to clone.

@@ -13,7 +13,6 @@ pub(crate) mod node;
 mod peer_denials;
 pub(crate) mod quota;
 pub(crate) mod sasl;
-mod shared_map;
 pub(crate) mod tls;
 pub(crate) mod trial;
 

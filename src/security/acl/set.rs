@@ -8,7 +8,7 @@ use super::host::Network;
 use super::{
     Acl, AclFilter, Caller, PatternFilter, PatternType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
 };
-use crate::security::shared_map::SharedMap;
+use crate::base::shared_map::SharedMap;
 
 type ByHost = SharedMap<(Network, Arc<Acl>), ()>;
 type ByName = SharedMap<Arc<str>, PatternAcls>;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::shared_map::SharedMap;
+use crate::base::shared_map::SharedMap;
 
 pub(crate) use entity::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
 

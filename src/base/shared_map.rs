@@ -12,7 +12,7 @@ type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
 /// Keys and values should be cheap to clone.
 #[derive(Clone)]
-pub(super) struct SharedMap<K, V> {
+pub(crate) struct SharedMap<K, V> {
     /// In order; none is empty.
     chunks: Arc<Vec<Chunk<K, V>>>,
 }
