@@ -161,9 +161,11 @@ impl AdminState {
 
     /// The image that the shards act on.
     pub fn set_image(&self, image: Arc<MetadataImage>) {
-        lock(&self.0.moves)
-            .owners
-            .retain(|key, _| image.topic_by_id(key.topic_id).is_some());
+        if self.image().topics_gone_in(&image).next().is_some() {
+            lock(&self.0.moves)
+                .owners
+                .retain(|key, _| image.topic_by_id(key.topic_id).is_some());
+        }
         // One assignment: a panic elsewhere cannot have left half of it.
         *lock(&self.0.image) = image;
         self.0.changed.notify_waiters();

@@ -1,7 +1,8 @@
 //! A sorted map whose clones share memory. Every change of the metadata makes a new image while shards still read the
-//! old one, so a plain map would be copied whole for each new ACL.
+//! old one, so a plain map would be copied whole for each new topic or ACL.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -32,6 +33,15 @@ impl<K, V> SharedMap<K, V> {
 
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
+    }
+
+    /// Whether neither has changed since they were one map.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.chunks, &other.chunks)
     }
 
     /// Skips the keys for which `is_before` holds, which must be the first ones.
@@ -83,6 +93,77 @@ impl<K, V> SharedMap<K, V> {
     }
 }
 
+/// A key with its former and its present value.
+pub(crate) type Difference<'a, 'b, K, V> = (K, Option<&'b V>, Option<&'a V>);
+
+impl<K: Ord + Clone, V> SharedMap<K, V> {
+    /// The keys that were added, removed or replaced, in order. Chunks that both maps share are not read.
+    pub fn differences<'a, 'b>(
+        &'a self,
+        former: &'b Self,
+        is_same: impl Fn(&V, &V) -> bool,
+    ) -> Vec<Difference<'a, 'b, K, V>> {
+        let mut found = Vec::new();
+        if self.is_clone_of(former) {
+            return found;
+        }
+        let (mut old, mut new) = (Cursor::new(former), Cursor::new(self));
+        loop {
+            if (old.at, new.at) == (0, 0) {
+                let pairs = old.chunks.iter().zip(new.chunks);
+                let shared = pairs
+                    .take_while(|(one, other)| Arc::ptr_eq(one, other))
+                    .count();
+                (old.chunks, new.chunks) = (&old.chunks[shared..], &new.chunks[shared..]);
+            }
+            let (key, order) = match (old.key(), new.key()) {
+                (None, None) => return found,
+                (Some(key), None) => (key, Ordering::Less),
+                (None, Some(key)) => (key, Ordering::Greater),
+                (Some(one), Some(other)) => (Ord::min(one, other), Ord::cmp(one, other)),
+            };
+            let before = order.is_le().then(|| old.advance());
+            let after = order.is_ge().then(|| new.advance());
+            if before
+                .zip(after)
+                .is_none_or(|(one, other)| !is_same(one, other))
+            {
+                found.push((key.clone(), before, after));
+            }
+        }
+    }
+}
+
+/// The rest of a map, from a place in the first of these chunks.
+struct Cursor<'a, K, V> {
+    chunks: &'a [Chunk<K, V>],
+    at: usize,
+}
+
+impl<'a, K, V> Cursor<'a, K, V> {
+    fn new(map: &'a SharedMap<K, V>) -> Self {
+        Self {
+            chunks: map.chunks.as_slice(),
+            at: 0,
+        }
+    }
+
+    fn key(&self) -> Option<&'a K> {
+        Some(&self.chunks.first()?[self.at].0)
+    }
+
+    /// Returns the value of [`Self::key`], which must exist.
+    fn advance(&mut self) -> &'a V {
+        let chunks = self.chunks;
+        let value = &chunks[0][self.at].1;
+        self.at += 1;
+        if self.at == chunks[0].len() {
+            (self.chunks, self.at) = (&chunks[1..], 0);
+        }
+        value
+    }
+}
+
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
@@ -90,6 +171,16 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     {
         let (chunk, at) = self.position(key).ok()?;
         Some(&mut self.chunk_mut(chunk)[at].1)
+    }
+
+    pub fn get_or_default(&mut self, key: K) -> &mut V
+    where
+        V: Default,
+    {
+        if self.get(&key).is_none() {
+            self.insert(key.clone(), V::default());
+        }
+        self.get_mut(&key).expect("the key is in the map")
     }
 
     /// Returns the value that was replaced.
@@ -135,9 +226,11 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
 /// Chunk boundaries depend on the order of changes, so they do not count.
 impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.chunks, &other.chunks) || self.iter().eq(other.iter())
+        self.is_clone_of(other) || self.iter().eq(other.iter())
     }
 }
+
+impl<K: Eq, V: Eq> Eq for SharedMap<K, V> {}
 
 impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -155,6 +248,26 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn differences_agree_with_lookups(steps in prop::collection::vec((0..1000_u16, 1..150_u16, 0..3_u8), 0..6)) {
+            let mut former = SharedMap::default();
+            for key in 50..450_u16 {
+                former.insert(2 * key, 1_u8);
+            }
+            let mut map = former.clone();
+            for (first, count, value) in steps {
+                for key in first..first + count {
+                    match value {
+                        0 => map.remove(&key),
+                        _ => map.insert(key, value),
+                    };
+                }
+            }
+            let all = (0..1200_u16).map(|key| (key, former.get(&key), map.get(&key)));
+            let expected: Vec<_> = all.filter(|it| it.1 != it.2).collect();
+            prop_assert_eq!(map.differences(&former, |one, other| one == other), expected);
+        }
 
         #[test]
         fn it_agrees_with_a_plain_map(steps in prop::collection::vec((0..1000_u16, 0..4_u8), 0..2000)) {
@@ -183,14 +296,21 @@ mod tests {
     }
 
     #[test]
-    fn a_change_copies_one_chunk() {
+    fn a_change_copies_and_compares_one_chunk() {
         let mut map = SharedMap::default();
         for key in 0..10_000 {
             map.insert(2 * key, ());
         }
-        let _former = map.clone();
+        let former = map.clone();
         map.insert(5001, ());
         let copied = map.chunks.iter().filter(|it| Arc::strong_count(it) == 1);
         assert_eq!(copied.count(), 1);
+        let compared = std::cell::Cell::new(0_usize);
+        let found = map.differences(&former, |_, _| {
+            compared.set(compared.get() + 1);
+            true
+        });
+        assert_eq!(found, [(5001, None, Some(&()))]);
+        assert!(compared.get() <= CHUNK_ENTRIES_MAX);
     }
 }

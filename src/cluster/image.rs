@@ -4,13 +4,14 @@
 //!   image (version n) --apply(record n)--> image (version n+1)
 //! ```
 //!
-//! An image is cheap to clone: its tables are shared until one of them changes.
+//! An image is cheap to clone: its tables are shared, and a change copies only a small part of a large one.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::shared_map::SharedMap;
 use crate::base::versions::FIRST_METADATA_LEVEL;
 use crate::base::versions::SHARE_LEVEL;
 use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
@@ -22,9 +23,11 @@ use super::entries::MetadataEntry;
 use super::links::{LinkChange, Links};
 use super::records::MetadataRecord;
 
+mod changes;
 mod reassignment;
 mod replication;
 pub(crate) mod tiers;
+mod topics;
 
 pub(crate) use reassignment::Reassignment;
 pub(crate) use replication::{
@@ -42,16 +45,14 @@ pub struct MetadataImage {
     metadata_level: u16,
     links: Links,
     brokers: Arc<BTreeMap<NodeId, BrokerImage>>,
-    topics_by_name: Arc<BTreeMap<Arc<str>, Arc<TopicImage>>>,
-    topics_by_id: Arc<HashMap<TopicId, Arc<TopicImage>>>,
-    partition_count: usize,
+    topics: topics::Topics,
     broker_overrides: Arc<BTreeMap<NodeId, Overrides>>,
     broker_default_overrides: Arc<Overrides>,
     next_producer_id: ProducerId,
     feature_levels: Arc<BTreeMap<String, i16>>,
-    group_overrides: Arc<BTreeMap<Arc<str>, Arc<Overrides>>>,
+    group_overrides: SharedMap<Arc<str>, Arc<Overrides>>,
     registrations: Arc<BTreeMap<NodeId, Registration>>,
-    replica_states: Arc<BTreeMap<PartitionKey, Arc<ReplicaStates>>>,
+    replica_states: SharedMap<PartitionKey, Arc<ReplicaStates>>,
     election_defaults: Option<Arc<Overrides>>,
     security: SecurityImage,
     tiers: Arc<tiers::Tiers>,
@@ -186,16 +187,14 @@ impl MetadataImage {
             metadata_level: FIRST_METADATA_LEVEL,
             links: Links::default(),
             brokers: Arc::default(),
-            topics_by_name: Arc::default(),
-            topics_by_id: Arc::default(),
-            partition_count: 0,
+            topics: topics::Topics::default(),
             broker_overrides: Arc::default(),
             broker_default_overrides: Arc::default(),
             next_producer_id: ProducerId(0),
             feature_levels: Arc::default(),
-            group_overrides: Arc::default(),
+            group_overrides: SharedMap::default(),
             registrations: Arc::default(),
-            replica_states: Arc::default(),
+            replica_states: SharedMap::default(),
             election_defaults: None,
             security: SecurityImage::default(),
             tiers: Arc::default(),
@@ -246,47 +245,25 @@ impl MetadataImage {
 
     /// All topics, in order of their names.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &Arc<TopicImage>> {
-        self.topics_by_name.values()
+        let mut topics = self.topics.by_name.values();
+        (0..self.topics.count).map(move |_| topics.next().expect("every topic is counted"))
     }
 
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
-        self.topics_by_name.get(name)
+        self.topics.by_name.get(name)
     }
 
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
-        self.topics_by_id.get(&id)
+        self.topics.by_id.get(&id)
     }
 
     pub fn topic_count(&self) -> usize {
-        self.topics_by_name.len()
-    }
-
-    /// Topics that are new, or not as they were in a former image.
-    pub fn topics_changed_since(&self, former: &Self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        let is_same = |topic: &Arc<TopicImage>| {
-            let before = former.topics_by_id.get(&topic.id);
-            before.is_some_and(|before| Arc::ptr_eq(before, topic))
-        };
-        let topics = self.topics_unless_same(former);
-        topics.filter(move |topic| !is_same(topic))
-    }
-
-    /// Topics that a later image has no more. One that was made again under the same name is another.
-    pub fn topics_gone_in(&self, later: &Self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        let topics = self.topics_unless_same(later);
-        topics.filter(|topic| !later.topics_by_id.contains_key(&topic.id))
-    }
-
-    /// All topics; none where both images share them.
-    fn topics_unless_same(&self, other: &Self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        let differ = !Arc::ptr_eq(&self.topics_by_name, &other.topics_by_name);
-        let topics = differ.then(|| self.topics());
-        topics.into_iter().flatten()
+        self.topics.count
     }
 
     /// The number of partitions of all topics together.
     pub fn partition_count(&self) -> usize {
-        self.partition_count
+        self.topics.partition_count
     }
 
     /// The settings of one broker that were set at run time; empty where none were.
@@ -374,7 +351,7 @@ impl MetadataImage {
                 #[cfg(test)]
                 MetadataEntry::OfLevel(_) => self.version += 1,
                 MetadataEntry::GroupConfigsReplaced { group, overrides } => {
-                    let groups = Arc::make_mut(&mut self.group_overrides);
+                    let groups = &mut self.group_overrides;
                     if overrides.is_empty() {
                         groups.remove(group.as_str());
                     } else {
@@ -427,10 +404,10 @@ impl MetadataImage {
                 partitions,
                 overrides,
             } => {
-                if self.topics_by_name.contains_key(name) {
+                if self.topic(name).is_some() {
                     return Err(ApplyError::TopicExists(name.clone()));
                 }
-                if self.topics_by_id.contains_key(id) {
+                if self.topic_by_id(*id).is_some() {
                     return Err(ApplyError::TopicIdExists(*id));
                 }
                 self.put_topic(TopicImage {
@@ -442,10 +419,8 @@ impl MetadataImage {
             }
             MetadataRecord::TopicDeleted { id } => {
                 let topic = self.existing_topic(*id)?;
-                Arc::make_mut(&mut self.topics_by_name).remove(&topic.name);
+                self.topics.remove(&topic);
                 self.links.forget_topic(*id);
-                Arc::make_mut(&mut self.topics_by_id).remove(id);
-                self.partition_count -= topic.partitions.len();
                 self.end_tiering(*id);
                 self.prune_replica_states(Some(*id));
             }
@@ -521,15 +496,12 @@ impl MetadataImage {
             .values()
             .cloned()
             .map(MetadataRecord::BrokerRegistered);
-        let topics = self
-            .topics_by_name
-            .values()
-            .map(|topic| MetadataRecord::TopicCreated {
-                id: topic.id,
-                name: topic.name.clone(),
-                partitions: topic.partitions.clone(),
-                overrides: topic.overrides.clone(),
-            });
+        let topics = self.topics().map(|topic| MetadataRecord::TopicCreated {
+            id: topic.id,
+            name: topic.name.clone(),
+            partitions: topic.partitions.clone(),
+            overrides: topic.overrides.clone(),
+        });
         let broker_configs = self.broker_overrides.iter().map(|(id, overrides)| {
             MetadataRecord::BrokerConfigsReplaced {
                 broker: Some(*id),
@@ -572,8 +544,7 @@ impl MetadataImage {
     }
 
     fn existing_topic(&self, id: TopicId) -> Result<Arc<TopicImage>, ApplyError> {
-        self.topics_by_id
-            .get(&id)
+        self.topic_by_id(id)
             .cloned()
             .ok_or(ApplyError::UnknownTopicId(id))
     }
@@ -582,12 +553,7 @@ impl MetadataImage {
         if PartitionIndex::try_from(topic.partitions.len()).is_err() {
             return Err(ApplyError::TooManyPartitions(topic.name));
         }
-        let topic = Arc::new(topic);
-        let replaced =
-            Arc::make_mut(&mut self.topics_by_name).insert(topic.name.clone(), topic.clone());
-        self.partition_count += topic.partitions.len();
-        self.partition_count -= replaced.map_or(0, |old| old.partitions.len());
-        Arc::make_mut(&mut self.topics_by_id).insert(topic.id, topic);
+        self.topics.put(Arc::new(topic));
         Ok(())
     }
 }

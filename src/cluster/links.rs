@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::shared_map::SharedMap;
 use crate::base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use crate::config::client::SentProperties;
 use crate::storage::log_manager::PartitionKey;
@@ -240,7 +241,7 @@ pub(crate) enum LinkChange {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Links {
     links: Arc<BTreeMap<String, Arc<Link>>>,
-    mirrors: Arc<BTreeMap<TopicId, Arc<Mirror>>>,
+    mirrors: SharedMap<TopicId, Arc<Mirror>>,
 }
 
 impl Links {
@@ -288,15 +289,13 @@ impl Links {
             }
             LinkChange::LinkRemoved(name) => drop(Arc::make_mut(&mut self.links).remove(name)),
             LinkChange::MirrorReplaced { id, mirror } => {
-                Arc::make_mut(&mut self.mirrors).insert(*id, Arc::new(mirror.clone()));
+                self.mirrors.insert(*id, Arc::new(mirror.clone()));
             }
         }
     }
 
     pub(super) fn forget_topic(&mut self, id: TopicId) {
-        if self.mirrors.contains_key(&id) {
-            Arc::make_mut(&mut self.mirrors).remove(&id);
-        }
+        self.mirrors.remove(&id);
     }
 
     /// The changes that lead here from an image with the same topics and no links.

@@ -23,7 +23,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// each log store; the replicas that are opened here are taken out of it. Files of dropped replicas are removed in the
     /// background.
     ///
-    /// Only topics that changed are looked at: with thousands of them, each new one would hold up the core's clients.
+    /// Only partitions that changed are looked at: with thousands of them, each new one would hold up the core's clients.
     pub(crate) async fn apply(&self, image: &MetadataImage, found: &mut [Found]) {
         let rebuild_count = self.0.dirs.rebuild_count();
         let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
@@ -42,15 +42,14 @@ impl<R: Runtime> ReplicaManager<R> {
         }
         let broker = self.config();
         let mut missing = Vec::new();
-        let mut changed = image.tier_commits_since(&former);
-        changed.retain(|key| self.slot(*key).is_some());
-        for topic in image.topics_changed_since(&former) {
+        let mut changed = Vec::new();
+        for partitions in image.partitions_changed_since(&former) {
+            let topic = partitions.topic;
             tiered::log_missing_store(&broker, topic);
             let config = self.topic_config(topic);
-            for (partition, assigned) in (0..).zip(&topic.partitions) {
-                let key = topic.key(partition);
+            for key in partitions.keys() {
                 if self.0.routes.owner_of(key) != self.0.shard
-                    || !assigned.replicas.contains(&broker.node_id)
+                    || image.is_assigned_elsewhere(key, broker.node_id)
                 {
                     continue;
                 }

@@ -31,11 +31,15 @@ struct Load {
 
 impl Load {
     fn add(&mut self, leader: NodeId, replica: NodeId) {
-        *self.replicas.entry(replica).or_default() += 1;
+        self.add_many(leader, replica, 1);
+    }
+
+    fn add_many(&mut self, leader: NodeId, replica: NodeId, count: usize) {
+        *self.replicas.entry(replica).or_default() += count;
         if replica == leader {
-            *self.leaders.entry(leader).or_default() += 1;
+            *self.leaders.entry(leader).or_default() += count;
         } else {
-            *self.pairs.entry((leader, replica)).or_default() += 1;
+            *self.pairs.entry((leader, replica)).or_default() += count;
         }
     }
 
@@ -57,8 +61,8 @@ impl Placer {
             .partition(|id| image.is_active(*id));
         let mut cluster = Load::default();
         if image.brokers().len() > 1 {
-            for topic in image.topics() {
-                cluster.add_partitions(&topic.partitions);
+            for ((leader, replica), count) in image.replica_counts() {
+                cluster.add_many(leader, replica, count);
             }
         }
         Self {

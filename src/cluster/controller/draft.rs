@@ -179,7 +179,7 @@ pub(super) fn all_partitions(
     image.topics().flat_map(|topic| partitions_of(topic))
 }
 
-pub(super) fn partitions_of(
+fn partitions_of(
     topic: &TopicImage,
 ) -> impl Iterator<Item = (PartitionKey, &TopicImage, &PartitionImage)> {
     topic

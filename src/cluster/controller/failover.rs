@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::draft::{Drafts, PartitionDraft, partitions_of};
+use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::registration::Restart;
 use super::sessions::{Session, Sessions};
 use crate::base::compact::SortCompact;
@@ -23,7 +23,7 @@ pub(super) type Deadlines = BTreeMap<(PartitionKey, LeaderEpoch), Duration>;
 pub(super) struct Failover<'a> {
     /// Has the brokers' changes of this decision already, so no broker that fails with another one is elected.
     pub image: &'a MetadataImage,
-    /// An earlier image that needed no change, if only topics have changed since. Only those are looked at.
+    /// An earlier image that needed no change, if only topics have changed since. Only the changes are looked at.
     pub settled: Option<&'a MetadataImage>,
     pub sessions: &'a Sessions,
     /// The nodes that register in this decision.
@@ -45,11 +45,17 @@ impl Failover<'_> {
         let mut drafts = Drafts::default();
         // The leaderships that each node gains, so that those of a failed node spread.
         let mut gained = BTreeMap::<NodeId, usize>::new();
-        let topics: Vec<_> = match self.settled {
-            Some(settled) => image.topics_changed_since(settled).collect(),
-            None => image.topics().collect(),
-        };
-        for (key, topic, partition) in topics.into_iter().flat_map(|it| partitions_of(it)) {
+        let changes = self.settled.map(|it| image.partitions_changed_since(it));
+        let changed = changes
+            .iter()
+            .flatten()
+            .flat_map(|it| it.keys())
+            .filter_map(|key| {
+                let (topic, partition) = image.partition(key)?;
+                Some((key, topic, partition))
+            });
+        let all = changes.is_none().then(|| all_partitions(image));
+        for (key, topic, partition) in changed.chain(all.into_iter().flatten()) {
             // What a registration reports is not in the image, so it must reach all partitions at once.
             if drafts.is_full() && self.restarts.is_empty() {
                 break;

@@ -211,7 +211,7 @@ fn restore(
 fn adopt(image: &MetadataImage, cluster_id: &str) -> Result<Vec<MetadataEntry>, ControllerError> {
     let refuse = |message: String| Err(ControllerErrorKind::InvalidRequest.with(message));
     let (mut entries, mut sources) = (Vec::new(), BTreeSet::new());
-    for (&id, tier) in &image.tiers().topics {
+    for &(id, ref tier) in image.tiers().topics.iter() {
         let mut origins = tier.origins.clone();
         for origin in origins.iter_mut().filter(|it| it.cluster_id == cluster_id) {
             if !sources.insert(origin.topic_id) {

@@ -1,7 +1,6 @@
 //! Creating and deleting topics.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::compact::CollectCompact;
 use crate::base::limits::TOPIC_NAME_CHARS_MAX;
@@ -113,7 +112,6 @@ pub(super) fn create_topics(
         .map(str::to_owned)
         .collect_compact();
     let too_many = partitions_asked(&topics, context.defaults) > PARTITIONS_PER_REQUEST_MAX;
-    let collisions = CollisionIndex::of(image, &topics);
     let mut partition_count = image.partition_count();
     let mut placer = Placer::new(image);
     let mut answered = BTreeSet::new();
@@ -129,14 +127,7 @@ pub(super) fn create_topics(
             Err(ControllerErrorKind::PolicyViolation
                 .with("Excessively large number of partitions per request."))
         } else {
-            create_topic(
-                image,
-                &topic,
-                &collisions,
-                partition_count,
-                &mut placer,
-                context,
-            )
+            create_topic(image, &topic, partition_count, &mut placer, context)
         };
         let result = result.map(|(created, record)| {
             partition_count += created.num_partitions as usize;
@@ -157,7 +148,6 @@ pub(super) fn create_topics(
 fn create_topic(
     image: &MetadataImage,
     topic: &NewTopic,
-    collisions: &CollisionIndex,
     partition_count: usize,
     placer: &mut Placer,
     context: &mut ControllerContext,
@@ -171,7 +161,7 @@ fn create_topic(
         return Err(ControllerErrorKind::TopicAlreadyExists
             .with(format!("Topic '{}' already exists.", topic.name)));
     }
-    if let Some(existing) = collisions.existing(&topic.name) {
+    if let Some(existing) = image.colliding_topic(&topic.name) {
         return Err(ControllerErrorKind::InvalidTopic.with(format!(
             "Topic '{}' collides with existing topic: {existing}",
             topic.name
@@ -325,34 +315,6 @@ fn partitions_asked(topics: &[NewTopic], defaults: Defaults) -> usize {
         };
         sum.saturating_add(asked)
     })
-}
-
-/// Existing topics by their names with every `.` as `_`: Kafka's metric names do not tell the two
-/// apart, so a new topic must not differ from an old one in nothing else.
-struct CollisionIndex(HashMap<String, Arc<str>>);
-
-impl CollisionIndex {
-    /// Empty where no requested name could collide: most requests.
-    fn of(image: &MetadataImage, topics: &[NewTopic]) -> Self {
-        let can_collide = |name: &str| name.contains(['.', '_']);
-        if !topics.iter().any(|topic| can_collide(&topic.name)) {
-            return Self(HashMap::new());
-        }
-        // In reverse, so that of several the first in order of names stays.
-        let mut names: Vec<&Arc<str>> = image.topics().map(|topic| &topic.name).collect();
-        names.retain(|name| can_collide(name));
-        Self(
-            names
-                .into_iter()
-                .rev()
-                .map(|name| (name.replace('.', "_"), name.clone()))
-                .collect(),
-        )
-    }
-
-    fn existing(&self, name: &str) -> Option<&Arc<str>> {
-        self.0.get(&name.replace('.', "_"))
-    }
 }
 
 pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> Decision {

@@ -145,12 +145,6 @@ impl MetadataImage {
         controller.map_or_else(|| self.is_active(node), |it| !it.is_shutting_down)
     }
 
-    /// Scans all partitions.
-    pub(crate) fn replica_count(&self, node: NodeId) -> usize {
-        let partitions = self.topics().flat_map(|it| &it.partitions);
-        partitions.filter(|it| it.replicas.contains(&node)).count()
-    }
-
     /// Whether placement must give the broker no new replicas.
     pub(crate) fn is_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, CORDONED) || self.has_all_dirs_cordoned(node)
@@ -302,25 +296,18 @@ impl MetadataImage {
 
     fn set_replica_states(&mut self, key: PartitionKey, state: ReplicaStates) {
         if !state.is_empty() {
-            Arc::make_mut(&mut self.replica_states).insert(key, Arc::new(state));
-        } else if self.replica_states.contains_key(&key) {
-            Arc::make_mut(&mut self.replica_states).remove(&key);
+            self.replica_states.insert(key, Arc::new(state));
+        } else {
+            self.replica_states.remove(&key);
         }
     }
 
     /// Follows a deletion or a change of configs, of one topic or of all. Where the ISR now meets its minimum the high
     /// watermark moves again, so the ELR ends. Elsewhere it stays valid, and a leaderless partition needs it.
     pub(super) fn prune_replica_states(&mut self, topic: Option<TopicId>) {
-        let states = match topic {
-            Some(topic_id) => {
-                let key = |partition| PartitionKey {
-                    topic_id,
-                    partition,
-                };
-                self.replica_states.range(key(0)..=key(PartitionIndex::MAX))
-            }
-            None => self.replica_states.range(..),
-        };
+        let states = (self.replica_states)
+            .iter_from(|key| Some(key.topic_id) < topic)
+            .take_while(|(key, _)| topic.is_none_or(|id| id == key.topic_id));
         let mut pruned = Vec::new();
         for (key, state) in states {
             let mut kept = match self.partition(*key) {

@@ -49,6 +49,95 @@ fn an_image_tells_which_topics_changed_since_another_and_which_are_gone() {
     assert_eq!(ids(&mut later.topics_changed_since(&later)), []);
 }
 
+fn changed_partitions(later: &MetadataImage, former: &MetadataImage) -> Vec<PartitionIndex> {
+    let changes = later.partitions_changed_since(former);
+    let keys = changes.iter().flat_map(|it| it.keys());
+    keys.map(|it| it.partition).collect()
+}
+
+fn reassigned(
+    index: PartitionIndex,
+    replicas: &[i32],
+    states: Option<ReplicaStates>,
+) -> MetadataEntry {
+    let partition = PartitionImage::new(replicas.iter().copied().map(NodeId).collect());
+    MetadataEntry::PartitionsChanged {
+        id: id(1),
+        changes: vec![PartitionChange(index, partition, states)],
+    }
+}
+
+#[test]
+fn one_more_topic_beside_20_000_copies_few_entries() {
+    let records: Vec<_> = (0..20_000)
+        .map(|it| created(2 * it, &format!("t.{it}"), 1))
+        .collect();
+    let former = MetadataImage::empty("cluster").with(&records).unwrap();
+    let later = former.with(&[created(777, "t.5x", 2)]).unwrap();
+    // Each is in two tables.
+    let copied = former.topics().filter(|it| Arc::strong_count(it) > 2);
+    assert!(copied.count() <= 256);
+    assert_eq!(changed_partitions(&later, &former), [0, 1]);
+}
+
+#[test]
+fn a_change_names_only_the_partitions_that_it_concerns() {
+    let topics = [created(1, "a", 3), created(2, "b", 3)];
+    let former = MetadataImage::empty("cluster").with(&topics).unwrap();
+    let offline = ReplicaStates {
+        offline: vec![NodeId(1)],
+        ..ReplicaStates::default()
+    };
+    let added = MetadataRecord::PartitionsAdded {
+        id: id(1),
+        partitions: vec![PartitionImage::new(vec![NodeId(1)])],
+    };
+    let altered = MetadataRecord::TopicConfigsReplaced {
+        id: id(1),
+        overrides: overrides("1"),
+    };
+    let retiered = tiers::TierChange::Topic {
+        id: id(1),
+        generation: 1,
+        origins: Vec::new(),
+    };
+    let mirror = crate::cluster::links::Mirror::new("link", id(9), crate::base::TimestampMs(0));
+    let mirrored = LinkChange::MirrorReplaced { id: id(1), mirror };
+    for (entry, expected) in [
+        (reassigned(1, &[2], None), vec![1]),
+        (reassigned(2, &[1], Some(offline)), vec![2]),
+        (MetadataEntry::Record(added), vec![3]),
+        (MetadataEntry::Record(altered), vec![0, 1, 2]),
+        (retiered.into_entry(), vec![0, 1, 2]),
+        (MetadataEntry::from_link(mirrored), vec![0, 1, 2]),
+    ] {
+        let later = former.with_entries(std::slice::from_ref(&entry)).unwrap();
+        assert_eq!(changed_partitions(&later, &former), expected, "{entry:?}");
+        // After a snapshot, two images share no memory.
+        let loaded = MetadataImage::empty("cluster").with_entries(&later.to_entries());
+        assert_eq!(
+            changed_partitions(&loaded.unwrap(), &former),
+            expected,
+            "{entry:?}"
+        );
+    }
+}
+
+#[test]
+fn totals_and_indexes_follow_the_topics() {
+    let empty = MetadataImage::empty("cluster");
+    let image = empty.with(&[created(1, "a.b_c", 3)]).unwrap();
+    let image = image.with_entries(&[reassigned(1, &[2, 3], None)]).unwrap();
+    assert_eq!(
+        [1, 2, 3].map(|it| image.replica_count(NodeId(it))),
+        [2, 1, 1]
+    );
+    let collides = ["a_b.c", "a_b_c", "a.b"].map(|it| image.colliding_topic(it).is_some());
+    assert_eq!(collides, [true, true, false]);
+    let image = image.with(&[MetadataRecord::TopicDeleted { id: id(1) }]);
+    assert_eq!(image.unwrap().topics, empty.topics);
+}
+
 #[test]
 fn a_tier_commit_changes_its_partition_and_not_its_topic() {
     let commit = |partition, offset| {
@@ -69,6 +158,8 @@ fn a_tier_commit_changes_its_partition_and_not_its_topic() {
     let second = first.with_entries(&[commit(2, 5)]).unwrap();
     assert_eq!(committed(&first, &new), [0, 2]);
     assert_eq!(committed(&second, &first), [2]);
+    let both = second.with_entries(&[reassigned(1, &[2], None)]).unwrap();
+    assert_eq!(changed_partitions(&both, &first), [1, 2]);
     assert_eq!(second.topics_changed_since(&new).count(), 0);
     assert!(second.has_catalog_of(&new));
     assert!(!new.has_catalog_of(&empty));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ApplyError, MetadataImage, TopicImage};
+use crate::base::shared_map::SharedMap;
 use crate::base::{Offset, PartitionIndex, TopicId};
 use crate::cluster::entries::MetadataEntry;
 use crate::cluster::reports::LogEnd;
@@ -81,7 +82,7 @@ impl Purge {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Tiers {
-    pub topics: BTreeMap<TopicId, Arc<TopicTier>>,
+    pub topics: SharedMap<TopicId, Arc<TopicTier>>,
     pub purges: BTreeMap<TopicId, Purge>,
 }
 
@@ -140,20 +141,15 @@ impl MetadataImage {
     }
 
     /// The partitions whose state a commit has changed. That does not count as a change of their topic, and those of
-    /// topics that did change are left out.
-    pub(crate) fn tier_commits_since(&self, former: &Self) -> Vec<PartitionKey> {
+    /// new topics are left out.
+    pub(super) fn tier_commits_since(&self, former: &Self) -> Vec<PartitionKey> {
         let mut keys = Vec::new();
-        if Arc::ptr_eq(&self.tiers, &former.tiers) {
-            return keys;
-        }
-        for (id, tier) in &self.tiers.topics {
-            let before = former.tiers.topics.get(id);
-            if before.is_some_and(|it| Arc::ptr_eq(it, tier)) {
-                continue;
-            }
-            if let Some((topic, old)) = self.topic_by_id(*id).zip(former.topic_by_id(*id))
-                && Arc::ptr_eq(topic, old)
-            {
+        for (id, before, tier) in self
+            .tiers
+            .topics
+            .differences(&former.tiers.topics, Arc::ptr_eq)
+        {
+            if let Some((topic, tier)) = former.topic_by_id(id).zip(tier) {
                 for (index, state) in &tier.partitions {
                     if before.and_then(|it| it.partitions.get(index)) != Some(state) {
                         keys.push(topic.key(*index));
@@ -171,8 +167,8 @@ impl MetadataImage {
 
     /// Whether all that a [`crate::tier::catalog::Catalog`] is made from is unchanged. It walks no topics.
     pub(crate) fn has_catalog_of(&self, former: &Self) -> bool {
-        Arc::ptr_eq(&self.topics_by_name, &former.topics_by_name)
-            && Arc::ptr_eq(&self.group_overrides, &former.group_overrides)
+        self.topics.by_id.is_clone_of(&former.topics.by_id)
+            && self.group_overrides.is_clone_of(&former.group_overrides)
             && self.security.is_clone_of(&former.security)
             && self.next_producer_id == former.next_producer_id
             && self.has_broker_configs_of(former)
@@ -206,7 +202,7 @@ impl MetadataImage {
     fn topic_tier_mut(&mut self, id: TopicId) -> Result<&mut TopicTier, ApplyError> {
         self.existing_topic(id)?;
         let topics = &mut Arc::make_mut(&mut self.tiers).topics;
-        Ok(Arc::make_mut(topics.entry(id).or_default()))
+        Ok(Arc::make_mut(topics.get_or_default(id)))
     }
 
     /// After the topic was deleted, or has got configs without tiering.
@@ -242,7 +238,7 @@ impl MetadataImage {
 
     /// This file's part of a snapshot. It follows the topics.
     pub(super) fn tier_entries(&self) -> impl Iterator<Item = MetadataEntry> {
-        let topics = self.tiers.topics.iter().flat_map(|(&id, tier)| {
+        let topics = self.tiers.topics.iter().flat_map(|&(id, ref tier)| {
             let states = tier.partitions.iter().map(|(index, it)| (*index, *it));
             [
                 TierChange::Topic {

@@ -109,7 +109,7 @@ fn missing_pools<'a>(
     only: Option<&str>,
 ) -> impl Iterator<Item = Warning> + use<'a> {
     let mut topics_by_pool = BTreeMap::<&str, Vec<&str>>::new();
-    for topic in image.topics() {
+    for topic in image.pooled_topics() {
         if let Some(pool) = pool_of_topic(&topic.overrides)
             && only.is_none_or(|name| name == &*topic.name)
             && layout.pool_of_topic(topic).is_none()

@@ -2,7 +2,7 @@
 //! topics.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::environment::Environment;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
+use crate::base::shared_map::SharedMap;
 use crate::base::{PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
 use crate::config::{GroupsConfig, group_overrides};
@@ -47,7 +48,7 @@ pub struct Groups {
     /// be forgotten before anybody asks, as topics of the same names may come.
     deleted_topics: RefCell<BTreeMap<PartitionKey, Vec<Text>>>,
     /// For the topics created since the start, the version of this shard's first image that had them.
-    first_versions: RefCell<Arc<HashMap<TopicId, i64>>>,
+    first_versions: RefCell<SharedMap<TopicId, i64>>,
 }
 
 impl Groups {
@@ -58,18 +59,18 @@ impl Groups {
     fn known_topics(&self, image: &Arc<MetadataImage>) -> Arc<dyn Topics> {
         Arc::new(KnownTopics {
             image: Arc::clone(image),
-            first_versions: Arc::clone(&self.first_versions.borrow()),
+            first_versions: self.first_versions.borrow().clone(),
         })
     }
 
     fn note_first_versions(&self, former: &MetadataImage, image: &MetadataImage) {
         let mut versions = self.first_versions.borrow_mut();
         for topic in former.topics_gone_in(image) {
-            Arc::make_mut(&mut versions).remove(&topic.id);
+            versions.remove(&topic.id);
         }
         for topic in image.topics_changed_since(former) {
             if former.topic_by_id(topic.id).is_none() {
-                Arc::make_mut(&mut versions).insert(topic.id, image.version());
+                versions.insert(topic.id, image.version());
             }
         }
     }
@@ -461,7 +462,7 @@ fn only_asks(request: &Request) -> bool {
 /// The topics of an image, for the groups that read them.
 struct KnownTopics {
     image: Arc<MetadataImage>,
-    first_versions: Arc<HashMap<TopicId, i64>>,
+    first_versions: SharedMap<TopicId, i64>,
 }
 
 impl Topics for KnownTopics {
