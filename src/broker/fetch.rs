@@ -134,6 +134,7 @@ impl Fetch {
         resolution::resolve(
             sessions.session_of(&mut open)?,
             &image,
+            &broker.shard.recent_changes(),
             caller,
             &access,
             now,

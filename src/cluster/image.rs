@@ -25,6 +25,7 @@ use super::records::MetadataRecord;
 
 mod changes;
 mod reassignment;
+pub(crate) mod recent;
 mod replication;
 pub(crate) mod tiers;
 mod topics;

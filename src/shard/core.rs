@@ -23,6 +23,7 @@ use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
 use crate::base::{ShardId, TopicId};
 use crate::cluster::MetadataImage;
+use crate::cluster::image::recent::RecentChanges;
 use crate::config::memory::InternalBudgets;
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::transaction::{self, TransactionError};
@@ -49,6 +50,7 @@ pub struct Shard {
     router: Rc<Router>,
     /// See [`own_copy`].
     image: RefCell<Arc<MetadataImage>>,
+    recent_changes: RefCell<RecentChanges>,
     partitions: Partitions,
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
@@ -114,6 +116,7 @@ impl Shard {
             tiering: OnceCell::new(),
             router,
             image: RefCell::new(own_copy(&image)),
+            recent_changes: RefCell::new(RecentChanges::new(&image)),
             partitions,
             metrics,
             request_observer: Rc::new(observer),
@@ -242,6 +245,11 @@ impl Shard {
         Arc::clone(&self.image.borrow())
     }
 
+    /// Up to [`Self::image`]. Must not be held across a wait.
+    pub(crate) fn recent_changes(&self) -> Ref<'_, RecentChanges> {
+        self.recent_changes.borrow()
+    }
+
     pub fn owner_of(&self, key: PartitionKey) -> ShardId {
         self.router.routes().owner_of(key)
     }
@@ -278,6 +286,7 @@ impl Shard {
     /// hears of one too early would send several batches, of which the first could be refused alone.
     pub fn show_image(&self, image: &Arc<MetadataImage>) {
         let former = self.image.replace(own_copy(image));
+        self.recent_changes.borrow_mut().follow(&former, image);
         self.router.routes().forget_deleted(&former, image);
         self.update_layout();
         self.host_coordinators(image);

@@ -1,5 +1,5 @@
 //! Finds a session's partitions in the metadata, and checks the caller's right to them. Quiet partitions are checked
-//! again only when the metadata or the caller has changed.
+//! again only when their metadata, the ACLs or the caller have changed.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use crate::broker::errors::ResponseError;
 use crate::broker::fetch_session::{FetchPartition, Session};
 use crate::broker::key_of;
 use crate::cluster::MetadataImage;
+use crate::cluster::image::recent::RecentChanges;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
 use crate::shard::messages::PartitionKey;
@@ -60,10 +61,11 @@ impl Access {
     }
 }
 
-/// `caller` must have the ACLs of `image`.
+/// `caller` must have the ACLs of `image`, and `recent` its changes.
 pub(super) fn resolve(
     session: &mut Session,
     image: &MetadataImage,
+    recent: &RecentChanges,
     caller: &RequestContext,
     access: &Access,
     now: Instant,
@@ -75,14 +77,22 @@ pub(super) fn resolve(
     let is_same_caller = former.is_some();
     let is_current = former.is_some_and(|it| it.image_version == image.version());
     let is_fresh = former.is_some_and(|it| now < it.refreshed_at + OFFSETS_AGE_MAX);
+    // A session may come from a core with a newer image.
+    let changes = former
+        .filter(|it| it.image_version <= image.version())
+        .and_then(|it| recent.since(it.image_version));
+    let knows_changes = changes.is_some();
+    for (topic, key) in changes.into_iter().flatten() {
+        session.make_due(topic, key.topic_id, key.partition);
+    }
     session.watch.take_changes(drop);
     let (partitions, mut rights) = (&session.partitions, FetchCheck::new(caller, access.fetcher));
     let find = |slot: Slot| {
         let target = target_of(&partitions[slot].request, image, access, &mut rights);
         (slot, target)
     };
-    let is_unsettled = |slot: &Slot| !is_fresh || !partitions[*slot].stays_here();
-    let targets: Vec<_> = match is_current {
+    let is_unsettled = |slot: &Slot| !is_current || !is_fresh || !partitions[*slot].stays_here();
+    let targets: Vec<_> = match knows_changes {
         true => session.watch.due().filter(is_unsettled).map(find).collect(),
         false => partitions.iter().map(|it| it.0).map(find).collect(),
     };

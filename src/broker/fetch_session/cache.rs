@@ -137,6 +137,14 @@ impl Session {
         });
     }
 
+    /// Has the next fetch look at the partition, if the session has it.
+    pub fn make_due(&mut self, topic: &Arc<str>, topic_id: TopicId, partition: PartitionIndex) {
+        let key = PartitionKey::new(self.uses_topic_ids, Some(topic), topic_id, partition);
+        if let Some(&slot) = self.slots.get(&key) {
+            self.watch.make_due(slot);
+        }
+    }
+
     pub(super) fn forget(&mut self, forgotten: &ForgottenPartition) {
         let key = PartitionKey::new(
             self.uses_topic_ids,

@@ -124,6 +124,37 @@ fn a_change_names_only_the_partitions_that_it_concerns() {
 }
 
 #[test]
+fn recent_changes_are_complete_or_unknown() {
+    let mut image = MetadataImage::empty("cluster");
+    let mut recent = recent::RecentChanges::new(&image);
+    let defaults = MetadataRecord::BrokerConfigsReplaced {
+        broker: None,
+        overrides: overrides("1"),
+    };
+    // The number of changes since each version before.
+    for (record, expected) in [
+        (created(1, "a", 1000), vec![Some(1000)]),
+        (created(2, "b", 20), vec![Some(1020), Some(20)]),
+        (
+            MetadataRecord::TopicDeleted { id: id(2) },
+            vec![None, Some(40), Some(20)],
+        ),
+        (defaults, vec![None; 4]),
+        (created(3, "c", 2000), vec![None; 5]),
+        (
+            created(4, "d", 1),
+            vec![None, None, None, None, None, Some(1)],
+        ),
+    ] {
+        let next = image.with([&record]).unwrap();
+        recent.follow(&image, &next);
+        image = next;
+        let counts = (0..image.version()).map(|it| recent.since(it).map(Iterator::count));
+        assert_eq!(counts.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn totals_and_indexes_follow_the_topics() {
     let empty = MetadataImage::empty("cluster");
     let image = empty.with(&[created(1, "a.b_c", 3)]).unwrap();
