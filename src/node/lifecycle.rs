@@ -183,6 +183,9 @@ impl Lifecycle {
             .await
             .map_err(NodeError::run)?;
         info!("all shards have ended");
+        if let Err(error) = log_dirs.close() {
+            warn!(%error, "cannot rewrite metadata/replica-dirs; before a rollback, start and stop this release once more");
+        }
         if ended.map_err(NodeError::Run)?
             && self.cluster.is_clustered()
             && let Some(epoch) = epoch

@@ -76,11 +76,15 @@ impl Routes {
             return;
         }
         let homes = dirs.homes();
-        let is_in_same_dir = |key: PartitionKey| self.dir_of(key) == homes.dir_of(key);
-        self.moved
-            .borrow_mut()
-            .retain(|key, _| is_in_same_dir(*key));
-        self.homes.replace(Some(homes));
+        let Some(former) = self.homes.replace(Some(homes.clone())) else {
+            return;
+        };
+        let changed = homes.replicas.changes_since(&former.replicas).into_keys();
+        for (key, dir) in changed.flat_map(|topic| former.replicas.of_topic(topic)) {
+            if homes.dir_of(key) != Some(dir) {
+                self.forget(key);
+            }
+        }
     }
 
     pub fn owner_of(&self, key: PartitionKey) -> ShardId {

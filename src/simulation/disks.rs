@@ -149,10 +149,10 @@ impl Broker {
         let (mut dirs, copies) =
             recover_dirs::<SimRuntime>(dirs, shard_count, first, replicas, image, node)
                 .unwrap_or_else(|reason| SimRuntime::exit(&reason));
-        dirs.write_map = |dir, known, replicas| {
+        dirs.write_map = |dir, change| {
             let broker = running_broker();
             let files = broker.world.machine(broker.node).map_files.borrow();
-            file::write(&*files, dir, known, replicas)
+            file::write(&*files, dir, change)
         };
         for _ in dirs.moves.all() {
             world.trace.count(node, "interrupted disk move");

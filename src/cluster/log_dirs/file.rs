@@ -6,14 +6,22 @@
 //!                 {"id":"MkU3OEVBNTcwNTJENDM2Qg","path":"/data/b","metadata":false}],
 //!  "replicas":{"J8aAPcfLQt2bqs1JT_rMgQ":[0,1,null,0]}}
 //! ```
+//!
+//! While a node with a large map runs, new and deleted topics are appended instead. Each change is one line: the
+//! CRC-32C of its JSON in hexadecimal, a space, and the rows that it replaces. It is fsynced before the next, so only
+//! the last line can be torn. Startup and a clean stop leave no such lines, which earlier releases refuse to read.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::ReplicaDirs;
-use crate::cluster::store::files::{MetadataFiles, publish_file, temporary_path};
+use super::replicas::Rows;
+use super::{DirIndex, ReplicaDirs};
+use crate::cluster::store::files::{MetadataFile, MetadataFiles, publish_file, temporary_path};
+
+/// A smaller map is always written whole. Those of simulations are tiny.
+const APPENDABLE_BYTES_MIN: usize = if cfg!(test) { 1 } else { 16 << 10 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -25,7 +33,7 @@ pub(crate) struct KnownDir {
     pub has_metadata: bool,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StoredDirs {
     pub directories: Vec<KnownDir>,
@@ -50,12 +58,93 @@ pub(crate) fn read(files: &impl MetadataFiles, metadata_dir: &Path) -> Result<St
 }
 
 fn decode(bytes: &[u8]) -> Result<StoredDirs, String> {
-    let stored: StoredDirs = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let mut values = serde_json::Deserializer::from_slice(bytes).into_iter::<StoredDirs>();
+    let mut stored = values
+        .next()
+        .ok_or("it is empty")?
+        .map_err(|error| error.to_string())?;
+    let rest = bytes[values.byte_offset()..].trim_ascii_start();
+    let mut lines = rest.split(|byte| *byte == b'\n').map(decode_line);
+    while let Some(Some(rows)) = lines.next() {
+        stored.replicas.apply(rows);
+    }
+    if lines.any(|it| it.is_some()) {
+        return Err("a line has a wrong checksum".to_owned());
+    }
     let count = stored.directories.len();
     if (stored.replicas.iter()).any(|(_, dir)| usize::from(dir.0) >= count) {
         return Err("a replica's directory is not in its list".to_owned());
     }
     Ok(stored)
+}
+
+fn decode_line(line: &[u8]) -> Option<Rows> {
+    let (crc, json) = std::str::from_utf8(line).ok()?.split_once(' ')?;
+    let is_intact = u32::from_str_radix(crc, 16) == Ok(crc32c::crc32c(json.as_bytes()));
+    serde_json::from_str(json).ok().filter(|_| is_intact)
+}
+
+#[derive(Debug)]
+pub(crate) enum MapWrite {
+    Whole(String),
+    Line { position: usize, text: String },
+}
+
+/// What the file holds after a write that has succeeded.
+#[derive(Debug)]
+pub(super) struct Written {
+    /// By this run's indexes.
+    map: StoredDirs,
+    whole_bytes: usize,
+    line_bytes: usize,
+}
+
+impl Written {
+    pub fn has_lines(&self) -> bool {
+        self.line_bytes > 0
+    }
+
+    /// How to store `map`: as a line, if the file is known to be `former` and at most doubles by its lines. The
+    /// replicas have this run's indexes, which are `indexes` for the directories.
+    pub fn plan(
+        former: Option<Self>,
+        map: StoredDirs,
+        indexes: &[DirIndex],
+    ) -> io::Result<(MapWrite, Self)> {
+        let position_of = |dir: DirIndex| Some(DirIndex(indexes.binary_search(&dir).ok()? as u16));
+        if let Some(former) = former
+            && former.whole_bytes >= APPENDABLE_BYTES_MIN
+            && former.map.directories == map.directories
+        {
+            let mut rows = map.replicas.changes_since(&former.map.replicas);
+            for dir in rows.values_mut().flatten() {
+                *dir = dir.and_then(position_of);
+            }
+            let json = serde_json::to_string(&rows)?;
+            let text = format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes()));
+            let (whole_bytes, line_bytes) = (former.whole_bytes, former.line_bytes + text.len());
+            if line_bytes <= whole_bytes {
+                let position = whole_bytes + former.line_bytes;
+                return Ok((
+                    MapWrite::Line { position, text },
+                    Self {
+                        map,
+                        whole_bytes,
+                        line_bytes,
+                    },
+                ));
+            }
+        }
+        let mut stored = map.clone();
+        stored.replicas.remap(|_, dir| position_of(dir));
+        let text = serde_json::to_string(&stored)? + "\n";
+        let written = Self {
+            map,
+            whole_bytes: text.len(),
+            line_bytes: 0,
+        };
+        Ok((MapWrite::Whole(text), written))
+    }
 }
 
 /// The new file has its name, which may or may not be durable.
@@ -69,21 +158,22 @@ pub(crate) fn is_in_doubt(error: &io::Error) -> bool {
 }
 
 /// # Errors
-/// The file is as it was, unless the error [`is_in_doubt`].
+/// The file is as it was, unless the error [`is_in_doubt`]. A line may be there, whole or torn.
 pub(crate) fn write(
     files: &impl MetadataFiles,
     metadata_dir: &Path,
-    directories: Vec<KnownDir>,
-    replicas: &ReplicaDirs,
+    change: &MapWrite,
 ) -> io::Result<()> {
-    let stored = StoredDirs {
-        directories,
-        replicas: replicas.clone(),
-    };
-    let mut bytes = serde_json::to_vec(&stored)?;
-    bytes.push(b'\n');
     let path = path_in(metadata_dir);
-    let Err(error) = publish_file(files, &path, &bytes) else {
+    let bytes = match change {
+        MapWrite::Whole(text) => text.as_bytes(),
+        MapWrite::Line { position, text } => {
+            let mut file = files.open(&path)?;
+            file.write_all_at(text.as_bytes(), *position as u64)?;
+            return file.sync_data();
+        }
+    };
+    let Err(error) = publish_file(files, &path, bytes) else {
         return Ok(());
     };
     let is_unchanged = files.remove(&temporary_path(&path)).is_ok()
@@ -97,7 +187,92 @@ pub(crate) fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::{PartitionKey, TopicId};
+    use crate::cluster::log_dirs::{LogDir, LogDirs};
+    use crate::cluster::store::RealFiles;
     use crate::cluster::store::sim::{Faults, SimFiles};
+
+    const WITH_LINES: &str = include_str!("../../../tests/fixtures/replica-dirs-with-lines");
+
+    #[test]
+    fn a_torn_last_line_is_ignored_and_a_damaged_earlier_one_is_refused() {
+        let count = |text: &str| decode(text.as_bytes()).map(|it| it.replicas.iter().count());
+        let ends: Vec<usize> = WITH_LINES.match_indices('\n').map(|it| it.0).collect();
+        for length in ends[0]..=WITH_LINES.len() {
+            let whole_lines = ends.partition_point(|end| *end <= length);
+            assert_eq!(
+                count(&WITH_LINES[..length]),
+                Ok([3, 5, 2][whole_lines - 1]),
+                "{length}"
+            );
+        }
+        assert!(count(&WITH_LINES.replace("[1,0]", "[0,0]")).is_err());
+    }
+
+    #[test]
+    fn a_new_topic_writes_few_bytes_however_many_there_are() {
+        const TOPICS: usize = 1000;
+        let (files, home) = (SimFiles::new(1), Path::new("/"));
+        files.create_dir_all(&home.join("metadata")).unwrap();
+        files.sync_dir(home).unwrap();
+        let mut map = decode(WITH_LINES.as_bytes()).unwrap();
+        map.replicas = ReplicaDirs::default();
+        let (mut former, mut bytes) = (None, 0);
+        for _ in 0..TOPICS {
+            let key = PartitionKey {
+                topic_id: TopicId::random(),
+                partition: 0,
+            };
+            map.replicas.set(key, DirIndex(2));
+            // The directory between them is forgotten.
+            let indexes = [DirIndex(0), DirIndex(2)];
+            let (change, written) = Written::plan(former, map.clone(), &indexes).unwrap();
+            write(&files, home, &change).unwrap();
+            let (MapWrite::Whole(text) | MapWrite::Line { text, .. }) = change;
+            bytes += text.len();
+            former = Some(written);
+        }
+        assert!(bytes < 120 * TOPICS, "{bytes}");
+        assert!(former.unwrap().has_lines());
+        files.power_cut();
+        map.replicas.remap(|_, _| Some(DirIndex(1)));
+        assert_eq!(read(&files, home).unwrap().replicas, map.replicas);
+    }
+
+    #[test]
+    fn the_map_is_plain_json_again_after_a_failed_line_and_once_it_is_closed() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir(home.path().join("metadata")).unwrap();
+        let dir = LogDir::new("a".to_owned(), "/a".into(), true, Vec::new());
+        let topics: Vec<TopicId> = (0..9).map(|_| TopicId::random()).collect();
+        let rows: Rows = topics
+            .iter()
+            .map(|it| (*it, vec![Some(DirIndex(0))]))
+            .collect();
+        let mut dirs = LogDirs::several(vec![dir], 1, home.path().to_owned(), rows.into());
+        // The number of replicas, and whether earlier releases can read the file.
+        let stored = || {
+            let bytes = std::fs::read(path_in(home.path())).unwrap();
+            let count = decode(&bytes).unwrap().replicas.iter().count();
+            (count, serde_json::from_slice::<StoredDirs>(&bytes).is_ok())
+        };
+        dirs.update(|_| ()).unwrap();
+        dirs.forget(&topics[..1]).unwrap();
+        assert_eq!(stored(), (8, false));
+
+        dirs.write_map = |_, _| Err(io::ErrorKind::StorageFull.into());
+        dirs.forget(&topics[1..2]).unwrap_err();
+        dirs.write_map = |dir, change| write(&RealFiles, dir, change);
+        dirs.forget(&topics[2..3]).unwrap();
+        assert_eq!(stored(), (6, true));
+
+        dirs.forget(&topics[3..4]).unwrap();
+        assert_eq!(stored(), (5, false));
+        dirs.close().unwrap();
+        assert_eq!(stored(), (5, true));
+        dirs.forget(&topics[4..5]).unwrap();
+        assert_eq!(stored(), (4, true));
+    }
 
     #[test]
     fn a_failed_write_changes_nothing_unless_it_is_in_doubt() {
@@ -108,7 +283,11 @@ mod tests {
                 path: "/a".to_owned(),
                 has_metadata: true,
             };
-            write(files, home, vec![dir], &ReplicaDirs::default())
+            let map = StoredDirs {
+                directories: vec![dir],
+                ..StoredDirs::default()
+            };
+            write(files, home, &Written::plan(None, map, &[DirIndex(0)])?.0)
         };
         let (mut refused, mut in_doubt) = (0, 0);
         for seed in 0..60 {

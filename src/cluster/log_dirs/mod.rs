@@ -41,7 +41,7 @@ use crate::storage::checkpoint::core_dir;
 use crate::storage::core_folders::BALLAST;
 use crate::storage::error::is_full;
 use crate::storage::log_manager::PartitionKey;
-use file::KnownDir;
+use file::{KnownDir, MapWrite, StoredDirs, Written};
 use moves::DirMoves;
 use replicas::Candidate;
 pub(crate) use replicas::ReplicaDirs;
@@ -166,9 +166,11 @@ pub(crate) struct LogDirs {
     /// Where the map is stored. `None` if the only directory has the metadata too: it then has all replicas.
     metadata_dir: Option<PathBuf>,
     /// The simulation replaces it.
-    pub write_map: fn(&Path, Vec<KnownDir>, &ReplicaDirs) -> io::Result<()>,
+    pub write_map: fn(&Path, &MapWrite) -> io::Result<()>,
     replicas: Mutex<Arc<ReplicaDirs>>,
-    updating: Mutex<()>,
+    /// Held during a change. `None` if the next one must write the whole file.
+    updating: Mutex<Option<Written>>,
+    is_closed: AtomicBool,
     rebuild_count: AtomicU64,
     has_unplaced: AtomicBool,
     pub moves: DirMoves,
@@ -196,9 +198,10 @@ impl LogDirs {
             dirs,
             shard_count,
             metadata_dir: Some(metadata_dir),
-            write_map: |dir, known, replicas| file::write(&RealFiles, dir, known, replicas),
+            write_map: |dir, change| file::write(&RealFiles, dir, change),
             replicas: Mutex::new(Arc::new(replicas)),
             updating: Mutex::default(),
+            is_closed: AtomicBool::new(false),
             rebuild_count: AtomicU64::new(0),
             has_unplaced: AtomicBool::new(false),
             moves: DirMoves::default(),
@@ -254,21 +257,51 @@ impl LogDirs {
     /// # Errors
     /// As [`file::write`].
     pub fn update<T>(&self, change: impl FnOnce(&mut ReplicaDirs) -> T) -> io::Result<T> {
-        let _turn = lock(&self.updating);
+        let mut written = lock(&self.updating);
+        *written = None;
+        self.store(&mut written, change)
+    }
+
+    /// Leaves the file as earlier releases can read it. Blocks.
+    ///
+    /// # Errors
+    /// As [`Self::update`].
+    pub fn close(&self) -> io::Result<()> {
+        self.is_closed.store(true, SeqCst);
+        let is_whole = lock(&self.updating)
+            .as_ref()
+            .is_some_and(|it| !it.has_lines());
+        if is_whole {
+            Ok(())
+        } else {
+            self.update(|_| ())
+        }
+    }
+
+    /// May append to what is `written`. The next startup may then find the change even after an error, which is harmless
+    /// only for replicas that have no records: new and deleted ones.
+    fn store<T>(
+        &self,
+        written: &mut Option<Written>,
+        change: impl FnOnce(&mut ReplicaDirs) -> T,
+    ) -> io::Result<T> {
         let mut replicas = ReplicaDirs::clone(&lock(&self.replicas));
         let result = change(&mut replicas);
         if let Some(metadata_dir) = &self.metadata_dir {
             let (indexes, dirs): (Vec<_>, Vec<_>) = self.iter().unzip();
-            let mut stored = replicas.clone();
-            if indexes.len() < self.dirs.len() {
-                stored.remap(|_, dir| Some(DirIndex(indexes.binary_search(&dir).ok()? as u16)));
-            }
             let known = dirs.into_iter().map(|dir| KnownDir {
                 id: dir.id.clone(),
                 path: dir.absolute_path().to_string_lossy().into_owned(),
                 has_metadata: dir.has_metadata,
             });
-            (self.write_map)(metadata_dir, known.collect(), &stored)?;
+            let map = StoredDirs {
+                directories: known.collect(),
+                replicas: replicas.clone(),
+            };
+            let former = written.take().filter(|_| !self.is_closed.load(SeqCst));
+            let (write, next) = Written::plan(former, map, &indexes)?;
+            (self.write_map)(metadata_dir, &write)?;
+            *written = Some(next);
         }
         *lock(&self.replicas) = Arc::new(replicas);
         self.moves.notify_cores();
@@ -333,7 +366,7 @@ impl LogDirs {
             if candidates.iter().any(is_open) {
                 candidates.retain(is_open);
             }
-            self.update(|replicas| {
+            self.store(&mut lock(&self.updating), |replicas| {
                 for (topic, partitions) in &mut unplaced {
                     partitions.retain(|partition| {
                         let key = topic.key(*partition);
@@ -382,13 +415,12 @@ impl LogDirs {
     /// # Errors
     /// The file may have them until its next write.
     pub fn forget(&self, topics: &[TopicId]) -> io::Result<()> {
-        let turn = lock(&self.updating);
+        let mut written = lock(&self.updating);
         for topic in topics {
             Arc::make_mut(&mut lock(&self.replicas)).remove_topic(*topic);
             self.moves.forget_topic(*topic);
         }
-        drop(turn);
-        self.update(|_| ())
+        self.store(&mut written, |_| ())
     }
 
     fn candidates(&self) -> Vec<Candidate> {

@@ -4,19 +4,42 @@
 //! core that dropped it (`storage::log_manager::unassigned`).
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::DirIndex;
+use crate::base::shared_map::SharedMap;
 use crate::base::{NodeId, PartitionIndex, TopicId};
 use crate::cluster::placement::shard_of;
 use crate::cluster::{MetadataImage, TopicImage};
 use crate::storage::log_manager::PartitionKey;
 
+/// For each topic, the directory of each partition.
+pub(crate) type Rows = BTreeMap<TopicId, Vec<Option<DirIndex>>>;
+
+/// Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicaDirs(BTreeMap<TopicId, Vec<Option<DirIndex>>>);
+#[serde(from = "Rows", into = "Rows")]
+pub(crate) struct ReplicaDirs {
+    topics: SharedMap<TopicId, Arc<Vec<Option<DirIndex>>>>,
+    totals: Counts<DirIndex>,
+}
+
+impl From<Rows> for ReplicaDirs {
+    fn from(rows: Rows) -> Self {
+        let mut replicas = Self::default();
+        replicas.apply(rows);
+        replicas
+    }
+}
+
+impl From<ReplicaDirs> for Rows {
+    fn from(replicas: ReplicaDirs) -> Self {
+        replicas.changes_since(&ReplicaDirs::default())
+    }
+}
 
 /// A directory that may get a new replica.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +56,7 @@ pub(crate) type Unplaced = (Arc<TopicImage>, Vec<PartitionIndex>);
 
 impl ReplicaDirs {
     pub fn get(&self, key: PartitionKey) -> Option<DirIndex> {
-        let partitions = self.0.get(&key.topic_id)?;
+        let partitions = self.topics.get(&key.topic_id)?;
         *partitions.get(usize::try_from(key.partition).ok()?)?
     }
 
@@ -41,25 +64,57 @@ impl ReplicaDirs {
         let Ok(index) = usize::try_from(key.partition) else {
             return;
         };
-        let partitions = self.0.entry(key.topic_id).or_default();
+        let partitions = Arc::make_mut(self.topics.get_or_default(key.topic_id));
         partitions.resize(partitions.len().max(index + 1), None);
-        partitions[index] = Some(dir);
+        if let Some(former) = partitions[index].replace(dir) {
+            self.totals.remove(former);
+        }
+        self.totals.add(dir);
     }
 
     pub fn remove_topic(&mut self, topic: TopicId) {
-        self.0.remove(&topic);
+        let row = self.topics.remove(&topic).unwrap_or_default();
+        row.iter()
+            .flatten()
+            .for_each(|dir| self.totals.remove(*dir));
+    }
+
+    /// The rows that differ. That of a removed topic is empty.
+    pub fn changes_since(&self, former: &Self) -> Rows {
+        let changes = self
+            .topics
+            .differences(&former.topics, |old, new| old == new);
+        let rows = changes
+            .into_iter()
+            .map(|(topic, _, row)| (topic, row.map(|it| it.to_vec()).unwrap_or_default()));
+        rows.collect()
+    }
+
+    /// Takes the result of [`Self::changes_since`].
+    pub fn apply(&mut self, changes: Rows) {
+        for (topic, row) in changes {
+            self.remove_topic(topic);
+            row.iter().flatten().for_each(|dir| self.totals.add(*dir));
+            if !row.is_empty() {
+                self.topics.insert(topic, Arc::new(row));
+            }
+        }
     }
 
     pub fn topics(&self) -> impl Iterator<Item = TopicId> {
-        self.0.keys().copied()
+        self.topics.iter().map(|(topic, _)| *topic)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (PartitionKey, DirIndex)> {
-        self.0.keys().flat_map(|topic| self.of_topic(*topic))
+        self.topics().flat_map(|topic| self.of_topic(topic))
     }
 
-    fn of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = (PartitionKey, DirIndex)> {
-        let partitions = self.0.get(&topic_id).into_iter().flatten();
+    pub fn of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = (PartitionKey, DirIndex)> {
+        let partitions = self
+            .topics
+            .get(&topic_id)
+            .into_iter()
+            .flat_map(|it| it.iter());
         (0..).zip(partitions).filter_map(move |(partition, dir)| {
             let key = PartitionKey {
                 topic_id,
@@ -108,8 +163,6 @@ impl ReplicaDirs {
         candidates: &[Candidate],
         fits_pools: impl Fn(&TopicImage, PartitionIndex, DirIndex) -> bool,
     ) {
-        let mut totals = Counts::default();
-        self.iter().for_each(|(_, dir)| totals.add(dir));
         for (topic, partitions) in unplaced {
             let core_of = |key: PartitionKey, it: &Candidate| {
                 let position = shard_of(key.topic_id, key.partition, it.shard_count);
@@ -129,14 +182,13 @@ impl ReplicaDirs {
                         !fits_pools(topic, key.partition, it.dir),
                         of_dir.get(it.dir),
                         of_core.get(core_of(key, it)),
-                        totals.get(it.dir),
+                        self.totals.get(it.dir),
                         Reverse(it.free_bytes),
                     )
                 });
                 if let Some(best) = best {
                     of_dir.add(best.dir);
                     of_core.add(core_of(key, best));
-                    totals.add(best.dir);
                     self.set(key, best.dir);
                 }
             }
@@ -144,17 +196,25 @@ impl ReplicaDirs {
     }
 }
 
-struct Counts<K>(HashMap<K, usize>);
+/// No count is zero.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Counts<K>(BTreeMap<K, usize>);
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {
-        Self(HashMap::new())
+        Self(BTreeMap::new())
     }
 }
 
-impl<K: Eq + std::hash::Hash> Counts<K> {
+impl<K: Ord> Counts<K> {
     fn add(&mut self, key: K) {
         *self.0.entry(key).or_default() += 1;
+    }
+
+    fn remove(&mut self, key: K) {
+        if let Some(count) = self.0.remove(&key).filter(|count| *count > 1) {
+            self.0.insert(key, count - 1);
+        }
     }
 
     fn get(&self, key: K) -> usize {

@@ -142,7 +142,10 @@ impl HeldDirs {
         }
         match dirs.update(|_| ()) {
             // The next startup would derive the same map from the stored one.
-            Err(error) if is_full(&error) && self.are_all_known() => {}
+            Err(error) if is_full(&error) && self.are_all_known() => {
+                // A killed process may not have flushed its last line.
+                let _ = fs::File::open(&map_path).and_then(|it| it.sync_data());
+            }
             saved => saved.map_err(|error| cannot("write", &map_path, error))?,
         }
         if self.stored.is_none() {
