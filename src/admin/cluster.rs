@@ -234,6 +234,11 @@ impl ClusterStatus {
                     self.own_replicas_out_of_sync.push(name());
                 }
                 let own = usize::from(partition.leader == node);
+                if partition.leader == node {
+                    for follower in partition.replicas.iter().filter(|it| **it != node) {
+                        self.own.lag_max.entry(*follower).or_default();
+                    }
+                }
                 if partition.leader == NO_LEADER
                     || image.has_offline_leader(topic.key(index), partition)
                 {

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::traffic::Traffic;
+use crate::base::shared_map::SharedMap;
 use crate::base::sync::lock;
-use crate::base::{PartitionIndex, TopicId};
+use crate::base::{PartitionIndex, PartitionKey, TopicId};
 
 /// Lag that its coordinator has not renewed for this long is no longer reported.
 const LAG_AGE_MAX: Duration = Duration::from_secs(15);
@@ -19,12 +20,48 @@ pub(crate) struct ShardSnapshot {
     /// Bytes in count on the partition's core, bytes out on the connection's.
     pub traffic: Traffic,
     /// The core's online replicas, in no order.
-    pub partitions: Vec<PartitionSnapshot>,
+    pub partitions: PartitionSnapshots,
     pub disk_writes: DiskWrites,
     /// The bytes of `disk_writes`, by the position of their directory in `log.dirs`.
     pub written_bytes_by_dir: Vec<(u16, u64)>,
     pub backlog: BacklogSnapshot,
     pub memory: Vec<MemoryUse>,
+}
+
+/// Consecutive snapshots of a core share the entries of idle replicas.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PartitionSnapshots(SharedMap<PartitionKey, PartitionSnapshot>);
+
+impl PartitionSnapshots {
+    pub fn put(&mut self, snapshot: PartitionSnapshot) {
+        let key = PartitionKey {
+            topic_id: snapshot.topic_id,
+            partition: snapshot.partition,
+        };
+        self.0.insert(key, snapshot);
+    }
+
+    pub fn remove(&mut self, key: PartitionKey) {
+        self.0.remove(&key);
+    }
+}
+
+impl<'a> IntoIterator for &'a PartitionSnapshots {
+    type Item = &'a PartitionSnapshot;
+    type IntoIter = Box<dyn Iterator<Item = &'a PartitionSnapshot> + 'a>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        Box::new(self.0.values())
+    }
+}
+
+#[cfg(test)]
+impl FromIterator<PartitionSnapshot> for PartitionSnapshots {
+    fn from_iter<I: IntoIterator<Item = PartitionSnapshot>>(snapshots: I) -> Self {
+        let mut all = Self::default();
+        snapshots.into_iter().for_each(|it| all.put(it));
+        all
+    }
 }
 
 #[derive(Debug, Clone)]

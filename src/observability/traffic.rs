@@ -9,7 +9,7 @@ use std::ops::AddAssign;
 use std::sync::Arc;
 
 use crate::base::id_map::IdMap;
-use crate::base::{PartitionIndex, TopicId};
+use crate::base::{PartitionIndex, PartitionKey, ShardId, TopicId};
 
 /// Bytes are those of whole batches as stored. The first four fields count clients only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -61,6 +61,8 @@ pub(crate) struct TrafficTotals {
     exported: HashMap<TopicId, (Arc<str>, Traffic)>,
     omitted: HashSet<TopicId>,
     omitted_traffic: Traffic,
+    /// The partitions whose totals have risen since their owner's last snapshot.
+    risen: HashMap<ShardId, HashSet<PartitionKey>>,
 }
 
 /// See [`TrafficTotals::by_topic`].
@@ -83,6 +85,14 @@ impl TrafficTotals {
             self.omitted.insert(topic);
             self.omitted_traffic += traffic;
         }
+    }
+
+    pub fn notify_owner(&mut self, owner: ShardId, key: PartitionKey) {
+        self.risen.entry(owner).or_default().insert(key);
+    }
+
+    pub fn take_risen(&mut self, owner: ShardId) -> HashSet<PartitionKey> {
+        self.risen.remove(&owner).unwrap_or_default()
     }
 
     pub fn of_partition(&self, topic: TopicId, partition: PartitionIndex) -> Traffic {

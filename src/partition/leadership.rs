@@ -28,6 +28,8 @@ pub(super) struct Leadership {
     proposal: Option<(IsrChange, Duration)>,
     /// The highest serial number from each coordinator partition.
     markers: BTreeMap<i32, MarkerSerial>,
+    /// The LEO, while nobody polls.
+    paused_at: Option<Offset>,
 }
 
 #[derive(Debug, Clone)]
@@ -93,11 +95,13 @@ impl Leadership {
             followers: Vec::new(),
             proposal: None,
             markers: BTreeMap::new(),
+            paused_at: None,
         }
     }
 
     /// Follows a change of the partition within the leader epoch.
     pub fn reassigned(&mut self, replicas: &[NodeId], partition_epoch: i32, now: Duration) {
+        self.resume(now);
         if partition_epoch > self.partition_epoch {
             self.partition_epoch = partition_epoch;
             self.proposal = None;
@@ -127,6 +131,7 @@ impl Leadership {
         log_end: Offset,
         now: Duration,
     ) -> Option<Offset> {
+        self.resume(now);
         let follower = self
             .followers
             .iter_mut()
@@ -149,7 +154,7 @@ impl Leadership {
         Some(follower.flushed())
     }
 
-    /// The ISR change to send now, if any. Call it regularly.
+    /// The ISR change to send now, if any. Call it regularly, or [`Self::pause`].
     pub fn poll(
         &mut self,
         state: &PartitionState,
@@ -157,6 +162,7 @@ impl Leadership {
         lag_max: Duration,
         now: Duration,
     ) -> Option<IsrChange> {
+        self.resume(now);
         for follower in &mut self.followers {
             follower.measure(state.log_end(), now);
         }
@@ -202,6 +208,32 @@ impl Leadership {
         };
         self.proposal = Some((change.clone(), now));
         Some(change)
+    }
+
+    /// Whether time alone changes nothing: the ISR has all records, and nobody else could join it.
+    pub fn is_idle(&self, state: &PartitionState, image: &MetadataImage) -> bool {
+        let stays = |follower: &Follower| match state.assignment().in_sync.contains(&follower.node)
+        {
+            true => follower
+                .progress
+                .is_some_and(|it| it.flushed >= state.log_end()),
+            false => follower.eligible(self.key, image).is_none(),
+        };
+        self.proposal.is_none() && self.followers.iter().all(stays)
+    }
+
+    /// Polls end here, and must resume promptly after an append.
+    pub fn pause(&mut self, log_end: Offset) {
+        self.paused_at = Some(log_end);
+    }
+
+    /// Makes up for the polls of a pause. Otherwise all of it would count as lag after the first append.
+    fn resume(&mut self, now: Duration) {
+        if let Some(log_end) = self.paused_at.take() {
+            for follower in &mut self.followers {
+                follower.measure(log_end, now);
+            }
+        }
     }
 
     /// Followers outside the ISR that the high watermark waits for: those about to join, and proposed ones, which the

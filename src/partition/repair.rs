@@ -21,6 +21,7 @@ use crate::base::{NodeId, Offset};
 use crate::cluster::MetadataImage;
 use crate::cluster::reports::ReplicaReport;
 use crate::io::disk::Disk;
+use crate::storage::changed::Reader;
 use crate::storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
 
 /// A disk counts as full until it has had ample space for so long.
@@ -94,12 +95,36 @@ where
         self.logs.fail(reason).into_iter().map(give_up).collect()
     }
 
-    /// Adds the offline and damaged replicas, and whether the disk is full.
+    /// The replicas that have anything to report or to verify.
+    fn unhealthy(&self) -> Vec<(PartitionKey, Slot<Rc<Partition<D>>>)> {
+        self.logs.matching(Reader::Health, |slot| {
+            let Slot::Online(replica) = slot else {
+                return true;
+            };
+            let log = replica.log();
+            log.is_out_of_space()
+                || log.is_broken()
+                || log.is_damaged()
+                || log.has_suspect()
+                || replica.is_diverged()
+                || replica.leader().is_none()
+        })
+    }
+
+    /// Adds the offline, damaged and leaderless replicas, and whether the disk is full.
     pub fn report(&self, report: &mut ReplicaReport, now: Duration) {
         let storage = self.logs.storage();
         let mut is_full = storage.is_full();
-        report.offline.extend(self.logs.offline());
-        for (key, replica) in self.logs.online() {
+        for (key, slot) in self.unhealthy() {
+            let Slot::Online(replica) = slot else {
+                report.offline.push(key);
+                continue;
+            };
+            if replica.leader().is_none() && replica.leader_epoch().0 >= 0 {
+                report
+                    .log_ends
+                    .push((key, replica.leader_epoch(), replica.end()));
+            }
             let log = replica.log();
             is_full |= log.is_out_of_space();
             let is_offline = log.is_broken() || replica.is_diverged();
@@ -136,8 +161,10 @@ where
 
     /// Verifies the segments in which a read has failed.
     pub async fn verify_suspects(&self, pace: impl AsyncFn(u64)) {
-        for (_, replica) in self.logs.online() {
-            if let Some(offset) = replica.log().take_suspect() {
+        for (_, slot) in self.unhealthy() {
+            if let Slot::Online(replica) = slot
+                && let Some(offset) = replica.log().take_suspect()
+            {
                 verify(&replica, offset, &pace).await;
             }
         }

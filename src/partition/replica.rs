@@ -38,6 +38,7 @@ use super::state::{Assignment, FetchRange, Isolation, LogRange, PartitionState};
 use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
 use crate::config::TopicConfig;
 use crate::io::disk::{Disk, DiskFile, Extent};
+use crate::storage::changed::ChangeFlag;
 use crate::storage::commit::format::Entry;
 use crate::storage::log::Expiry;
 use crate::storage::log_manager::salvage;
@@ -201,7 +202,12 @@ impl<D: Disk> Partition<D> {
         let has_epochs = epochs.is_some();
         let replayed = Replayed::new(epochs.unwrap_or_default(), setup.now).within(bound);
         let replayed = Rc::new(RefCell::new(replayed.of_mirror(was_mirror)));
-        let replication = Rc::new(Replication::new(RoleState::default(), setup.on_commit));
+        let changed = ChangeFlag::new(&core.changed, setup.identity.key());
+        let replication = Rc::new(Replication::new(
+            RoleState::default(),
+            setup.on_commit,
+            changed,
+        ));
         let assignment = Assignment::none();
         // The real range is known after recovery; until then nothing is visible.
         let nothing = LogRange {
@@ -330,6 +336,7 @@ impl<D: Disk> Partition<D> {
     /// Drops the state of a producer that has written nothing here but a marker.
     pub(crate) fn forget_producer(&self, producer_id: ProducerId) {
         self.replayed.borrow_mut().producers.forget(producer_id);
+        self.replication.changed.mark();
     }
 
     /// Whether it has no records, also none that are being written.
@@ -492,27 +499,22 @@ impl<D: Disk> Partition<D> {
             let state = self.state.borrow();
             list_offsets::plan(timestamp, version, leader_epoch, isolation, &state, epochs)?
         };
-        let (found, below) =
-            match plan {
-                Plan::Answer(answer) => return Ok(answer),
-                Plan::FindTimestamp { timestamp, below } => {
-                    (self.log.search_time(timestamp, below, None).await, below)
+        let (found, below) = match plan {
+            Plan::Answer(answer) => return Ok(answer),
+            Plan::FindTimestamp { timestamp, below } => {
+                (self.log.search_time(timestamp, below, None).await, below)
+            }
+            Plan::FindMaxTimestamp => {
+                let found = self.log.search_max_timestamp(None).await;
+                if let Ok(Some(found)) = &found
+                    && isolation != Isolation::LogEnd
+                {
+                    let target = CommitTarget::Records(found.offset.next());
+                    self.wait_at_most(target, MAX_TIMESTAMP_WAIT_MAX).await?;
                 }
-                Plan::FindMaxTimestamp => {
-                    let found = self.log.search_max_timestamp(None).await;
-                    if let Ok(Some(found)) = &found
-                        && isolation != Isolation::LogEnd
-                    {
-                        let deadline = self.replication.state.borrow().now + MAX_TIMESTAMP_WAIT_MAX;
-                        self.wait_for(self.commit_wait(
-                            CommitTarget::Records(found.offset.next()),
-                            Some(deadline),
-                        ))
-                        .await?;
-                    }
-                    (found, self.state.borrow().visible_end(isolation))
-                }
-            };
+                (found, self.state.borrow().visible_end(isolation))
+            }
+        };
         let found = found.map_err(read_error)?.map(|found| ListedOffset {
             timestamp: found.timestamp,
             offset: found.offset,
@@ -549,6 +551,7 @@ impl<D: Disk> Partition<D> {
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         let start = self.state.borrow_mut().move_log_start(before)?;
         self.log.advance_log_start(start);
+        self.replication.changed.mark();
         if !flaw!(LogStartNotNotified) {
             self.notify_consumers();
         }
@@ -638,9 +641,14 @@ impl<D: Disk> Partition<D> {
             .producers
             .retained_offsets(self.high_watermark());
         let stable_end = self.state.borrow().last_stable_offset();
-        self.log
+        let compacted = self
+            .log
             .compact_below(&rules, stable_end, removable_below, &kept_ends, now)
-            .await
+            .await;
+        if !matches!(compacted, Ok(None)) {
+            self.replication.changed.mark();
+        }
+        compacted
     }
 
     /// Whether segments lie whole below the log's start.
@@ -659,6 +667,7 @@ impl<D: Disk> Partition<D> {
     /// The device failed.
     pub async fn remove_old_segments(&self, below: Offset) -> std::io::Result<usize> {
         let removed = self.log.remove_old_segments(below).await?;
+        self.replication.changed.mark();
         // Not sooner: a snapshot could then lack the aborts of records that a crash brings back.
         let start = self.log.lowest_recoverable_start();
         let mut replayed = self.replayed.borrow_mut();

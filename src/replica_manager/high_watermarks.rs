@@ -3,9 +3,8 @@
 
 use std::rc::Rc;
 
-use super::{ReplicaManager, Store};
+use super::{Replica, ReplicaManager, Store};
 use crate::io::runtime::{Runtime, Task};
-use crate::storage::high_watermarks::SavedOffsets;
 use crate::storage::log_manager::Slot;
 
 impl<R: Runtime> ReplicaManager<R> {
@@ -36,20 +35,11 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     pub(super) async fn save_high_watermarks(&self, store: &Store<R>) {
-        let current = || -> SavedOffsets {
-            let image = self.image();
-            store
-                .logs
-                .online()
-                .into_iter()
-                .filter(|(key, _)| {
-                    image
-                        .partition(*key)
-                        .is_some_and(|(_, it)| it.replicas.len() > 1)
-                })
-                .map(|(key, partition)| (key, partition.high_watermark_to_save()))
-                .collect()
+        let offset_of = |replica: &Replica<R>| {
+            let image = self.0.image.borrow();
+            let (_, partition) = image.partition(replica.key())?;
+            (partition.replicas.len() > 1).then(|| replica.high_watermark_to_save())
         };
-        store.high_watermarks.save(store, current).await;
+        store.high_watermarks.save(store, offset_of).await;
     }
 }

@@ -35,6 +35,12 @@ pub(crate) trait Hooks {
         OFFSETS_LOG_BYTES_MIN
     }
 
+    /// So many replicas of a log store are marked as changed in turn. That corrects gauges which a race has left behind,
+    /// such as traffic that was reported to a replica's former core.
+    fn refreshes_per_second(&self) -> usize {
+        256
+    }
+
     fn observe(&self, _: PartitionKey, _: ReplicaEvent<'_>) {}
 }
 

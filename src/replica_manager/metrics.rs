@@ -5,8 +5,11 @@ use std::sync::MutexGuard;
 use super::{ReplicaManager, Store};
 use crate::base::PartitionKey;
 use crate::io::runtime::Runtime;
-use crate::observability::snapshot::{BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot};
+use crate::observability::snapshot::{
+    BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
+};
 use crate::observability::traffic::{Traffic, TrafficTotals};
+use crate::storage::changed::Reader;
 
 /// Partitions that are handled under one lock, and between two chances to yield.
 const PARTITIONS_PER_STEP: usize = 256;
@@ -35,6 +38,8 @@ impl<R: Runtime> ReplicaManager<R> {
                 sum += traffic;
                 if let Some(topic) = image.topic_by_id(topic_id) {
                     totals.add((topic_id, partition), &topic.name, traffic, topics_max);
+                    let key = topic.key(partition);
+                    totals.notify_owner(self.0.routes.owner_of(key), key);
                 }
             }
         }
@@ -48,34 +53,53 @@ impl<R: Runtime> ReplicaManager<R> {
         is_current.then_some(totals)
     }
 
-    pub(crate) async fn snapshots(&self) -> Vec<PartitionSnapshot> {
-        let online = self.online();
-        let mut snapshots = Vec::with_capacity(online.len());
-        for step in online.chunks(PARTITIONS_PER_STEP) {
+    /// Renews those of the replicas that have changed.
+    pub(crate) async fn snapshots(&self) -> PartitionSnapshots {
+        let risen = self.0.metrics.node().traffic().take_risen(self.0.shard);
+        for key in risen {
+            self.keep_changed(Reader::Snapshots, key);
+        }
+        for step in self
+            .take_changed(Reader::Snapshots)
+            .chunks(PARTITIONS_PER_STEP)
+        {
             R::yield_if_needed().await;
-            let (image, filled) = (self.0.image.borrow(), snapshots.len());
-            snapshots.extend(step.iter().filter_map(|(key, _)| {
-                // It may have migrated while this task yielded.
-                let partition = self.get(*key).ok()?;
-                Some(PartitionSnapshot {
-                    topic: image.topic_by_id(key.topic_id)?.name.clone(),
-                    topic_id: key.topic_id,
-                    partition: key.partition,
-                    is_leader: partition.is_leader(),
-                    traffic: Traffic::default(),
-                    size_bytes: partition.size_bytes(),
-                    start_offset: partition.earliest_offset().0,
-                    tier: partition.tier_snapshot(R::now()),
-                    end_offset: partition.log_end().0,
-                    high_watermark: partition.high_watermark().0,
-                })
-            }));
-            let totals = self.0.metrics.node().traffic();
-            for snapshot in &mut snapshots[filled..] {
-                snapshot.traffic = totals.of_partition(snapshot.topic_id, snapshot.partition);
+            let traffic: Vec<Traffic> = {
+                let totals = self.0.metrics.node().traffic();
+                step.iter()
+                    .map(|key| totals.of_partition(key.topic_id, key.partition))
+                    .collect()
+            };
+            let mut all = self.0.snapshots.borrow_mut();
+            for (&key, traffic) in step.iter().zip(traffic) {
+                let Some(snapshot) = self.snapshot_of(key, traffic) else {
+                    all.remove(key);
+                    continue;
+                };
+                if snapshot.tier.is_some() {
+                    // Its ages grow without a change.
+                    self.keep_changed(Reader::Snapshots, key);
+                }
+                all.put(snapshot);
             }
         }
-        snapshots
+        self.0.snapshots.borrow().clone()
+    }
+
+    fn snapshot_of(&self, key: PartitionKey, traffic: Traffic) -> Option<PartitionSnapshot> {
+        let partition = self.get(key).ok()?;
+        Some(PartitionSnapshot {
+            topic: self.topic_name(key)?,
+            topic_id: key.topic_id,
+            partition: key.partition,
+            is_leader: partition.is_leader(),
+            traffic,
+            size_bytes: partition.size_bytes(),
+            start_offset: partition.earliest_offset().0,
+            tier: partition.tier_snapshot(R::now()),
+            end_offset: partition.log_end().0,
+            high_watermark: partition.high_watermark().0,
+        })
     }
 
     pub(crate) fn disk_writes(&self) -> DiskWrites {

@@ -62,6 +62,7 @@ use crate::io::disk::Disk;
 use crate::io::local::{Notify, Semaphore};
 use crate::io::runtime::Runtime;
 use crate::observability::ShardMetrics;
+use crate::observability::snapshot::PartitionSnapshots;
 use crate::observability::traffic::CoreTraffic;
 use crate::partition::admission::Admission;
 use crate::partition::replayed::Replayed;
@@ -69,6 +70,7 @@ use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::routes::Routes;
 use crate::storage::Log;
+use crate::storage::changed::Reader;
 use crate::storage::log_manager::{ManagedLog, Slot};
 use failure::FailedReplicas;
 use startup::StoreSetup;
@@ -145,6 +147,9 @@ struct Inner<R: Runtime> {
     /// The transaction markers that this core has numbered.
     marker_count: Cell<u64>,
     saving_log_starts: Semaphore,
+    last_round: RefCell<replication::LastRound>,
+    producer_counts: RefCell<producers::ProducerCounts>,
+    snapshots: RefCell<PartitionSnapshots>,
 }
 
 const LOGGER: &str = "ringmain::shard::partitions";
@@ -193,6 +198,9 @@ impl<R: Runtime> ReplicaManager<R> {
             tiered: TieredKeys::default(),
             marker_count: Cell::new(0),
             saving_log_starts: Semaphore::new(1),
+            last_round: RefCell::default(),
+            producer_counts: RefCell::default(),
+            snapshots: RefCell::default(),
         }))
     }
 
@@ -265,6 +273,20 @@ impl<R: Runtime> ReplicaManager<R> {
             online.extend(store.logs.online());
         }
         online
+    }
+
+    /// The replicas that have changed, come or gone since the reader's last call. One that has changed its disk may be
+    /// there twice.
+    fn take_changed(&self, reader: Reader) -> Vec<PartitionKey> {
+        let stores = self.stores().iter();
+        stores.flat_map(|it| it.logs.take_changed(reader)).collect()
+    }
+
+    /// Has the reader see the replica again, changed or not.
+    fn keep_changed(&self, reader: Reader, key: PartitionKey) {
+        if let Some(store) = self.store_with(key) {
+            store.storage.changed.keep(reader, [key]);
+        }
     }
 
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;

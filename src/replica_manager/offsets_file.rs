@@ -1,28 +1,36 @@
 //! A store's [file of offsets](crate::storage::high_watermarks), written only when they have changed.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use tracing::warn;
 
-use super::Store;
+use super::{Replica, Store};
+use crate::base::PartitionKey;
 use crate::io::local::Semaphore;
 use crate::io::runtime::Runtime;
-use crate::storage::high_watermarks::{self, SavedOffsets};
+use crate::storage::changed::Reader;
+use crate::storage::high_watermarks::{self, SavedOffset, SavedOffsets};
+use crate::storage::log_manager::Slot;
 
 const LOGGER: &str = "ringmain::shard::partitions::offsets_file";
 
 pub(super) struct OffsetsFile {
     name: &'static str,
-    /// `None` while the file may still have an earlier run's offsets.
-    written: RefCell<Option<SavedOffsets>>,
+    reader: Reader,
+    offsets: RefCell<Rc<SavedOffsets>>,
+    /// The file may have other offsets, such as an earlier run's.
+    is_stale: Cell<bool>,
     writing: Semaphore,
 }
 
 impl OffsetsFile {
-    pub fn new(name: &'static str) -> Self {
+    pub fn new(name: &'static str, reader: Reader) -> Self {
         Self {
             name,
-            written: RefCell::new(Some(SavedOffsets::new())),
+            reader,
+            offsets: RefCell::default(),
+            is_stale: Cell::new(false),
             writing: Semaphore::new(1),
         }
     }
@@ -31,7 +39,7 @@ impl OffsetsFile {
     pub async fn read<R: Runtime>(&self, store: &Store<R>) -> SavedOffsets {
         let saved = high_watermarks::read_all(store.disk(), &store.path, self.name).await;
         if !saved.is_empty() {
-            self.written.take();
+            self.is_stale.set(true);
         }
         saved
     }
@@ -40,18 +48,38 @@ impl OffsetsFile {
         self.writing.free() == 0
     }
 
-    pub async fn save<R: Runtime>(&self, store: &Store<R>, current: impl FnOnce() -> SavedOffsets) {
+    pub async fn save<R: Runtime>(
+        &self,
+        store: &Store<R>,
+        offset_of: impl Fn(&Replica<R>) -> Option<SavedOffset>,
+    ) {
         let _permit = self.writing.acquire(1).await;
-        let current = current();
-        if self.written.borrow().as_ref() == Some(&current) {
+        for key in store.logs.take_changed(self.reader) {
+            match store.logs.get(key) {
+                Some(Slot::Online(replica)) => self.set(key, offset_of(&replica)),
+                Some(Slot::Offline(_)) | None => self.set(key, None),
+            }
+        }
+        if !self.is_stale.get() {
             return;
         }
+        let current = Rc::clone(&self.offsets.borrow());
         let (data_dir, shard) = (&store.path, store.position);
         match high_watermarks::write(store.disk(), data_dir, shard, self.name, &current).await {
-            Ok(()) => *self.written.borrow_mut() = Some(current),
+            Ok(()) => self.is_stale.set(false),
             Err(error) => {
                 warn!(target: LOGGER, file = self.name, %error, "cannot save offsets; a restart will begin with older ones")
             }
         }
+    }
+
+    fn set(&self, key: PartitionKey, offset: Option<SavedOffset>) {
+        let mut shared = self.offsets.borrow_mut();
+        let offsets = Rc::make_mut(&mut *shared);
+        let former = match offset {
+            Some(offset) => offsets.insert(key, offset),
+            None => offsets.remove(&key),
+        };
+        self.is_stale.update(|it| it || former != offset);
     }
 }

@@ -8,17 +8,26 @@ use std::rc::Rc;
 use tracing::warn;
 
 use super::{ReplicaManager, Store};
-use crate::base::TimestampMs;
+use crate::base::id_map::IdMap;
 use crate::base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
+use crate::base::{PartitionKey, TimestampMs};
 use crate::io::runtime::{Runtime, Task};
 use crate::partition::Partition;
 use crate::partition::admission::Admission;
 use crate::partition::producers::expiry::ProducerBudget;
+use crate::storage::changed::Reader;
 
 const LOGGER: &str = "ringmain::shard::partitions::producers";
 
 /// Evicting recovered producers frees the budget divided by this, so that not every newcomer has to.
 const HEADROOM_DIVISOR: usize = 8;
+
+#[derive(Default)]
+pub(super) struct ProducerCounts {
+    /// Of the replicas that have any.
+    by_replica: IdMap<PartitionKey, usize>,
+    total: usize,
+}
 
 impl<R: Runtime> ReplicaManager<R> {
     pub(crate) fn admission(&self) -> RefMut<'_, Admission> {
@@ -85,22 +94,36 @@ impl<R: Runtime> ReplicaManager<R> {
             .evicted(before - count, count, count > target);
     }
 
+    fn count_producers(&self) -> usize {
+        let mut counts = self.0.producer_counts.borrow_mut();
+        for key in self.take_changed(Reader::ProducerCount) {
+            let count = self.get(key).map_or(0, |it| it.producer_count());
+            let former = match count {
+                0 => counts.by_replica.remove(&key),
+                _ => counts.by_replica.insert(key, count),
+            };
+            counts.total = counts.total + count - former.unwrap_or(0);
+        }
+        counts.total
+    }
+
     /// Recounts the producers, evicts long-idle ones if there are too many or newcomers were refused, and reports both.
     pub(super) fn check_producer_budget(&self, now: TimestampMs) {
-        let (budget_bytes, online) = (self.producer_budget_bytes(), self.online());
-        let partitions = || online.iter().map(|(_, partition)| partition);
-        let count = || -> usize { partitions().map(|it| it.producer_count()).sum() };
-        self.admission().update(count(), budget_bytes, now);
+        let budget_bytes = self.producer_budget_bytes();
+        self.admission()
+            .update(self.count_producers(), budget_bytes, now);
         self.make_room_for_producers(now);
         let mut admission = self.admission();
         let refused = admission.take_refused_count();
         let is_refusing = refused > 0 && admission.is_full();
         if is_refusing || admission.used_bytes() > budget_bytes {
             let idle_ms = self.producer_budget().idle_ms;
-            let evicted: usize = partitions()
-                .map(|it| it.expire_producers(now, idle_ms))
+            let evicted: usize = self
+                .online()
+                .iter()
+                .map(|(_, it)| it.expire_producers(now, idle_ms))
                 .sum();
-            admission.evicted(evicted, count(), true);
+            admission.evicted(evicted, self.count_producers(), true);
             if is_refusing {
                 warn!(
                     target: LOGGER,
@@ -138,12 +161,9 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     pub(super) async fn save_producer_expiry(&self, store: &Store<R>) {
-        let current = || {
-            let online = store.logs.online().into_iter();
-            online
-                .filter_map(|(key, it)| Some((key, it.producer_expiry_to_save()?)))
-                .collect()
-        };
-        store.expired_producers.save(store, current).await;
+        store
+            .expired_producers
+            .save(store, |it| it.producer_expiry_to_save())
+            .await;
     }
 }

@@ -35,13 +35,6 @@ impl<R: Runtime> ReplicaManager<R> {
             .filter(|(_, (dir, _))| dirs.get(*dir).is_lost());
         report.lost.extend(lost.map(|(key, _)| *key));
         report.unwritable.extend(self.unopened());
-        for (key, replica) in self.online() {
-            if replica.leader().is_none() && replica.leader_epoch().0 >= 0 {
-                report
-                    .log_ends
-                    .push((key, replica.leader_epoch(), replica.end()));
-            }
-        }
         let mut unrepaired = 0;
         for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
             let mut own = ReplicaReport::default();
@@ -49,6 +42,7 @@ impl<R: Runtime> ReplicaManager<R> {
             unrepaired += store.repairs.unrepaired_count(&own);
             report.offline.extend(own.offline);
             report.damaged.extend(own.damaged);
+            report.log_ends.extend(own.log_ends);
             report.is_disk_full |= own.is_disk_full;
             if dirs.has_map() {
                 report.unwritable.extend(store.repairs.unwritable());

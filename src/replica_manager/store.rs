@@ -28,6 +28,7 @@ use crate::observability::snapshot::DiskSpace;
 use crate::partition::repair::Repairs;
 use crate::storage::CoreStorage;
 use crate::storage::backlog::BacklogSetup;
+use crate::storage::changed::Reader;
 use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
 use crate::storage::log_manager::{LogManager, ManagerSetup};
 
@@ -128,8 +129,8 @@ impl<R: Runtime> Store<R> {
             reserve_bytes,
             ballast: Arc::clone(&dirs.get(dir).ballast),
             has_ballast_failed: Cell::new(false),
-            high_watermarks: OffsetsFile::new(HIGH_WATERMARKS),
-            expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS),
+            high_watermarks: OffsetsFile::new(HIGH_WATERMARKS, Reader::HighWatermarks),
+            expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS, Reader::ProducerExpiry),
             saved_expiry: RefCell::default(),
         })
     }
@@ -196,6 +197,9 @@ impl<R: Runtime> ReplicaManager<R> {
         self.give_up_failed_stores();
         let list = self.0.stores.latest();
         (list.stores.iter()).for_each(|it| store.logs.inherit_former(&it.logs));
+        if let Some(failed) = list.stores.iter().find(|it| it.dir == store.dir) {
+            store.storage.changed.succeed(&failed.storage.changed);
+        }
         let others = list.stores.iter().filter(|it| it.dir != store.dir);
         let mut stores: Vec<_> = others.cloned().collect();
         stores.push(store);
@@ -240,9 +244,21 @@ impl<R: Runtime> ReplicaManager<R> {
     /// A store's part of [`Self::keep_up`].
     pub(super) async fn keep_store_up(self, store: Rc<Store<R>>, checkpoint_interval_ms: u64) {
         let mut since_checkpoint_ms = 0;
+        let mut unrefreshed = Vec::new();
         loop {
             R::tick(Duration::from_millis(TICK_MS)).await;
             since_checkpoint_ms += TICK_MS;
+            if unrefreshed.is_empty() {
+                unrefreshed = store.logs.keys();
+                // Neighbours share a chunk of the snapshots. In hash order, each key would copy another one.
+                unrefreshed.sort_unstable();
+            }
+            let rest = unrefreshed
+                .len()
+                .saturating_sub(self.0.hooks.refreshes_per_second());
+            unrefreshed
+                .drain(rest..)
+                .for_each(|key| store.storage.changed.mark(key));
             store.report_need();
             if store.is_first() {
                 store.adjust_ballast().await;

@@ -49,6 +49,11 @@ impl Hooks for SimHooks {
         [3_000, u64::MAX][running_broker().incarnation.0 as usize % 2]
     }
 
+    /// They would hide a change that lacks its mark.
+    fn refreshes_per_second(&self) -> usize {
+        0
+    }
+
     fn observe(&self, key: PartitionKey, event: ReplicaEvent<'_>) {
         let broker = running_broker();
         let (world, node, replica) = (&broker.world, broker.node, broker.replica(key));

@@ -26,6 +26,7 @@ mod faults;
 mod fetching;
 mod history;
 mod hooks;
+mod idle_scenarios;
 mod invariants;
 mod ledger;
 mod lost_epochs;

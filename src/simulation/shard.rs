@@ -1,6 +1,7 @@
 //! One core of a broker: a replica manager, its coordinators, and a mailbox that takes time.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use crate::replica_manager::compaction::DiskShare;
 use crate::replica_manager::coordinators::markers::send_markers;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::share::{ShareHost, Shares};
+use crate::storage::changed::Reader;
 
 const TICK_MS: u64 = 200;
 
@@ -35,6 +37,8 @@ pub struct Shard {
     /// The most that a message waits.
     pub delay_ms_max: Cell<u64>,
     pub background: RefCell<Vec<SimTask<()>>>,
+    /// The replicas that rounds of replication have visited.
+    pub ticked: RefCell<BTreeSet<PartitionKey>>,
     image: RefCell<Arc<MetadataImage>>,
     mailbox: flume::Sender<Job>,
 }
@@ -51,6 +55,7 @@ impl Shard {
             metrics,
             delay_ms_max: Cell::new(1),
             background: RefCell::default(),
+            ticked: RefCell::default(),
             image: RefCell::new(Arc::new(replicas.image())),
             mailbox,
             replicas,
@@ -111,14 +116,26 @@ impl Shard {
         loop {
             let (image_changed, image) = (broker.image_changed.notified(), self.image());
             self.tick_storage(&broker).await;
+            let (quorum, now) = (broker.control.quorum_contact(), world.clock.now());
+            if broker
+                .follower_contacts
+                .borrow()
+                .has_lost_quorum(quorum, now)
+            {
+                self.replicas.tick_all_next();
+            }
             let changes = self
                 .replicas
-                .tick_replication(&image, &config, |replica, leader| {
+                .tick_replication(&image, &config, |replica, _| {
                     broker.update_cut_off(replica);
-                    leader.inspect(|leader| world.ping(node, *leader));
+                    self.ticked.borrow_mut().insert(replica.key());
                     broker.wake_fetcher(replica.key());
                 });
             let changes = changes.await;
+            self.check_idle_replicas(&image);
+            for leader in self.replicas.followed_leaders() {
+                world.ping(node, leader);
+            }
             if self.coordinators.has_cut_off_changed.take() {
                 self.host_coordinators();
             }
@@ -126,6 +143,18 @@ impl Shard {
                 world.send(node, node, Message::IsrChanges(changes));
             }
             broker.process.timeout(TICK_MS, image_changed).await;
+        }
+    }
+
+    fn check_idle_replicas(&self, image: &MetadataImage) {
+        for store in self.replicas.stores() {
+            for (key, replica) in store.logs.online() {
+                let is_due = store.storage.changed.is_marked(Reader::Replication, key);
+                assert!(
+                    is_due || replica.is_sole_replica() || replica.is_idle(image),
+                    "a replica has work to do and gets no tick: {key:?}"
+                );
+            }
         }
     }
 

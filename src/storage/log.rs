@@ -128,6 +128,7 @@ pub struct CoreStorage<D: Disk> {
     spilling: Rc<Spilling>,
     commit_log: RefCell<Option<Rc<CommitLog<D>>>>,
     pub(crate) backlog: Rc<CoreBacklog<D>>,
+    pub(crate) changed: Rc<super::changed::ChangedLogs>,
     /// Logs that the next tick looks at.
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
     /// Logs that put into their segments what is in the commit log, at the same time.
@@ -208,6 +209,7 @@ impl<D: Disk> CoreStorage<D> {
             index_pages: IndexPages::default(),
             spilling: Rc::default(),
             commit_log: RefCell::new(None),
+            changed: Rc::default(),
             stirred: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
             marking: Semaphore::new(MARKED_AT_A_TIME),

@@ -22,6 +22,7 @@ use std::rc::Rc;
 use tracing::warn;
 
 use super::backlog::BacklogSetup;
+use super::changed::Reader;
 use super::checkpoint::{self, CheckpointEntry};
 use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
 use super::inventory::{self, InventoryEntry, RequiredFile};
@@ -141,19 +142,51 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.slots.borrow().len()
     }
 
-    pub fn offline(&self) -> Vec<PartitionKey> {
-        self.slots
-            .borrow()
-            .iter()
-            .filter(|(_, slot)| matches!(slot, Slot::Offline(_)))
-            .map(|(key, _)| *key)
-            .collect()
+    pub fn keys(&self) -> Vec<PartitionKey> {
+        self.slots.borrow().keys().copied().collect()
+    }
+
+    /// The logs that have changed, come or gone since the reader's last call, in order.
+    pub fn take_changed(&self, reader: Reader) -> Vec<PartitionKey> {
+        let mut keys = self
+            .storage
+            .changed
+            .take(reader)
+            .unwrap_or_else(|| self.keys());
+        keys.sort_unstable();
+        keys
+    }
+
+    /// All logs that meet the reader's condition, which is always the same and begins to hold only with a mark.
+    pub fn matching(
+        &self,
+        reader: Reader,
+        condition: impl Fn(&Slot<L>) -> bool,
+    ) -> Vec<(PartitionKey, Slot<L>)> {
+        let keys = self.take_changed(reader).into_iter();
+        let found: Vec<_> = keys
+            .filter_map(|key| Some((key, self.get(key).filter(&condition)?)))
+            .collect();
+        self.storage
+            .changed
+            .keep(reader, found.iter().map(|it| it.0));
+        found
+    }
+
+    fn put_slot(&self, key: PartitionKey, slot: Slot<L>) {
+        self.storage.changed.mark(key);
+        self.slots.borrow_mut().insert(key, slot);
+    }
+
+    fn take_slot(&self, key: PartitionKey) -> Option<Slot<L>> {
+        let slot = self.slots.borrow_mut().remove(&key);
+        self.storage.capacity_changed.notify_all();
+        slot.inspect(|_| self.storage.changed.mark(key))
     }
 
     /// Takes a log out of later checkpoints. The caller retires it.
     pub fn remove(&self, key: PartitionKey) -> Option<Slot<L>> {
-        let slot = self.slots.borrow_mut().remove(&key);
-        self.storage.capacity_changed.notify_all();
+        let slot = self.take_slot(key);
         slot.inspect(|slot| self.stop_awaiting(key, slot))
     }
 
@@ -168,8 +201,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 
     /// Gives up a log that was just [taken apart](Log::take_apart) for another core.
     pub fn depart(&self, key: PartitionKey) {
-        let slot = self.slots.borrow_mut().remove(&key);
-        self.storage.capacity_changed.notify_all();
+        let slot = self.take_slot(key);
         if let Some(Slot::Online(owner)) = slot {
             let log = owner.log();
             let entry = entry(key, moves_of(log), log.last_checkpoint());
@@ -184,7 +216,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Takes a log from another core, after [`expect_guests`](Self::expect_guests).
     pub fn adopt(&self, key: PartitionKey, log: L) {
         self.departed.borrow_mut().remove(&key);
-        self.slots.borrow_mut().insert(key, Slot::Online(log));
+        self.put_slot(key, Slot::Online(log));
     }
 
     /// For a deleted partition that had moved away: the future logs the deletion behind what this core's commit log

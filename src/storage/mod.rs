@@ -13,6 +13,7 @@ pub mod aborted;
 pub(crate) mod backlog;
 pub mod batch_view;
 pub mod budget;
+pub(crate) mod changed;
 pub mod checkpoint;
 pub mod commit;
 pub(crate) mod core_folders;

@@ -112,6 +112,23 @@ impl<D: Disk> Partition<D> {
             .await
     }
 
+    /// For a caller without a clock. The timeout begins with the next tick, since the last may be long ago.
+    pub(super) async fn wait_at_most(
+        &self,
+        target: CommitTarget,
+        timeout: Duration,
+    ) -> Result<(), CommitError> {
+        let after = |time: Duration| Some(self.replication.state.borrow().now + time);
+        let wait = self.commit_wait(target, after(Duration::from_nanos(1)));
+        match self.wait_for(wait).await {
+            Err(CommitError::TimedOut) => {
+                let deadline = after(timeout);
+                self.wait_for(CommitWait { deadline, ..wait }).await
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Resolves when this replica alone has flushed what it appended below `end` in `leader_epoch` (`acks=1`).
     pub(crate) async fn wait_durable(
         &self,
@@ -166,6 +183,8 @@ impl<D: Disk> Partition<D> {
         if replication.is_cut_off {
             return Some(Err(PartitionError::NotLeader.into()));
         }
+        // Each tick wakes the waiter, which asks here for the next one.
+        self.replication.changed.mark();
         if replication.now >= wait.deadline? {
             return Some(Err(CommitError::TimedOut));
         }

@@ -230,6 +230,7 @@ impl<D: Disk> Partition<D> {
             .map_err(storage_error)?;
         let (mut replayed, mut state) = (self.replayed.borrow_mut(), self.state.borrow_mut());
         state.appended(last_offset.next());
+        self.replication.changed.mark();
         replayed.epochs.truncate_from_end(base_offset);
         replayed.epochs.assign(leader_epoch, base_offset);
         match replayed.apply(&batch, now) {

@@ -58,6 +58,13 @@ impl Following {
         }
     }
 
+    /// Whether its last fetch has succeeded, and its log start has no move ahead.
+    pub fn is_idle(&self, log_start: Offset) -> bool {
+        self.watermarks.is_some()
+            && self.next_log_start.is_none()
+            && self.leader_log_start <= log_start
+    }
+
     pub fn removable_below(&self) -> Offset {
         self.watermarks
             .map_or(Offset::ZERO, |it| it.removable_below)
@@ -120,6 +127,7 @@ impl<D: Disk> Partition<D> {
         batches: Bytes,
         now: TimestampMs,
     ) -> Result<(), FetchError> {
+        self.replication.changed.mark();
         let is_current = self
             .position()
             .is_some_and(|it| (it.leader_epoch, it.end) == (response.leader_epoch, response.end));

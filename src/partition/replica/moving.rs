@@ -12,6 +12,7 @@ use crate::io::local::Permit;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::state::PartitionState;
+use crate::storage::changed::ChangeFlag;
 use crate::storage::log::copy::{FrozenLog, Seal};
 use crate::storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
 
@@ -107,7 +108,8 @@ impl<D: Disk> Partition<D> {
     ) -> Self {
         let state = Rc::new(RefCell::new(parts.state));
         let replayed = Rc::new(RefCell::new(parts.replayed));
-        let replication = Rc::new(Replication::new(parts.role, setup.on_commit));
+        let changed = ChangeFlag::new(&core.changed, setup.identity.key());
+        let replication = Rc::new(Replication::new(parts.role, setup.on_commit, changed));
         let log_setup = LogSetup {
             identity: setup.identity,
             logged: Vec::new(),

@@ -53,6 +53,7 @@ impl<D: Disk> Partition<D> {
 
     fn forget_producers(&self, forget: impl FnOnce(&mut ProducerStates) -> usize) -> usize {
         let count = forget(&mut self.replayed.borrow_mut().producers);
+        self.replication.changed.mark();
         if count > 0 {
             self.log.renew_snapshot();
         }

@@ -20,6 +20,7 @@ use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
 use crate::partition::tier::replica::Tiered;
+use crate::storage::changed::ChangeFlag;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::waiters::Waiters;
 
@@ -40,6 +41,8 @@ pub(in crate::partition) struct Replication {
     pub announces_commits: Cell<bool>,
     pub(super) flush_times: FlushTimes,
     pub on_commit: Box<dyn Fn()>,
+    /// Marked by whatever the core's periodic work must see. Waking a follower or a consumer implies it.
+    pub changed: ChangeFlag,
 }
 
 /// The part that moves to another core with the replica.
@@ -62,7 +65,7 @@ pub(in crate::partition) struct RoleState {
     pub is_sealed: bool,
     /// See [`Partition::limit_record_bytes`].
     pub record_bytes_max: Option<u32>,
-    /// The time of the last tick.
+    /// The time of the last tick, which is long ago if the replica is idle.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
     pub announced: Option<Watermarks>,
@@ -86,7 +89,7 @@ pub(in crate::partition) enum Role {
 }
 
 impl Replication {
-    pub fn new(state: RoleState, on_commit: Box<dyn Fn()>) -> Self {
+    pub fn new(state: RoleState, on_commit: Box<dyn Fn()>, changed: ChangeFlag) -> Self {
         Self {
             state: RefCell::new(state),
             waiters: Waiters::default(),
@@ -97,12 +100,14 @@ impl Replication {
             announces_commits: Cell::new(false),
             flush_times: FlushTimes::default(),
             on_commit,
+            changed,
         }
     }
 
     /// Takes the result of an event of the partition's state.
     pub fn committed(&self, high_watermark: Option<Offset>) {
         if let Some(high_watermark) = high_watermark {
+            self.changed.mark();
             self.waiters.wake_through(high_watermark.0);
             self.consumers.notify_all();
             (self.on_commit)();
@@ -113,6 +118,7 @@ impl Replication {
     }
 
     pub fn wake_watchers(&self) {
+        self.changed.mark();
         self.watchers.take().into_iter().for_each(Waker::wake);
     }
 
@@ -279,7 +285,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// To be called a few times a second: expires waits, tells idle followers the high watermark, and returns the ISR change to send.
+    /// To be called a few times a second unless it [is idle](Self::is_idle): expires waits, tells followers the high
+    /// watermark, and returns the ISR change to send.
     pub(crate) fn tick(
         &self,
         image: &MetadataImage,
@@ -308,6 +315,38 @@ impl<D: Disk> Partition<D> {
             self.replication.wake_watchers();
         }
         change
+    }
+
+    /// Whether further ticks would do nothing until the replica is marked as changed, or the brokers of `image` change.
+    pub(crate) fn is_idle(&self, image: &MetadataImage) -> bool {
+        let watermarks = self.is_leader().then(|| self.watermarks());
+        let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
+        let is_role_idle = match &replication.role {
+            Role::None => true,
+            Role::Leader(leadership) => leadership.is_idle(&state, image),
+            Role::Follower(following) => {
+                state.is_in_sync()
+                    && following.is_idle(state.log_start())
+                    && replication.saved_log_start >= state.log_start()
+            }
+        };
+        is_role_idle
+            && image.version() >= replication.image_version
+            && replication.announced == watermarks
+            && !replication.is_cut_off
+            && !self.is_flushing()
+            && self.replication.edit_lock.free() > 0
+    }
+
+    /// Follows a tick after which the replica is idle.
+    pub(crate) fn pause_ticks(&self) {
+        if let Role::Leader(leadership) = &mut self.replication.state.borrow_mut().role {
+            leadership.pause(self.log_end());
+        }
+    }
+
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.state.borrow().durable() < self.log_end()
     }
 
     /// A leader that is cut off takes no writes, and fails those that wait for followers. True if this changes anything.
@@ -359,6 +398,7 @@ impl<D: Disk> Partition<D> {
     /// Must follow every change to the offsets that consumers see, or to whether this replica serves them. Tiering
     /// waits for it too.
     pub(crate) fn notify_consumers(&self) {
+        self.replication.changed.mark();
         self.replication.consumers.notify_all();
     }
 
@@ -367,12 +407,18 @@ impl<D: Disk> Partition<D> {
         let mut watchers = self.replication.watchers.borrow_mut();
         if !watchers.iter().any(|known| known.data() == watcher.data()) {
             watchers.push(watcher.clone());
+            if watchers.len() > WATCHERS_MAX {
+                self.replication.changed.mark();
+            }
         }
     }
 
     /// While the permit lives, no fetched batch is appended and the leader epoch stays.
     pub(crate) async fn lock_edits(&self) -> Permit {
-        self.replication.edit_lock.acquire(1).await
+        let permit = self.replication.edit_lock.acquire(1).await;
+        // A follower reports no position meanwhile, and a tick has to wake its fetcher afterwards.
+        self.replication.changed.mark();
+        permit
     }
 
     pub(crate) fn key(&self) -> PartitionKey {

@@ -43,6 +43,7 @@ impl<D: Disk> Partition<D> {
             Role::Follower(_) | Role::None => None,
         };
         let flushed = flushed.ok_or(FetchOutcome::Stale)?;
+        self.replication.changed.mark();
         let moved = self.state.borrow_mut().follower_progressed(
             from.node,
             flushed,

@@ -15,7 +15,7 @@ const FLUSH_DELAY_MAX: Duration = Duration::from_secs(30);
 pub(crate) struct ReplicaStatus {
     pub report: ReplicaReport,
     pub has_stuck_flush: bool,
-    /// Of the followers of the partitions that this node leads.
+    /// Of the followers of the partitions that this node leads. Those that have all records may be left out.
     pub lag: Vec<ReplicaLag>,
 }
 
@@ -36,7 +36,8 @@ impl ReplicaStatus {
             report,
             ..Self::default()
         };
-        for (key, partition) in partitions.online() {
+        for partition in partitions.lagging() {
+            let key = partition.key();
             status.has_stuck_flush |= has_one_disk && partition.flush_delay() > FLUSH_DELAY_MAX;
             status.lag.extend(
                 partition

@@ -29,10 +29,17 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
         executor::spawn_local(async move { partitions.keep_saving_high_watermarks().await });
     let mut fetchers = BTreeMap::new();
     let mut was_cut_off = false;
+    let mut were_silent: Vec<NodeId> = Vec::new();
     loop {
         let image_changed = shard.peers().image_changed.notified();
         let image = shard.image();
-        let mut unused = std::mem::take(&mut fetchers);
+        // No replica notices these by itself. While its leader is silent, a follower stays in the round.
+        let mut silent = shard.replicas().followed_leaders();
+        silent.retain(|leader| !shard.hears_leader(*leader));
+        if shard.has_lost_quorum() || silent.iter().any(|it| !were_silent.contains(it)) {
+            shard.replicas().tick_all_next();
+        }
+        were_silent = silent;
         let mut cut_off = 0;
         let visit = |partition: &Rc<Partition<ShardDisk>>, leader: Option<NodeId>| {
             let key = partition.key();
@@ -44,11 +51,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
                 }
                 // A leader that has restarted gets a new connection at once.
                 let id = (leader, live_epoch(&image, leader));
-                let start = || {
-                    unused
-                        .remove(&id)
-                        .unwrap_or_else(|| FetcherHandle::start(&shard, leader))
-                };
+                let start = || FetcherHandle::start(&shard, leader);
                 fetchers.entry(id).or_insert_with(start).follow(key);
             }
         };
@@ -56,7 +59,10 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             .replicas()
             .tick_replication(&image, &config, visit)
             .await;
-        drop(unused);
+        let followed = shard.replicas().followed_leaders();
+        fetchers.retain(|(leader, epoch), _| {
+            followed.contains(leader) && *epoch == live_epoch(&image, *leader)
+        });
         if shard.peers().has_cut_off_changed.take() {
             shard.host_coordinators(&shard.image());
         }

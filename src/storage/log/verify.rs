@@ -41,6 +41,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow_mut().integrity.unscrubbed = offsets;
     }
 
+    pub(crate) fn has_suspect(&self) -> bool {
+        self.inner.state.borrow().integrity.suspect.is_some()
+    }
+
     pub(crate) fn take_suspect(&self) -> Option<Offset> {
         self.inner.state.borrow_mut().integrity.suspect.take()
     }
@@ -93,6 +97,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             Err(error) => {
                 tracing::error!(%error, "a replica is damaged; it serves what it can until another in-sync replica leads, and is then rebuilt");
                 inner.state.borrow_mut().integrity.damaged = Some(segment.base);
+                inner.core.changed.mark(inner.identity.key());
             }
         }
         next
@@ -102,6 +107,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     pub(super) fn suspect(&self, offset: Offset) {
         self.state.borrow_mut().integrity.suspect = Some(offset);
+        self.core.changed.mark(self.identity.key());
     }
 
     /// The error for a bad batch. Its segment becomes suspect.
@@ -127,6 +133,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.condition = Condition::Closed;
             state.integrity.is_broken = true;
         }
+        self.core.changed.mark(self.identity.key());
         self.durable_waiters.wake_all();
         self.progress_waiters.wake_all();
     }

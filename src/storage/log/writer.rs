@@ -57,6 +57,7 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
         let is_news = fills && state.condition == Condition::Open;
         if is_news {
             state.condition = Condition::Full;
+            inner.core.changed.mark(inner.identity.key());
             inner.stir(&mut state);
         }
         is_news

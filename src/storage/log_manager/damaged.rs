@@ -41,9 +41,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 truncations: known_count(Some(&owner.log().last_checkpoint()), &[]),
                 checkpoint: Some(owner.log().last_checkpoint()),
             };
-            self.slots
-                .borrow_mut()
-                .insert(key, Slot::Offline(Rc::new(offline)));
+            self.put_slot(key, Slot::Offline(Rc::new(offline)));
             // A checkpoint in progress may still write into the folder.
             drop(self.checkpoints.writing.acquire(1).await);
             owner.log().abandon().await;

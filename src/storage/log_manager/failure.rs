@@ -29,7 +29,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.storage.backlog.close_files();
         self.departed.take();
         let slots: Vec<_> = self.slots.take().into_iter().collect();
-        for (_, slot) in &slots {
+        for (key, slot) in &slots {
+            self.storage.changed.mark(*key);
             if let Slot::Online(owner) = slot {
                 let log = owner.log().clone();
                 log.fail_with_disk(reason);

@@ -82,7 +82,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                     // It may have been rebuilt.
                     Slot::Online(_) => this.stop_awaiting(key, &slot),
                 }
-                this.slots.borrow_mut().insert(key, slot);
+                this.put_slot(key, slot);
                 unused
             }
         });
