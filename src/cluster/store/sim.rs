@@ -56,8 +56,9 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Inode {
-    durable: Vec<u8>,
-    current: Vec<u8>,
+    /// Shared with `current` while all is flushed: a large simulated cluster has gigabytes of files.
+    durable: Rc<Vec<u8>>,
+    current: Rc<Vec<u8>>,
     changes: Vec<Change>,
 }
 
@@ -83,7 +84,8 @@ struct EntryChange {
 }
 
 impl Change {
-    fn apply(&self, contents: &mut Vec<u8>) {
+    fn apply(&self, contents: &mut Rc<Vec<u8>>) {
+        let contents = Rc::make_mut(contents);
         match self {
             Self::Write { position, bytes } => {
                 let end = position + bytes.len();
@@ -194,7 +196,7 @@ impl SimFiles {
         let inode = state.inode_of(path).unwrap();
         let inode = &mut state.inodes[inode];
         assert!(inode.changes.is_empty(), "unflushed changes");
-        let result = look(&mut inode.current);
+        let result = look(Rc::<Vec<u8>>::make_mut(&mut inode.current));
         inode.durable = inode.current.clone();
         result
     }
@@ -271,7 +273,7 @@ impl MetadataFiles for SimFiles {
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let state = self.0.borrow();
-        Ok(state.inodes[state.inode_of(path)?].current.clone())
+        Ok(state.inodes[state.inode_of(path)?].current.to_vec())
     }
 
     fn create(&self, path: &Path) -> io::Result<SimFile> {
@@ -330,7 +332,14 @@ impl MetadataFiles for SimFiles {
             }
             let directory = state.directories.get_mut(path);
             let directory = directory.ok_or(io::ErrorKind::NotFound)?;
-            directory.durable = directory.current.clone();
+            let former = std::mem::replace(&mut directory.durable, directory.current.clone());
+            for number in former.into_values() {
+                // Nothing can read a file that has durably lost its name.
+                if directory.current.values().all(|it| *it != number) {
+                    let inode = &mut state.inodes[number];
+                    (inode.durable, inode.current) = (Rc::default(), Rc::default());
+                }
+            }
             directory.changes.clear();
             Ok(())
         })
