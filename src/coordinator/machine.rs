@@ -7,6 +7,7 @@ pub(crate) mod input;
 mod migrating;
 mod progress;
 mod shares;
+mod stored;
 mod topic_ids;
 mod transactions;
 

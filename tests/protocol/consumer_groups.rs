@@ -74,16 +74,19 @@ fn members_epochs_and_assignments_survive_a_killed_broker() {
     assert_eq!((one.partitions().count(), two.partitions().count()), (2, 2));
     assert_eq!((one.epoch, two.epoch), (2, 2));
     assert_eq!(state(&mut wire, &group), "Stable");
-    let mut commit = |epoch, offset| {
-        let request = commit_request(&group, (epoch, "one"), &topic, &[(0, offset)]);
+    let commit = |wire: &mut Wire, epoch, partition, offset| {
+        let request = commit_request(&group, (epoch, "one"), &topic, &[(partition, offset)]);
         wire.call(9, &request).topics[0].partitions[0].error_code
     };
-    assert_eq!(commit(2, 7), 0);
-    assert_eq!(commit(1, 8), code::STALE_MEMBER_EPOCH);
+    assert_eq!(commit(&mut wire, 2, 0, 7), 0);
+    assert_eq!(commit(&mut wire, 3, 0, 8), code::STALE_MEMBER_EPOCH);
     broker.kill_and_restart();
     let mut wire = broker.wire();
     find_coordinator(&mut wire, &group);
     assert_eq!(committed(&mut wire, &group, &topic, 0), (0, 7));
+    // The former epoch is valid only for the partitions that the member has kept (KIP-1251).
+    assert_eq!(commit(&mut wire, 1, 0, 8), 0);
+    assert_eq!(commit(&mut wire, 1, 3, 8), code::STALE_MEMBER_EPOCH);
     assert_eq!(beat(&mut wire, &mut one).member_epoch, 2);
 }
 

@@ -39,6 +39,11 @@ impl Current {
         self.phase == Phase::Stable && self.epoch == target_epoch
     }
 
+    /// What the member has, or has yet to give up.
+    pub(super) fn held(&self) -> impl Iterator<Item = (TopicId, PartitionIndex)> {
+        self.assigned.iter().chain(self.revoking.iter())
+    }
+
     /// The next step towards a target, or the same where there is none yet. `owned` is what the member
     /// says to have, if it does.
     pub fn next(

@@ -8,7 +8,7 @@
 //!   i16 5,  group, member     what the member says of itself
 //!   i16 6,  group             epoch of the target
 //!   i16 7,  group, member     what it is to have
-//!   i16 8,  group, member     what it has, in which epoch
+//!   i16 8,  group, member     what it has, in which epoch, and since which epoch it has each partition
 //!   i16 16, group, pattern    the topics that match
 //! ```
 
@@ -18,7 +18,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::partitions::Partitions;
 use super::reconcile::{Current, Phase};
-use crate::base::{TimestampMs, TopicId};
+use crate::base::{PartitionIndex, TimestampMs, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::messages::Protocol;
 use crate::coordinator::records::RecordError;
@@ -75,6 +75,15 @@ pub struct Matches {
     pub matched_at: TimestampMs,
 }
 
+/// The member epoch in which a member got a partition (KIP-1251).
+pub(crate) type AssignmentEpoch = ((TopicId, PartitionIndex), i32);
+
+/// Looks one up; `None` stands for the member's present epoch.
+type EpochLookup<'a> = &'a dyn Fn(TopicId, PartitionIndex) -> Option<i32>;
+
+/// The tagged field of a topic with one assignment epoch for each of its partitions.
+const ASSIGNMENT_EPOCHS_TAG: u32 = 0;
+
 const EPOCH_KEY: i16 = 3;
 const SUBSCRIPTION_KEY: i16 = 5;
 const TARGET_EPOCH_KEY: i16 = 6;
@@ -108,6 +117,15 @@ impl ConsumerRecord {
 
     /// Key and value of the record.
     pub fn encode(&self, group: &str) -> (Bytes, Option<Bytes>) {
+        self.encode_with(group, &|_, _| None)
+    }
+
+    /// [`Self::encode`] with the assignment epochs, for which [`Current`] has no field.
+    pub(crate) fn encode_with(
+        &self,
+        group: &str,
+        epoch_of: EpochLookup<'_>,
+    ) -> (Bytes, Option<Bytes>) {
         let (kind, part, value) = match self {
             Self::Epoch(value) => (EPOCH_KEY, None, value.as_ref().map(encode_epoch)),
             Self::Subscription(member, value) => (
@@ -120,13 +138,15 @@ impl ConsumerRecord {
                 (TARGET_EPOCH_KEY, None, value.map(encode))
             }
             Self::Target(member, value) => {
-                let encode = |target: &Partitions| value_of(|bytes| put_partitions(bytes, target));
+                let encode = |target: &Partitions| {
+                    value_of(|bytes| put_partitions(bytes, target, |_, _| None))
+                };
                 (TARGET_KEY, Some(member), value.as_deref().map(encode))
             }
             Self::Current(member, value) => (
                 CURRENT_KEY,
                 Some(member),
-                value.as_deref().map(encode_current),
+                value.as_deref().map(|it| encode_current(it, epoch_of)),
             ),
             Self::Pattern(pattern, value) => (
                 PATTERN_KEY,
@@ -167,11 +187,11 @@ impl ConsumerRecord {
             TARGET_EPOCH_KEY => Self::TargetEpoch(value.map(Reader::read_i32).transpose()?),
             TARGET_KEY => {
                 let value = value.map(read_partitions).transpose()?;
-                Self::Target(part()?, value.map(Rc::new))
+                Self::Target(part()?, value.map(|(target, _)| Rc::new(target)))
             }
             CURRENT_KEY => {
                 let value = value.map(decode_current).transpose()?;
-                Self::Current(part()?, value.map(Rc::new))
+                Self::Current(part()?, value.map(|(current, _)| Rc::new(current)))
             }
             _ => {
                 let value = value.map(decode_matches).transpose()?;
@@ -292,7 +312,14 @@ fn decode_classic(field: &mut Reader<'_>) -> Result<ClassicMember, WireError> {
     })
 }
 
-fn encode_current(value: &Current) -> Bytes {
+fn encode_current(value: &Current, epoch_of: EpochLookup<'_>) -> Bytes {
+    let epochs = |topic: TopicId, partitions: &[PartitionIndex]| {
+        let epochs = partitions
+            .iter()
+            .map(|it| epoch_of(topic, *it).unwrap_or(value.epoch));
+        let epochs: Vec<i32> = epochs.collect();
+        epochs.iter().any(|it| *it != value.epoch).then_some(epochs)
+    };
     value_of(|bytes| {
         bytes.put_i32(value.epoch);
         bytes.put_i32(value.previous_epoch);
@@ -301,24 +328,37 @@ fn encode_current(value: &Current) -> Bytes {
             Phase::Revoking => 1,
             Phase::Waiting => 2,
         });
-        put_partitions(bytes, &value.assigned);
-        put_partitions(bytes, &value.revoking);
+        put_partitions(bytes, &value.assigned, epochs);
+        put_partitions(bytes, &value.revoking, epochs);
     })
 }
 
-fn decode_current(value: &mut Reader<'_>) -> Result<Current, WireError> {
-    Ok(Current {
-        epoch: value.read_i32()?,
-        previous_epoch: value.read_i32()?,
-        phase: match value.read_i8()? {
-            0 => Phase::Stable,
-            1 => Phase::Revoking,
-            // A phase that a newer version may know is looked at anew, too.
-            _ => Phase::Waiting,
-        },
-        assigned: read_partitions(value)?,
-        revoking: read_partitions(value)?,
-    })
+fn decode_current(value: &mut Reader<'_>) -> Result<(Current, Vec<AssignmentEpoch>), WireError> {
+    let (epoch, previous_epoch) = (value.read_i32()?, value.read_i32()?);
+    let phase = match value.read_i8()? {
+        0 => Phase::Stable,
+        1 => Phase::Revoking,
+        // A phase that a newer version may know is looked at anew, too.
+        _ => Phase::Waiting,
+    };
+    let (assigned, mut epochs) = read_partitions(value)?;
+    let (revoking, more_epochs) = read_partitions(value)?;
+    epochs.extend(more_epochs);
+    let current = Current {
+        epoch,
+        previous_epoch,
+        phase,
+        assigned,
+        revoking,
+    };
+    Ok((current, epochs))
+}
+
+/// Those in the value of a [`ConsumerRecord::Current`]. A partition without one counts from the member's epoch.
+pub(crate) fn decode_assignment_epochs(value: &[u8]) -> Result<Vec<AssignmentEpoch>, WireError> {
+    let mut value = Reader::of_response(value);
+    value.read_i16()?; // version
+    Ok(decode_current(&mut value)?.1)
 }
 
 fn encode_matches(value: &Matches) -> Bytes {
@@ -350,26 +390,81 @@ fn read_texts(value: &mut Reader<'_>) -> Result<Vec<Text>, WireError> {
     texts.collect()
 }
 
-fn put_partitions(bytes: &mut BytesMut, partitions: &Partitions) {
-    bytes.put_count(partitions.topics().len(), true);
-    for (topic, partitions) in partitions.topics() {
-        bytes.put_slice(topic.0.as_bytes());
-        bytes.put_count(partitions.len(), true);
-        for partition in partitions {
-            bytes.put_i32(*partition);
-        }
-        bytes.put_no_tags(true);
+fn put_integers(bytes: &mut BytesMut, integers: &[i32]) {
+    bytes.put_count(integers.len(), true);
+    for integer in integers {
+        bytes.put_i32(*integer);
     }
 }
 
-fn read_partitions(value: &mut Reader<'_>) -> Result<Partitions, WireError> {
-    let mut all = Partitions::default();
+fn read_integers(value: &mut Reader<'_>) -> Result<Vec<i32>, WireError> {
+    let count = value.read_count(true, 4)?;
+    (0..count).map(|_| value.read_i32()).collect()
+}
+
+fn put_partitions(
+    bytes: &mut BytesMut,
+    partitions: &Partitions,
+    epochs_of: impl Fn(TopicId, &[PartitionIndex]) -> Option<Vec<i32>>,
+) {
+    bytes.put_count(partitions.topics().len(), true);
+    for (topic, partitions) in partitions.topics() {
+        bytes.put_slice(topic.0.as_bytes());
+        put_integers(bytes, partitions);
+        let Some(epochs) = epochs_of(topic, partitions) else {
+            bytes.put_no_tags(true);
+            continue;
+        };
+        let mut field = BytesMut::new();
+        put_integers(&mut field, &epochs);
+        bytes.put_unsigned_varint(1); // tagged fields
+        bytes.put_unsigned_varint(ASSIGNMENT_EPOCHS_TAG);
+        bytes.put_unsigned_varint(field.len() as u32);
+        bytes.put_slice(&field);
+    }
+}
+
+fn read_partitions(
+    value: &mut Reader<'_>,
+) -> Result<(Partitions, Vec<AssignmentEpoch>), WireError> {
+    let (mut all, mut epochs) = (Partitions::default(), Vec::new());
     for _ in 0..value.read_count(true, 17)? {
         let topic = TopicId(value.read_uuid()?);
-        for _ in 0..value.read_count(true, 4)? {
-            all.extend([(topic, value.read_i32()?)]);
-        }
-        value.skip_tagged_fields(true)?;
+        let indexes = read_integers(value)?;
+        let partitions = indexes.iter().map(|it| (topic, *it));
+        all.extend(partitions.clone());
+        value.read_tagged_fields(true, |tag, mut field| {
+            if tag == ASSIGNMENT_EPOCHS_TAG {
+                // Without the limit on the elements of a request.
+                let mut field = Reader::of_response(field.take(field.remaining())?);
+                epochs.extend(partitions.clone().zip(read_integers(&mut field)?));
+            }
+            Ok(())
+        })?;
     }
-    Ok(all)
+    Ok((all, epochs))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn assignment_epochs_have_the_bytes_that_kafka_4_4_writes() {
+        let written = "0000000000050000000401020000000000000000000000000000000903000000000000000201000903000000030000000502000000000000000000000000000000090200000001010005020000000400";
+        let topic = TopicId(Uuid::from_u128(9));
+        let current = Current {
+            epoch: 5,
+            previous_epoch: 4,
+            phase: Phase::Revoking,
+            assigned: [(topic, 0), (topic, 2)].into_iter().collect(),
+            revoking: [(topic, 1)].into_iter().collect(),
+        };
+        let value = encode_current(&current, &|_, partition| Some(partition + 3));
+        assert_eq!(format!("{value:x}"), written);
+        let epochs = vec![((topic, 0), 3), ((topic, 2), 5), ((topic, 1), 4)];
+        assert_eq!(decode_assignment_epochs(&value), Ok(epochs));
+    }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::partitions::Partitions;
 use super::patterns::Resolution;
 use super::reconcile::Current;
-use super::records::{ConsumerRecord, GroupEpoch, Matches, Subscription};
+use super::records::{AssignmentEpoch, ConsumerRecord, GroupEpoch, Matches, Subscription};
 use super::rights::MemberRights;
 use crate::base::{PartitionIndex, TopicId};
 use crate::coordinator::Text;
@@ -16,7 +16,7 @@ use crate::coordinator::notices::Rebalance;
 /// What a member costs beside its texts and partitions, in bytes.
 pub const MEMBER_OVERHEAD_BYTES: usize = 700;
 /// An entry of the owners, in bytes.
-const OWNED_BYTES: usize = 60;
+const OWNED_BYTES: usize = 68;
 
 /// What a text takes, in bytes.
 pub fn text_bytes(text: &Text) -> usize {
@@ -36,7 +36,7 @@ pub struct ConsumerGroup {
     /// Member ids by instance id.
     pub(super) instances: BTreeMap<Text, Text>,
     /// Who has a partition, or has yet to give it up.
-    owners: HashMap<(TopicId, PartitionIndex), Text>,
+    owners: HashMap<(TopicId, PartitionIndex), Owner>,
     /// The patterns that members subscribe to.
     pub(super) patterns: BTreeMap<Text, Rc<Matches>>,
     bytes: usize,
@@ -49,6 +49,13 @@ pub struct ConsumerGroup {
     /// Not in the log: each heartbeat brings them.
     pub(super) rights: MemberRights,
     pub(super) unreported: Option<Box<Rebalance>>,
+}
+
+#[derive(Debug)]
+struct Owner {
+    member: Text,
+    /// The member epoch since which it has the partition.
+    assignment_epoch: i32,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -161,11 +168,44 @@ impl ConsumerGroup {
         self.bytes += member.bytes();
     }
 
-    fn set_current(&mut self, id: &Text, current: &Rc<Current>) {
-        self.disown(id);
-        for partition in current.assigned.iter().chain(current.revoking.iter()) {
-            self.owners.insert(partition, id.clone());
+    /// Applies a stored [`ConsumerRecord::Current`]'s assignment epochs, after its replay. They replace those that the
+    /// replay has derived, since the log may have lost earlier records.
+    pub(crate) fn load_assignment_epochs(
+        &mut self,
+        current: &Current,
+        stored: Vec<AssignmentEpoch>,
+    ) {
+        let defaults = current.held().map(|it| (it, current.epoch));
+        for (partition, epoch) in defaults.chain(stored) {
+            if let Some(owner) = self.owners.get_mut(&partition) {
+                owner.assignment_epoch = epoch;
+            }
         }
+    }
+
+    /// The member epoch since which a member has a partition; `None` if it does not have it.
+    pub(crate) fn assignment_epoch(
+        &self,
+        id: &str,
+        topic: TopicId,
+        partition: PartitionIndex,
+    ) -> Option<i32> {
+        let owner = self.owners.get(&(topic, partition))?;
+        (*owner.member == *id).then_some(owner.assignment_epoch)
+    }
+
+    fn set_current(&mut self, id: &Text, current: &Rc<Current>) {
+        let owners = current.held().map(|(topic, partition)| {
+            let kept = self.assignment_epoch(id, topic, partition);
+            let owner = Owner {
+                member: id.clone(),
+                assignment_epoch: kept.unwrap_or(current.epoch),
+            };
+            ((topic, partition), owner)
+        });
+        let owners: Vec<_> = owners.collect();
+        self.disown(id);
+        self.owners.extend(owners);
         self.change(id, |member| member.current = Rc::clone(current));
     }
 
@@ -173,9 +213,12 @@ impl ConsumerGroup {
         let Some(member) = self.members.get(id) else {
             return;
         };
-        let (assigned, revoking) = (&member.current.assigned, &member.current.revoking);
-        for partition in assigned.iter().chain(revoking.iter()) {
-            if self.owners.get(&partition) == Some(id) {
+        for partition in member.current.held() {
+            if self
+                .owners
+                .get(&partition)
+                .is_some_and(|it| it.member == *id)
+            {
                 self.owners.remove(&partition);
             }
         }
@@ -198,7 +241,7 @@ impl ConsumerGroup {
     /// Whether a member may get a partition.
     pub(super) fn is_free_for(&self, id: &Text, topic: TopicId, partition: PartitionIndex) -> bool {
         let owner = self.owners.get(&(topic, partition));
-        owner.is_none_or(|owner| owner == id)
+        owner.is_none_or(|owner| owner.member == *id)
     }
 
     /// Decides a record, and applies it at once: what comes next in the same event builds on it.

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use super::Topics;
 use super::heartbeat::wanted;
 use super::records::Subscription;
 use super::state::ConsumerGroup;
-use crate::coordinator::messages::{DescribedConsumer, DescribedConsumerGroup, Membership};
+use crate::coordinator::messages::{
+    CommitRequest, DescribedConsumer, DescribedConsumerGroup, Membership,
+};
 use crate::coordinator::{ConsumerSettings, GroupError, Text};
 
 impl ConsumerGroup {
@@ -78,6 +81,23 @@ impl ConsumerGroup {
             true => Ok(()),
             false => self.check_commit(membership),
         }
+    }
+
+    /// Whether a commit has an earlier epoch of its member, and only partitions that the member has had ever since.
+    /// Nobody else can have read those meanwhile, so the commit is valid (KIP-1251).
+    pub(crate) fn accepts_earlier_epoch(
+        &self,
+        topics: &dyn Topics,
+        request: &CommitRequest,
+    ) -> bool {
+        let (id, epoch) = (&request.membership.member, request.membership.generation);
+        let member = self.members.get(id);
+        member.is_some_and(|it| (0..it.current.epoch).contains(&epoch))
+            && request.offsets.iter().all(|offset| {
+                let topic = topics.find(&offset.topic);
+                let since = topic.and_then(|it| self.assignment_epoch(id, it.id, offset.partition));
+                since.is_some_and(|since| since <= epoch)
+            })
     }
 
     pub fn check_member(&self, id: &str, epoch: i32) -> Result<(), GroupError> {

@@ -26,7 +26,9 @@ impl GroupCoordinator {
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let id = &request.membership.group;
         let transaction = request.transaction.map(|it| it.producer);
+        let accepts_earlier = |it: &ConsumerGroup| it.accepts_earlier_epoch(&*self.topics, request);
         match (self.groups.get(id), transaction) {
+            (Some(group), _) if group.consumer.as_ref().is_some_and(accepts_earlier) => {}
             (Some(group), None) => group.check_commit(&request.membership)?,
             (Some(group), Some(_)) => group.check_transactional_commit(&request.membership)?,
             // Somebody who needs no help with partitions, or an operator.

@@ -4,49 +4,14 @@
 //! stored with the offset and compared with the metadata. An offset without one, from an earlier release, is valid
 //! for the topic that has its name, and is stored again with that topic's id.
 
-use bytes::Bytes;
-
 use super::GroupCoordinator;
 use super::committing::forgotten;
-use crate::base::{ProducerSession, TopicId};
+use crate::base::TopicId;
 use crate::coordinator::Text;
 use crate::coordinator::messages::Decision;
-use crate::coordinator::records::{Record, RecordError};
-use crate::coordinator::share::records::ShareRecord;
+use crate::coordinator::records::Record;
 
 impl GroupCoordinator {
-    /// Key and value of a record that has been replayed. An offset has the id that it is known with.
-    pub(crate) fn encode(&self, record: &Record) -> (Bytes, Option<Bytes>) {
-        let topic_id = match record {
-            Record::Offset {
-                group,
-                topic,
-                partition,
-                ..
-            } => {
-                let group = self.groups.get(group);
-                group.and_then(|it| it.offsets.topic_id(topic, *partition))
-            }
-            Record::Group { .. } | Record::Consumer { .. } => None,
-        };
-        record.encode_with(topic_id)
-    }
-
-    /// Replays a stored record, with the topic id that it has.
-    pub(crate) fn load(
-        &mut self,
-        key: &[u8],
-        value: Option<&[u8]>,
-        transaction: Option<ProducerSession>,
-    ) -> Result<(), RecordError> {
-        if let Some((record, topic_id)) = Record::decode_with_topic_id(key, value, transaction)? {
-            self.replay_with(&record, topic_id);
-        } else if let Some((group, record)) = ShareRecord::decode(key, value)? {
-            self.replay_share(&group, record);
-        }
-        Ok(())
-    }
-
     pub(super) fn current_topic_id(&self, topic: &str) -> Option<TopicId> {
         self.topics.find(topic).map(|it| it.id)
     }

@@ -189,7 +189,9 @@ fn epochs_fence_members_and_their_commits() {
     }
     for (member, epoch, expected) in [
         ("a", 2, Ok(vec![Ok(())])),
-        ("a", 1, Err(GroupError::StaleMemberEpoch)),
+        ("a", 1, Ok(vec![Ok(())])),
+        ("a", 3, Err(GroupError::StaleMemberEpoch)),
+        ("b", 1, Err(GroupError::StaleMemberEpoch)),
         ("c", 2, Err(GroupError::UnknownMember)),
         ("", -1, Err(GroupError::UnknownMember)),
     ] {
@@ -203,6 +205,67 @@ fn epochs_fence_members_and_their_commits() {
             "{member} {epoch}"
         );
     }
+}
+
+#[test]
+fn an_earlier_epoch_commits_what_the_member_has_had_ever_since() {
+    let topics = [("t", 2), ("other", 1)];
+    let mut scene = scene(&topics);
+    let commits = |scene: &mut Scene, epoch, partitions: &[i32]| {
+        let offsets = partitions
+            .iter()
+            .map(|it| OffsetToCommit::plain("t", *it, 1));
+        let commit = CommitRequest::plain(membership(epoch, "a"), offsets.collect());
+        match scene.answer(Request::CommitOffsets(commit)) {
+            Reply::CommitOffsets(Ok(_)) => true,
+            Reply::CommitOffsets(Err(GroupError::StaleMemberEpoch)) => false,
+            other => panic!("{other:?}"),
+        }
+    };
+    scene.told(joining_one("a", &["t"]));
+    scene.told(joining_one("b", &["other"]));
+    assert_eq!(scene.told(beat("a", 1)), (2, None));
+    scene.told(joining_one("c", &["t"]));
+    let kept = partitions("t", [0]);
+    assert_eq!(scene.told(beat("a", 2)), (2, Some(kept.clone())));
+    assert!(commits(&mut scene, 1, &[0, 1]), "not given up yet");
+    scene.told(full("a", 2, &["t"], &kept));
+    assert!(!commits(&mut scene, 2, &[1]), "given up");
+    scene.told(beat("c", LEAVES));
+    assert_eq!(scene.told(beat("a", 3)), (4, Some(partitions("t", 0..2))));
+
+    // The coordinator that loads a rewritten log sees only the last record of each member.
+    type Encode = fn(&GroupCoordinator, &Record) -> (Bytes, Option<Bytes>);
+    let reload = |scene: &mut Scene, encode: Encode| {
+        let mut loaded = GroupCoordinator::new(Rc::new(settings()), Rc::clone(&scene.budget));
+        loaded.set_topics(Arc::new(Known::of(&topics)));
+        for record in all_records(&scene.machine) {
+            let (key, value) = encode(&scene.machine, &record);
+            loaded.load(&key, value.as_deref(), None).unwrap();
+        }
+        scene.machine = loaded;
+    };
+    for loads in 0..3 {
+        for (epoch, partitions, expected) in [
+            (0, vec![0], false),
+            (1, vec![0], true),
+            (3, vec![1], false),
+            (3, vec![0, 1], false),
+            (4, vec![0, 1], true),
+            (5, vec![0], false),
+        ] {
+            let is_accepted = commits(&mut scene, epoch, &partitions);
+            assert_eq!(
+                is_accepted, expected,
+                "{epoch} {partitions:?} after {loads} loads"
+            );
+        }
+        reload(&mut scene, GroupCoordinator::encode);
+    }
+    // Earlier releases stored no assignment epochs.
+    reload(&mut scene, |_, record| record.encode());
+    assert!(!commits(&mut scene, 3, &[0]));
+    assert!(commits(&mut scene, 4, &[0]));
 }
 
 /// One member says all, hears what it is to have, and obeys at once.
@@ -278,6 +341,10 @@ fn offsets_of_members_in_transactions() {
         matches!(refused, Reply::CommitOffsets(Err(_))),
         "{refused:?}"
     );
+    assert_eq!(commit(&mut scene, 1), offsets::ok());
+    // A member for another topic raises the epoch while the producer still has the former one.
+    scene.told(joining_one("b", &["other"]));
+    assert_eq!(scene.told(beat("a", 1)), (2, None));
     assert_eq!(commit(&mut scene, 1), offsets::ok());
     scene.told(beat("a", LEAVES));
     // What a transaction may still commit does not expire.
