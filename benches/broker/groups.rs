@@ -201,8 +201,11 @@ pub fn a_thousand_members_of_the_newer_protocol() {
     let joined = (0..MEMBERS).map(|member| beat(member, 0, Some(Vec::new())));
     let mut members: Vec<_> = joined.collect();
     println!("{MEMBERS} members joined after {:?}", started.elapsed());
-    // Nobody is told anything new in the end.
-    while members.iter().any(|(_, owned)| owned.is_some()) {
+    // Each join has raised the epoch. In the end all have the last one, and nobody is told anything new.
+    while members
+        .iter()
+        .any(|(epoch, owned)| *epoch < MEMBERS as i32 || owned.is_some())
+    {
         for (member, known) in members.iter_mut().enumerate() {
             *known = beat(member, known.0, known.1.take());
         }

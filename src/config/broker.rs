@@ -284,6 +284,10 @@ impl BrokerConfig {
         Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
     }
 
+    pub(crate) fn consumer_assignment_interval_ms(&self) -> u64 {
+        self.unsigned("group.consumer.assignment.interval.ms")
+    }
+
     pub(crate) fn offsets_load_buffer_bytes(&self) -> usize {
         self.unsigned("offsets.load.buffer.size")
     }

@@ -69,13 +69,18 @@ pub struct ConsumerSettings {
     pub assignors: Vec<Assignor>,
 }
 
-/// The settings of a group that has configs of its own, by its id.
-pub(crate) type SettingsLookup = Box<dyn Fn(&str) -> Option<GroupSettings>>;
+/// What can be set for each group while the broker runs.
+pub(crate) trait GroupConfigs {
+    /// `None` for a group without configs of its own.
+    fn settings(&self, group: &str) -> Option<GroupSettings>;
+    /// `consumer.assignment.interval.ms`, or the broker's default for it.
+    fn assignment_interval(&self, group: &str) -> Duration;
+}
 
 /// The state machine. What the log says changes in [`GroupCoordinator::replay`] only.
 pub struct GroupCoordinator {
     settings: Rc<GroupSettings>,
-    group_settings: SettingsLookup,
+    configs: Option<Rc<dyn GroupConfigs>>,
     budget: Rc<MemoryBudget>,
     topics: Arc<dyn Topics>,
     groups: BTreeMap<Text, Group>,
@@ -143,7 +148,7 @@ impl GroupCoordinator {
     pub fn new(settings: Rc<GroupSettings>, budget: Rc<MemoryBudget>) -> Self {
         Self {
             settings,
-            group_settings: Box::new(|_| None),
+            configs: None,
             budget,
             topics: Arc::new(NoTopics),
             groups: BTreeMap::new(),
@@ -164,12 +169,18 @@ impl GroupCoordinator {
     }
 
     /// Group configs from now on. They apply to a member from its next heartbeat.
-    pub(crate) fn set_group_settings(&mut self, lookup: SettingsLookup) {
-        self.group_settings = lookup;
+    pub(crate) fn set_configs(&mut self, configs: Rc<dyn GroupConfigs>) {
+        self.configs = Some(configs);
     }
 
     pub(crate) fn settings_of(&self, group: &str) -> Rc<GroupSettings> {
-        (self.group_settings)(group).map_or_else(|| Rc::clone(&self.settings), Rc::new)
+        let own = self.configs.as_ref().and_then(|it| it.settings(group));
+        own.map_or_else(|| Rc::clone(&self.settings), Rc::new)
+    }
+
+    fn assignment_interval(&self, group: &str) -> Duration {
+        let configs = self.configs.as_ref();
+        configs.map_or(Duration::ZERO, |it| it.assignment_interval(group))
     }
 
     pub fn group_count(&self) -> usize {
@@ -337,8 +348,9 @@ impl GroupCoordinator {
             Request::Sync(request) => return self.sync(now, from, request, out),
             Request::Heartbeat(membership) if self.has_consumers(&membership.group) => {
                 let id = &membership.group;
+                let interval = self.assignment_interval(id);
                 let outcome = self.consumer_turn(now, id, out, |group, turn, _| {
-                    group.classic_heartbeat(turn, &membership)
+                    group.handle_classic_heartbeat(turn, &membership, interval)
                 });
                 Reply::Heartbeat(outcome.unwrap_or(Err(GroupError::UnknownMember)))
             }
@@ -422,8 +434,9 @@ impl GroupCoordinator {
             return;
         }
         if self.has_consumers(id) {
+            let interval = self.assignment_interval(id);
             let act = |group: &mut ConsumerGroup, turn: &mut Turn<'_>, topics: &dyn Topics| {
-                group.join(turn, topics, request)
+                group.handle_join(turn, topics, request, interval)
             };
             if let Some(outcome) = self.consumer_turn(now, id, out, act) {
                 out.decision.replies.push((from, Reply::Join(outcome)));
@@ -476,8 +489,9 @@ impl GroupCoordinator {
     fn sync(&mut self, now: TimestampMs, from: Caller, request: SyncRequest, out: &mut Effects) {
         let id = request.membership.group.clone();
         if self.has_consumers(&id) {
+            let interval = self.assignment_interval(&id);
             let outcome = self.consumer_turn(now, &id, out, |group, turn, topics| {
-                group.sync(turn, topics, &request)
+                group.handle_sync(turn, topics, &request, interval)
             });
             let outcome = outcome.unwrap_or(Err(GroupError::UnknownMember));
             out.decision.replies.push((from, Reply::Sync(outcome)));

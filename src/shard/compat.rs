@@ -77,7 +77,7 @@ impl<K: Kind> Coordinators<K> {
     /// this kind.
     #[deprecated(note = "use `GroupCoordinators::new` or `TransactionCoordinators::new`")]
     pub fn of_kind(kind: K, partitions: Partitions, _: Rc<Router>, pause: Duration) -> Self {
-        Self::in_environment(kind, Box::new(partitions.replicas), pause)
+        Self::in_environment(kind, Rc::new(partitions.replicas), pause)
     }
 }
 

@@ -271,6 +271,7 @@ fn run(live: fn(&Shared, SimRandom)) {
         "group.min.session.timeout.ms = 100\n\
          group.initial.rebalance.delay.ms = 100\n\
          group.consumer.session.timeout.ms = {session_ms}\n\
+         group.consumer.assignment.interval.ms = 100\n\
          group.consumer.heartbeat.interval.ms = 100\n"
     );
     let mut broker = Settings::default().config(&config).start();

@@ -152,6 +152,10 @@ fn rebalances_of_both_protocols_have_their_reasons() {
     });
     drop(consumer);
     wait_events(&broker, "group_rebalance", 8);
+    // A topic that changes before a pending assignment starts no rebalance of its own.
+    let at_once =
+        groups::alter_configs_request("new", &[("consumer.assignment.interval.ms", Some("0"))]);
+    assert_eq!(wire.call(1, &at_once).responses[0].error_code, 0);
     let mut consumer = groups::Consumer::new("m", "new");
     consumer.obey(&wire.call(1, &consumer.full_heartbeat("t")));
     consumer.obey(&wire.call(1, &consumer.full_heartbeat("later")));

@@ -11,14 +11,15 @@ use kafka_protocol::messages::{
     UpdateFeaturesRequest,
 };
 
-use crate::support::calls::{create_topic, name, text};
+use crate::support::calls::{alter_brokers, create_topic, name, text};
 use crate::support::groups::{
-    Consumer, code, commit_request, committed, find_coordinator, group_id,
+    Consumer, alter_configs_request, code, commit_request, committed, find_coordinator, group_id,
 };
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually, lacks_own_process, unique_topic};
 
 const PATIENCE: Duration = Duration::from_secs(60);
+const ASSIGNMENT_INTERVAL: &str = "group.consumer.assignment.interval.ms";
 const UNSUPPORTED_VERSION: i16 = 35;
 
 /// Says what the member has, and does what it is told.
@@ -40,12 +41,48 @@ fn state(wire: &mut Wire, group: &str) -> String {
     described.group_state.to_string()
 }
 
+fn set_assignment_interval(wire: &mut Wire, group: &str, value: Option<&str>) {
+    let request = alter_configs_request(group, &[("consumer.assignment.interval.ms", value)]);
+    assert_eq!(wire.call(1, &request).responses[0].error_code, 0);
+}
+
+#[test]
+fn the_assignment_interval_changes_for_the_cluster_and_for_a_group() {
+    if lacks_own_process("settings of its own") {
+        return;
+    }
+    let settings = "group.consumer.max.assignment.interval.ms = 3600000";
+    let broker = Settings::default().config(settings).start();
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "t", 1);
+    find_coordinator(&mut wire, "g");
+    let epoch =
+        |wire: &mut Wire, id: &str| join(wire, &mut Consumer::new(id, "g"), "t").member_epoch;
+    assert_eq!(
+        alter_brokers(&mut wire, &[""], ASSIGNMENT_INTERVAL, "3600000"),
+        [0]
+    );
+    assert_eq!([epoch(&mut wire, "a"), epoch(&mut wire, "b")], [1, 1]);
+    assert_eq!(state(&mut wire, "g"), "Assigning");
+    set_assignment_interval(&mut wire, "g", Some("0"));
+    assert_eq!(epoch(&mut wire, "c"), 3);
+    set_assignment_interval(&mut wire, "g", None);
+    assert_eq!(epoch(&mut wire, "d"), 3);
+    assert_eq!(
+        alter_brokers(&mut wire, &[""], ASSIGNMENT_INTERVAL, "0"),
+        [0]
+    );
+    assert_eq!([epoch(&mut wire, "e"), epoch(&mut wire, "f")], [5, 6]);
+}
+
 #[test]
 fn members_epochs_and_assignments_survive_a_killed_broker() {
     if lacks_own_process("a killed broker") {
         return;
     }
-    let mut broker = Broker::start();
+    let mut broker = Settings::default()
+        .config(&format!("{ASSIGNMENT_INTERVAL} = 0"))
+        .start();
     let mut wire = broker.wire();
     let topic = unique_topic("survives");
     create_topic(&mut wire, &topic, 4);
@@ -193,6 +230,7 @@ fn a_rebalance_does_not_interrupt_partitions_that_stay() {
     create_topic(&mut wire, &topic, PARTITIONS);
     let group = unique_topic("group");
     find_coordinator(&mut wire, &group);
+    set_assignment_interval(&mut wire, &group, Some("0"));
     let partitions_of = |member: &Consumer| member.partitions().collect::<BTreeSet<i32>>();
     let mut members: Vec<Consumer> = Vec::new();
     let mut offset = 0;

@@ -2,7 +2,6 @@
 
 pub(super) const ASSERTIONS: &str =
     "OAuth assertions are not supported, only client credentials; remove the key";
-pub(super) const ASSIGNMENT: &str = "an assignment is computed as soon as its group changes";
 pub(super) const AUTHORIZER: &str =
     "Java classes cannot be loaded; use org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 pub(super) const AUTO_JOIN: &str = "`ringmain cluster add-voter` makes a node a voter";

@@ -124,7 +124,12 @@ fn uniform(
         class.give(missing, &mut loads);
     }
     // A move in one class may allow another elsewhere. Each makes the loads more even: it ends.
-    while classes.iter_mut().any(|class| class.balance(&mut loads)) {}
+    let mut has_moved = true;
+    while std::mem::take(&mut has_moved) {
+        for class in &mut classes {
+            has_moved |= class.balance(&mut loads);
+        }
+    }
     let mut assigned = vec![Partitions::default(); subscribers.len()];
     for (member, partitions) in classes.into_iter().flat_map(|class| class.held) {
         assigned[member].extend(partitions);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -29,11 +30,12 @@ use crate::coordinator::records::{GroupMetadata, MemberMetadata};
 use crate::coordinator::{GroupError, Text};
 
 impl ConsumerGroup {
-    pub fn join(
+    pub(crate) fn handle_join(
         &mut self,
         turn: &mut Turn<'_>,
         topics: &dyn Topics,
         request: &JoinRequest,
+        assignment_interval: Duration,
     ) -> Result<Joined, JoinRefusal> {
         let refuse = |error, member: &Text| {
             let member = member.clone();
@@ -85,7 +87,7 @@ impl ConsumerGroup {
             },
             owned: Some(&owned),
         };
-        let current = self.update(turn, topics, update);
+        let current = self.update(turn, topics, update, assignment_interval);
         self.called.remove(&id);
         turn.expect_member(&id, request.session_timeout_ms);
         // It has to ask for its assignment next.
@@ -104,23 +106,32 @@ impl ConsumerGroup {
 
     /// Whether a member's protocols have one in common with those of the other classic members.
     fn speaks(&self, request: &JoinRequest) -> bool {
-        let others = self.members.iter().filter(|(id, _)| **id != request.member);
-        let others = others.filter_map(|(_, member)| member.subscription.classic.as_ref());
-        let others: Vec<&ClassicMember> = others.collect();
-        let is_common = |protocol: &Protocol| others.iter().all(|it| it.speaks(&protocol.name));
+        let known = self.members.get(&request.member);
+        let known = known.and_then(|it| it.subscription.classic.as_ref());
+        let is_common = |protocol: &Protocol| {
+            let speakers = self
+                .census
+                .protocols
+                .get(&protocol.name)
+                .copied()
+                .unwrap_or(0);
+            let learns_it = known.is_some_and(|it| !it.speaks(&protocol.name));
+            speakers + usize::from(learns_it) == self.census.classic_members
+        };
         *request.protocol_type == *CONSUMER && request.protocols.iter().any(is_common)
     }
 
-    pub fn sync(
+    pub(crate) fn handle_sync(
         &mut self,
         turn: &mut Turn<'_>,
         topics: &dyn Topics,
         request: &SyncRequest,
+        assignment_interval: Duration,
     ) -> Result<Assigned, GroupError> {
         let id = &request.membership.member;
         let (member, classic) = self.classic_member(&request.membership)?;
         // First: it may name the protocol that was chosen before the group changed its kind.
-        let is_behind = self.epoch.epoch > member.current.epoch;
+        let is_behind = self.is_behind(member, turn.now, assignment_interval);
         if is_behind && member.current.phase != Phase::Revoking {
             self.call(turn, id);
             return Err(GroupError::Rebalancing);
@@ -145,15 +156,16 @@ impl ConsumerGroup {
         })
     }
 
-    pub fn classic_heartbeat(
+    pub(crate) fn handle_classic_heartbeat(
         &mut self,
         turn: &mut Turn<'_>,
         membership: &Membership,
+        assignment_interval: Duration,
     ) -> Result<(), GroupError> {
         let id = &membership.member;
         let (member, classic) = self.classic_member(membership)?;
         turn.expect_member(id, classic.session_timeout_ms);
-        let has_to_join = self.epoch.epoch > member.current.epoch
+        let has_to_join = self.is_behind(member, turn.now, assignment_interval)
             || match member.current.phase {
                 Phase::Stable => false,
                 Phase::Revoking => true,
@@ -167,6 +179,11 @@ impl ConsumerGroup {
             return Err(GroupError::Rebalancing);
         }
         Ok(())
+    }
+
+    /// Whether a join would bring the member a newer target. If it were called earlier, it would join in a loop.
+    fn is_behind(&self, member: &Member, now: TimestampMs, assignment_interval: Duration) -> bool {
+        self.target_epoch > member.current.epoch || self.is_assignment_due(now, assignment_interval)
     }
 
     /// A member that speaks the classic protocol, in its present epoch.
@@ -205,7 +222,7 @@ impl ConsumerGroup {
     pub fn classic_leave(
         &mut self,
         turn: &mut Turn<'_>,
-        topics: &dyn Topics,
+        _: &dyn Topics,
         leaving: &[LeavingMember],
     ) -> Vec<Result<(), GroupError>> {
         let find = |one: &LeavingMember| match &one.instance {
@@ -226,18 +243,16 @@ impl ConsumerGroup {
         let found: Vec<_> = leaving.iter().map(|one| find(one).cloned()).collect();
         let ids: BTreeSet<Text> = found.iter().flatten().cloned().collect();
         if !ids.is_empty() {
-            self.remove_for(
-                turn,
-                topics,
-                &Vec::from_iter(ids),
-                RebalanceReason::MemberLeft,
-            );
+            self.remove_for(turn, &Vec::from_iter(ids), RebalanceReason::MemberLeft);
         }
         found.into_iter().map(|found| found.map(drop)).collect()
     }
 
     /// The same group as a classic one; `None` while there are members who speak the newer protocol.
     pub fn as_classic(&self, now: TimestampMs, topics: &dyn Topics) -> Option<GroupMetadata> {
+        if self.census.classic_members < self.members.len() {
+            return None;
+        }
         let first = self.members.values().next()?;
         let protocols = &first.subscription.classic.as_ref()?.protocols;
         let members = self.members.values();

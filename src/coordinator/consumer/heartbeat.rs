@@ -1,17 +1,16 @@
 //! Heartbeats: a member joins, changes what it subscribes to, takes steps towards its target, leaves.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
-use super::assignors::{Assignor, Subscriber, assign};
 use super::reconcile::{Current, Phase};
-use super::records::{ConsumerRecord, GroupEpoch, Subscription};
+use super::records::{ConsumerRecord, Subscription};
 use super::state::{ConsumerGroup, Member, forgotten};
 use super::{Partitions, Topics};
 use crate::coordinator::group::Turn;
 use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Membership};
-use crate::coordinator::notices::{Rebalance, RebalanceReason};
-use crate::coordinator::{ConsumerSettings, GroupError, Text};
+use crate::coordinator::notices::RebalanceReason;
+use crate::coordinator::{GroupError, Text};
 use crate::protocol::pattern::{Pattern, Subject};
 
 /// Epochs with a meaning of their own.
@@ -32,15 +31,16 @@ pub(super) struct Update<'a> {
 }
 
 impl ConsumerGroup {
-    pub fn heartbeat(
+    pub(crate) fn handle_heartbeat(
         &mut self,
         turn: &mut Turn<'_>,
         topics: &dyn Topics,
         request: &ConsumerHeartbeat,
+        assignment_interval: Duration,
     ) -> Result<ConsumerBeat, GroupError> {
         let membership = &request.membership;
         if matches!(membership.generation, LEAVES | IS_AWAY) {
-            return self.leave(turn, topics, membership);
+            return self.leave(turn, membership);
         }
         let former = self.find(membership, request.owned.as_ref())?;
         if former.is_none() && self.members.len() >= turn.settings.consumer.members_max {
@@ -64,7 +64,7 @@ impl ConsumerGroup {
             subscription,
             owned: request.owned.as_ref(),
         };
-        let next = self.update(turn, topics, update);
+        let next = self.update(turn, topics, update, assignment_interval);
         turn.expect_member(id, turn.settings.consumer.session_timeout_ms);
         let missed_an_answer = membership.generation != current.epoch;
         let is_told =
@@ -83,6 +83,7 @@ impl ConsumerGroup {
         turn: &mut Turn<'_>,
         topics: &dyn Topics,
         update: Update<'_>,
+        assignment_interval: Duration,
     ) -> Rc<Current> {
         let Update {
             id,
@@ -106,10 +107,10 @@ impl ConsumerGroup {
             self.store(turn, ConsumerRecord::Subscription(id.clone(), subscription));
         }
         self.follow_topics(turn, topics, has_changed.then_some((reason, id)));
-        if self.epoch.epoch > self.target_epoch {
+        if self.is_assignment_due(turn.now, assignment_interval) {
             self.choose_targets(turn, topics);
         }
-        self.reconcile(turn, id, &known.current, owned)
+        self.reconcile(turn, topics, id, &known.current, owned)
     }
 
     /// The member that a request speaks for; none where it is new.
@@ -152,6 +153,7 @@ impl ConsumerGroup {
 
     /// A static member came back under a new id, and has what the former one had and was to have.
     fn succeed(&mut self, turn: &mut Turn<'_>, former: &Text, known: &Member, id: &Text) {
+        self.compare_rights(former, |rights, topic| rights.allows(id, topic));
         for record in forgotten(former) {
             self.store(turn, record);
         }
@@ -168,12 +170,12 @@ impl ConsumerGroup {
     fn reconcile(
         &mut self,
         turn: &mut Turn<'_>,
+        topics: &dyn Topics,
         id: &Text,
         current: &Rc<Current>,
         owned: Option<&Partitions>,
     ) -> Rc<Current> {
-        let target = self.members.get(id).map(|member| Rc::clone(&member.target));
-        let target = target.unwrap_or_default();
+        let target = self.valid_target(topics, id);
         let is_free = |topic, partition| self.is_free_for(id, topic, partition);
         let next = current.next(self.target_epoch, &target, owned, is_free);
         if next == **current {
@@ -199,7 +201,6 @@ impl ConsumerGroup {
     fn leave(
         &mut self,
         turn: &mut Turn<'_>,
-        topics: &dyn Topics,
         membership: &Membership,
     ) -> Result<ConsumerBeat, GroupError> {
         let id = &membership.member;
@@ -224,12 +225,7 @@ impl ConsumerGroup {
             );
             turn.end_step(id);
         } else {
-            self.remove_for(
-                turn,
-                topics,
-                std::slice::from_ref(id),
-                RebalanceReason::MemberLeft,
-            );
+            self.remove_for(turn, std::slice::from_ref(id), RebalanceReason::MemberLeft);
         }
         Ok(ConsumerBeat {
             member: id.clone(),
@@ -243,7 +239,6 @@ impl ConsumerGroup {
     pub(crate) fn remove_for(
         &mut self,
         turn: &mut Turn<'_>,
-        topics: &dyn Topics,
         ids: &[Text],
         reason: RebalanceReason,
     ) {
@@ -256,15 +251,14 @@ impl ConsumerGroup {
             self.called.remove(id);
         }
         self.forget_patterns(turn);
-        self.next_epoch(turn, topics, reason, ids.first());
+        self.next_epoch(turn, reason, ids.first());
     }
 
     /// A member was silent for too long.
-    pub fn session_timeout(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics, id: &Text) {
+    pub fn session_timeout(&mut self, turn: &mut Turn<'_>, _: &dyn Topics, id: &Text) {
         if self.members.contains_key(id) {
             self.remove_for(
                 turn,
-                topics,
                 std::slice::from_ref(id),
                 RebalanceReason::SessionTimeout,
             );
@@ -272,14 +266,13 @@ impl ConsumerGroup {
     }
 
     /// A member did not do in time what a rebalance asks of it.
-    pub fn step_timeout(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics, id: &Text) {
+    pub fn step_timeout(&mut self, turn: &mut Turn<'_>, _: &dyn Topics, id: &Text) {
         let is_late = |member: &Member| {
             member.subscription.classic.is_some() || member.current.phase == Phase::Revoking
         };
         if self.members.get(id).is_some_and(is_late) {
             self.remove_for(
                 turn,
-                topics,
                 std::slice::from_ref(id),
                 RebalanceReason::RebalanceTimeout,
             );
@@ -296,145 +289,6 @@ impl ConsumerGroup {
                 turn.expect_step(id, member.subscription.rebalance_timeout_ms);
             }
         }
-    }
-
-    // --- topics and targets ------------------------------------------------------------------
-
-    /// Begins a new epoch where members subscribe to something else, or topics are not as they were.
-    fn follow_topics(
-        &mut self,
-        turn: &mut Turn<'_>,
-        topics: &dyn Topics,
-        change: Option<(RebalanceReason, &Text)>,
-    ) {
-        if change.is_none() && self.topics_version == Some(topics.version()) {
-            return;
-        }
-        self.forget_patterns(turn);
-        let has_new_matches = self.store_matches(turn);
-        if let Some((reason, member)) = change {
-            self.next_epoch(turn, topics, reason, Some(member));
-        } else if has_new_matches || self.topics_hash(topics) != self.epoch.topics_hash {
-            self.next_epoch(turn, topics, RebalanceReason::TopicsChanged, None);
-        }
-        self.topics_version = Some(topics.version());
-    }
-
-    fn next_epoch(
-        &mut self,
-        turn: &mut Turn<'_>,
-        topics: &dyn Topics,
-        reason: RebalanceReason,
-        member: Option<&Text>,
-    ) {
-        let epoch = GroupEpoch {
-            epoch: self.epoch.epoch.saturating_add(1),
-            topics_hash: self.topics_hash(topics),
-        };
-        self.store(turn, ConsumerRecord::Epoch(Some(epoch)));
-        self.unreported = Some(Box::new(Rebalance {
-            group: turn.group.clone(),
-            protocol: "consumer",
-            generation: self.epoch.epoch,
-            members: self.members.len(),
-            reason,
-            member: member.cloned(),
-        }));
-    }
-
-    pub(crate) fn take_rebalance(&mut self) -> Option<Rebalance> {
-        self.unreported.take().map(|it| *it)
-    }
-
-    /// FNV-1a of all that matters of the topics that members subscribe to.
-    fn topics_hash(&self, topics: &dyn Topics) -> i64 {
-        let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-        let mut add = |bytes: &[u8]| {
-            for byte in bytes {
-                hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-            }
-        };
-        let subscribed = self.subscribed_topics();
-        for name in &subscribed {
-            if let Some(topic) = topics.find(name) {
-                add(topic.id.0.as_bytes());
-                add(&topic.partition_count.to_be_bytes());
-            }
-        }
-        if self.rights.is_restricting() {
-            // Topics that some members may have and others not.
-            for (id, member) in &self.members {
-                for name in self.matches_of(&member.subscription) {
-                    if subscribed.contains(&**name) && !self.rights.allows(id, name) {
-                        add(id.as_bytes());
-                        add(name.as_bytes());
-                    }
-                }
-            }
-        }
-        hash.cast_signed()
-    }
-
-    /// Forgets the patterns that nobody subscribes to any more.
-    fn forget_patterns(&mut self, turn: &mut Turn<'_>) {
-        let is_wanted = |pattern: &Text| {
-            let mut members = self.members.values();
-            members.any(|member| wanted(&member.subscription) == Some(pattern))
-        };
-        let patterns = self.patterns.keys().filter(|pattern| !is_wanted(pattern));
-        for pattern in patterns.cloned().collect::<Vec<_>>() {
-            self.store(turn, ConsumerRecord::Pattern(pattern, None));
-        }
-    }
-
-    /// Has the assignor say what each member is to have in the present epoch.
-    fn choose_targets(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
-        let mut places = BTreeMap::new();
-        let mut found = Vec::new();
-        for name in self.subscribed_topics() {
-            if let Some(topic) = topics.find(name) {
-                places.insert(name.to_owned(), found.len());
-                found.push(topic);
-            }
-        }
-        let subscribers = self.members.iter().map(|(id, member)| {
-            let topics = self.topics_of(id, &member.subscription);
-            let topics: BTreeSet<usize> = topics
-                .filter_map(|name| places.get(&**name).copied())
-                .collect();
-            Subscriber {
-                id,
-                instance: member.subscription.instance.as_ref(),
-                topics: topics.into_iter().collect(),
-                former: &member.target,
-            }
-        });
-        let subscribers: Vec<Subscriber> = subscribers.collect();
-        let targets = assign(self.assignor(&turn.settings.consumer), &found, &subscribers);
-        let changed = subscribers.iter().zip(targets);
-        let changed = changed.filter(|(subscriber, target)| subscriber.former != target);
-        let changed: Vec<_> = changed
-            .map(|(subscriber, target)| (subscriber.id.clone(), target))
-            .collect();
-        for (id, target) in changed {
-            self.store(turn, ConsumerRecord::Target(id, Some(target.into())));
-        }
-        self.store(turn, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
-    }
-
-    /// The one that most members ask for, or the first of the settings.
-    pub(super) fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
-        let votes = |assignor: &Assignor| {
-            let members = self.members.values();
-            let asked = members.filter_map(|member| member.subscription.assignor.as_deref());
-            asked.filter(|name| *name == assignor.name()).count()
-        };
-        let most = settings
-            .assignors
-            .iter()
-            .rev()
-            .max_by_key(|assignor| votes(assignor));
-        most.copied().unwrap_or(Assignor::Uniform)
     }
 }
 

@@ -6,13 +6,14 @@
 //!                       a change      the assignor, for all       reconcile, one heartbeat at a time
 //! ```
 //! Reading order: [`partitions`] (sets), [`reconcile`] (a member's steps), [`assignors`], [`records`]
-//! (what is stored), [`state`] (one group), [`heartbeat`] (what members do), [`classic`] (members that still
-//! speak the classic protocol), [`views`].
+//! (what is stored), [`state`] (one group) with its `census`, [`heartbeat`] (what members do), `targets` (when the
+//! assignor runs), [`classic`] (members that still speak the classic protocol), [`views`].
 //!
 //! **Invariant:** a partition has one owner at most: its next one gets it after the former has said that it
 //! gave it up, or is out of the group.
 
 pub mod assignors;
+mod census;
 pub mod classic;
 pub mod heartbeat;
 pub mod partitions;
@@ -21,6 +22,7 @@ pub mod reconcile;
 pub mod records;
 mod rights;
 pub mod state;
+mod targets;
 pub mod views;
 
 use super::Text;

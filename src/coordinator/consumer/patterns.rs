@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::heartbeat::wanted;
 use super::records::{ConsumerRecord, Matches};
 use super::{ConsumerGroup, Topics};
 use crate::base::TimestampMs;
@@ -64,7 +63,7 @@ impl ConsumerGroup {
         if state.version == Some(version) || state.is_refreshing || is_early {
             return None;
         }
-        let patterns = self.wanted_patterns();
+        let patterns: BTreeSet<Text> = self.census.patterns.keys().cloned().collect();
         self.resolution.version = Some(version);
         self.resolution.is_refreshing = !patterns.is_empty();
         self.resolution.is_refreshing.then_some(patterns)
@@ -91,7 +90,6 @@ impl ConsumerGroup {
             state.offered.remove(pattern);
         } else {
             state.offered.insert(pattern.clone(), matches);
-            self.topics_version = None;
         }
     }
 
@@ -132,8 +130,7 @@ impl ConsumerGroup {
     /// Stores the offered matches that members still want; true if there were any.
     pub(super) fn store_matches(&mut self, turn: &mut Turn<'_>) -> bool {
         let mut offered = std::mem::take(&mut self.resolution.offered);
-        let wanted = self.wanted_patterns();
-        offered.retain(|pattern, _| wanted.contains(pattern));
+        offered.retain(|pattern, _| self.census.patterns.contains_key(pattern));
         let has_any = !offered.is_empty();
         for (pattern, matches) in offered {
             self.store(
@@ -144,10 +141,16 @@ impl ConsumerGroup {
         has_any
     }
 
-    fn wanted_patterns(&self) -> BTreeSet<Text> {
-        let members = self.members.values();
-        members
-            .filter_map(|member| wanted(&member.subscription).cloned())
-            .collect()
+    /// Forgets the patterns that nobody subscribes to any more.
+    pub(super) fn forget_patterns(&mut self, turn: &mut Turn<'_>) {
+        let wanted = &self.census.patterns;
+        // Each wanted one is stored.
+        if self.patterns.len() == wanted.len() {
+            return;
+        }
+        let patterns = self.patterns.keys().filter(|it| !wanted.contains_key(*it));
+        for pattern in patterns.cloned().collect::<Vec<_>>() {
+            self.store(turn, ConsumerRecord::Pattern(pattern, None));
+        }
     }
 }

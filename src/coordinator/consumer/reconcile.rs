@@ -53,7 +53,8 @@ impl Current {
         owned: Option<&Partitions>,
         is_free: impl Fn(TopicId, PartitionIndex) -> bool,
     ) -> Self {
-        if self.is_reconciled_to(target_epoch) {
+        // Within an epoch, a target can only lose topics.
+        if self.is_reconciled_to(target_epoch) && self.assigned.is_subset_of(target) {
             return self.clone();
         }
         // Who does not say what it has, still has it all.
@@ -70,8 +71,8 @@ impl Current {
         if !has_given_up(&revoking) {
             let (epoch, previous_epoch) = match self.phase {
                 // It gave up what the former target took, and the next one takes more.
-                Phase::Revoking => (self.epoch.saturating_add(1), self.epoch),
-                Phase::Stable | Phase::Waiting => (self.epoch, self.previous_epoch),
+                Phase::Revoking if self.epoch < target_epoch => (self.epoch + 1, self.epoch),
+                _ => (self.epoch, self.previous_epoch),
             };
             return Self {
                 epoch,

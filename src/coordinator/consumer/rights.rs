@@ -31,17 +31,17 @@ pub(super) struct MemberRights {
     by_member: BTreeMap<Text, TopicRights>,
     /// Stands in for members that have not been heard from since the group was loaded. Their targets are corrected
     /// before they learn them.
-    latest: Option<TopicRights>,
+    stand_in: Option<TopicRights>,
 }
 
 impl MemberRights {
     pub fn allows(&self, member: &str, topic: &str) -> bool {
-        let rights = self.by_member.get(member).or(self.latest.as_ref());
+        let rights = self.by_member.get(member).or(self.stand_in.as_ref());
         rights.is_none_or(|it| (it.may_describe)(topic))
     }
 
     pub fn is_restricting(&self) -> bool {
-        self.latest.is_some()
+        self.stand_in.is_some()
     }
 
     pub fn forget(&mut self, member: &str) {
@@ -54,8 +54,26 @@ impl ConsumerGroup {
     pub(crate) fn set_rights(&mut self, member: &Text, rights: TopicRights) {
         let known = self.rights.by_member.get(member);
         if known.is_none_or(|known| known.holder != rights.holder) {
-            self.rights.by_member.insert(member.clone(), rights.clone());
-            self.rights.latest = Some(rights);
+            self.compare_rights(member, |_, topic| (rights.may_describe)(topic));
+            if self.rights.stand_in.is_none() {
+                self.rights.stand_in = Some(rights.clone());
+                self.topics_version = None;
+            }
+            self.rights.by_member.insert(member.clone(), rights);
+        }
+    }
+
+    /// Has the group's topics checked again if a member's pattern yields others under its next rights.
+    pub(super) fn compare_rights(
+        &mut self,
+        id: &str,
+        will_allow: impl Fn(&MemberRights, &str) -> bool,
+    ) {
+        let Some(member) = self.members.get(id) else {
+            return;
+        };
+        let mut matches = self.matches_of(&member.subscription);
+        if matches.any(|it| self.rights.allows(id, it) != will_allow(&self.rights, it)) {
             self.topics_version = None;
         }
     }
@@ -64,6 +82,9 @@ impl ConsumerGroup {
     pub(crate) fn forget_rights_of_stranger(&mut self, member: &Text) {
         if !self.members.contains_key(member) {
             self.rights.forget(member);
+            if self.rights.by_member.is_empty() {
+                self.rights.stand_in = None;
+            }
         }
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
+use super::census::Census;
 use super::partitions::Partitions;
 use super::patterns::Resolution;
 use super::reconcile::Current;
 use super::records::{AssignmentEpoch, ConsumerRecord, GroupEpoch, Matches, Subscription};
 use super::rights::MemberRights;
-use crate::base::{PartitionIndex, TopicId};
+use crate::base::{PartitionIndex, TimestampMs, TopicId};
 use crate::coordinator::Text;
 use crate::coordinator::group::Turn;
 use crate::coordinator::notices::Rebalance;
@@ -39,9 +40,14 @@ pub struct ConsumerGroup {
     owners: HashMap<(TopicId, PartitionIndex), Owner>,
     /// The patterns that members subscribe to.
     pub(super) patterns: BTreeMap<Text, Rc<Matches>>,
+    pub(super) census: Census,
     bytes: usize,
+    /// When this coordinator last ran the assignor; not in the log.
+    pub(super) assigned_at: Option<TimestampMs>,
     /// The version of the topics that the group was last compared with; not in the log.
     pub(super) topics_version: Option<i64>,
+    /// The topics that members subscribed to at that comparison, ascending; not in the log.
+    pub(super) watched: Vec<Text>,
     /// Members of the classic protocol that were told to join again; not in the log.
     pub(super) called: BTreeSet<Text>,
     /// How current the matches of its patterns are; not in the log.
@@ -135,6 +141,10 @@ impl ConsumerGroup {
                 if let Some(instance) = &subscription.instance {
                     self.instances.insert(instance.clone(), id.clone());
                 }
+                if let Some(member) = self.members.get(id) {
+                    self.census.remove(&member.subscription);
+                }
+                self.census.add(subscription);
                 self.change(id, |member| member.subscription = Rc::clone(subscription));
             }
             ConsumerRecord::Subscription(id, None) => self.remove(id),
@@ -230,6 +240,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.remove(id) else {
             return;
         };
+        self.census.remove(&member.subscription);
         self.bytes -= text_bytes(id) + member.bytes();
         if let Some(instance) = &member.subscription.instance
             && self.instances.get(instance) == Some(id)

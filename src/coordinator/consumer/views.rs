@@ -20,7 +20,7 @@ impl ConsumerGroup {
         };
         if self.members.is_empty() {
             "Empty"
-        } else if self.epoch.epoch > self.target_epoch {
+        } else if self.awaits_assignment() {
             "Assigning"
         } else if is_reconciled() {
             "Stable"
@@ -48,13 +48,20 @@ impl ConsumerGroup {
 
     /// The topics that any member reads.
     pub fn subscribed_topics(&self) -> BTreeSet<&str> {
-        let mut topics = BTreeSet::new();
+        self.subscribed_names()
+            .into_iter()
+            .map(|it| &**it)
+            .collect()
+    }
+
+    pub(super) fn subscribed_names(&self) -> BTreeSet<&Text> {
+        let mut topics: BTreeSet<&Text> = BTreeSet::new();
         for (id, member) in &self.members {
-            topics.extend(member.subscription.topics.iter().map(|topic| &**topic));
+            topics.extend(&member.subscription.topics);
             for topic in self.matches_of(&member.subscription) {
                 // The set first: members mostly share their matches, and rights cost more to look up.
-                if !topics.contains(&**topic) && self.rights.allows(id, topic) {
-                    topics.insert(&**topic);
+                if !topics.contains(topic) && self.rights.allows(id, topic) {
+                    topics.insert(topic);
                 }
             }
         }

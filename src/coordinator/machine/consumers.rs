@@ -45,15 +45,16 @@ impl GroupCoordinator {
             }
             self.become_consumer(now, &request.membership, out)?;
         }
+        let interval = self.assignment_interval(id);
         let beat = self.consumer_turn(now, id, out, |group, turn, topics| {
             if let Some(rights) = rights {
                 group.set_rights(&request.membership.member, rights);
             }
             let Some((pattern, matches)) = request.new_pattern(Some(group)).zip(matches) else {
-                return group.heartbeat(turn, topics, request);
+                return group.handle_heartbeat(turn, topics, request, interval);
             };
             group.offer_matches(pattern, matches);
-            let beat = group.heartbeat(turn, topics, request);
+            let beat = group.handle_heartbeat(turn, topics, request, interval);
             beat.inspect_err(|_| group.withdraw_matches(pattern))
         });
         // A refused member leaves no group behind.

@@ -44,6 +44,8 @@ pub(crate) trait Environment {
     /// Writes a checkpoint, after which the segments below the log start are removed.
     fn save_log_start(&self, key: PartitionKey) -> Boxed<'_, io::Result<()>>;
 
+    /// `group.consumer.assignment.interval.ms`, as it is now.
+    fn assignment_interval_ms(&self) -> u64;
     fn load_buffer_bytes(&self, topic: &str) -> usize;
     /// A shorter log is not rewritten.
     fn rewrite_bytes_min(&self) -> u64;
@@ -110,6 +112,10 @@ impl<R: Runtime> Environment for ReplicaManager<R> {
     fn save_log_start(&self, key: PartitionKey) -> Boxed<'_, io::Result<()>> {
         self.0.hooks.observe(key, ReplicaEvent::Rewritten);
         Box::pin(async move { self.give_up_segments(&[key]).await })
+    }
+
+    fn assignment_interval_ms(&self) -> u64 {
+        self.config().consumer_assignment_interval_ms()
     }
 
     fn load_buffer_bytes(&self, topic: &str) -> usize {

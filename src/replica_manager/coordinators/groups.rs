@@ -16,7 +16,7 @@ use crate::base::{PartitionIndex, ProducerSession, TimestampMs, TopicId};
 use crate::cluster::MetadataImage;
 use crate::config::{GroupsConfig, group_overrides};
 use crate::coordinator::consumer::{Assignor, Topic, Topics};
-use crate::coordinator::machine::SettingsLookup;
+use crate::coordinator::machine::GroupConfigs;
 use crate::coordinator::machine::input::{Effects, Origin};
 use crate::coordinator::messages::{ListedGroup, Membership};
 use crate::coordinator::records::LinkedKey;
@@ -39,6 +39,7 @@ pub type GroupCoordinators = Coordinators<Groups>;
 pub(crate) type Respond = Box<dyn Fn(Caller, Reply)>;
 
 pub struct Groups {
+    environment: Rc<dyn Environment>,
     respond: Respond,
     metrics: Arc<ShardMetrics>,
     settings: Rc<GroupSettings>,
@@ -75,26 +76,47 @@ impl Groups {
         }
     }
 
-    fn settings_lookup(&self, image: &Arc<MetadataImage>) -> SettingsLookup {
-        let (defaults, image) = (Rc::clone(&self.settings), Arc::clone(image));
-        Box::new(move |group| {
-            let overrides = Some(image.group_overrides(group)).filter(|it| !it.is_empty())?;
-            let mut settings = GroupSettings::clone(&defaults);
-            let consumer = &mut settings.consumer;
-            for (name, value) in [
-                (
-                    "consumer.session.timeout.ms",
-                    &mut consumer.session_timeout_ms,
-                ),
-                (
-                    "consumer.heartbeat.interval.ms",
-                    &mut consumer.heartbeat_interval_ms,
-                ),
-            ] {
-                *value = group_overrides::integer(overrides, name).unwrap_or(*value);
-            }
-            Some(settings)
+    fn configs(&self, image: &Arc<MetadataImage>) -> Rc<dyn GroupConfigs> {
+        Rc::new(KnownConfigs {
+            defaults: Rc::clone(&self.settings),
+            image: Arc::clone(image),
+            environment: Rc::clone(&self.environment),
         })
+    }
+}
+
+/// The group configs of an image, over the broker's settings.
+struct KnownConfigs {
+    defaults: Rc<GroupSettings>,
+    image: Arc<MetadataImage>,
+    environment: Rc<dyn Environment>,
+}
+
+impl GroupConfigs for KnownConfigs {
+    fn settings(&self, group: &str) -> Option<GroupSettings> {
+        let overrides = Some(self.image.group_overrides(group)).filter(|it| !it.is_empty())?;
+        let mut settings = GroupSettings::clone(&self.defaults);
+        let consumer = &mut settings.consumer;
+        for (name, value) in [
+            (
+                "consumer.session.timeout.ms",
+                &mut consumer.session_timeout_ms,
+            ),
+            (
+                "consumer.heartbeat.interval.ms",
+                &mut consumer.heartbeat_interval_ms,
+            ),
+        ] {
+            *value = group_overrides::integer(overrides, name).unwrap_or(*value);
+        }
+        Some(settings)
+    }
+
+    fn assignment_interval(&self, group: &str) -> Duration {
+        let overrides = self.image.group_overrides(group);
+        let own = group_overrides::integer(overrides, "consumer.assignment.interval.ms");
+        let own = own.and_then(|it| u64::try_from(it).ok());
+        Duration::from_millis(own.unwrap_or_else(|| self.environment.assignment_interval_ms()))
     }
 }
 
@@ -111,7 +133,7 @@ impl Kind for Groups {
         let mut machine = GroupCoordinator::new(settings, budget);
         if let Some(image) = image {
             machine.set_topics(self.known_topics(image));
-            machine.set_group_settings(self.settings_lookup(image));
+            machine.set_configs(self.configs(image));
         }
         machine
     }
@@ -240,7 +262,9 @@ impl Coordinators<Groups> {
         budget: Rc<MemoryBudget>,
     ) -> Self {
         let interval_ms = config.offsets_retention_check_interval_ms;
+        let environment: Rc<dyn Environment> = environment.into();
         let groups = Groups {
+            environment: Rc::clone(&environment),
             respond,
             metrics,
             settings: Rc::new(settings(config)),
@@ -273,7 +297,7 @@ impl Coordinators<Groups> {
         }
         for hosted in self.0.hosted.borrow().values() {
             let mut machine = hosted.machine.borrow_mut();
-            machine.set_group_settings(self.kind().settings_lookup(image));
+            machine.set_configs(self.kind().configs(image));
         }
         let gone = former.topics_gone_in(image);
         let gone: Vec<Text> = gone.map(|topic| topic.name.clone()).collect();

@@ -196,7 +196,7 @@ impl<K: Kind> Clone for Coordinators<K> {
 
 pub(crate) struct Inner<K: Kind> {
     kind: K,
-    environment: Box<dyn Environment>,
+    environment: Rc<dyn Environment>,
     turns: Turns,
     hosted: RefCell<BTreeMap<PartitionKey, Rc<Hosted<K>>>>,
     timers: RefCell<Timers<TimerKey<K>>>,
@@ -282,7 +282,7 @@ impl<K: Kind> Coordinators<K> {
     /// this kind.
     pub(crate) fn in_environment(
         kind: K,
-        environment: Box<dyn Environment>,
+        environment: Rc<dyn Environment>,
         pause: Duration,
     ) -> Self {
         Self(Rc::new(Inner {

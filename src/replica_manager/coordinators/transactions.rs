@@ -191,7 +191,7 @@ impl Coordinators<Transactions> {
             endings: RefCell::default(),
             ending_added: Notify::new(),
         };
-        Self::in_environment(transactions, environment, Duration::ZERO)
+        Self::in_environment(transactions, environment.into(), Duration::ZERO)
     }
 
     /// Acts on a new image, after its partitions were opened.

@@ -11,6 +11,8 @@ use crate::coordinator::consumer::{Partitions, Topic, Topics};
 use crate::coordinator::embedded::{NamedPartitions, decode_assignment, encode_assignment};
 use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, GroupKind};
 
+mod costs;
+
 const AWAY: i32 = -2;
 const LEAVES: i32 = -1;
 
@@ -57,6 +59,19 @@ impl Topics for Known {
 
     fn name_of(&self, id: TopicId) -> Option<Text> {
         self.topics.keys().find(|name| id_of(name) == id).cloned()
+    }
+}
+
+/// The assignment interval of all groups, in milliseconds.
+struct Interval(u64);
+
+impl GroupConfigs for Interval {
+    fn settings(&self, _: &str) -> Option<GroupSettings> {
+        None
+    }
+
+    fn assignment_interval(&self, _: &str) -> Duration {
+        Duration::from_millis(self.0)
     }
 }
 
@@ -641,6 +656,82 @@ fn a_group_moves_to_the_newer_protocol_and_back_while_its_members_work() {
 }
 
 #[test]
+fn members_of_both_protocols_wait_calmly_for_the_assignment_interval() {
+    let mut scene = scene(&[("read", 1), ("t", 1)]);
+    scene.machine.set_configs(Rc::new(Interval(1000)));
+    assert_eq!(
+        scene.told(joining_one("a", &["t"])),
+        (1, Some(partitions("t", [0])))
+    );
+    scene.now.0 += 999;
+    assert_eq!(rejoin(&mut scene, "classic"), (1, Vec::new()));
+    assert_eq!(
+        scene.answer(heartbeat(1, "classic")),
+        Reply::Heartbeat(Ok(()))
+    );
+    assert_eq!(scene.told(beat("a", 1)), (1, None));
+    assert_eq!(scene.state(), Some("Assigning"));
+    scene.now.0 += 1;
+    let rebalancing = Reply::Heartbeat(Err(GroupError::Rebalancing));
+    assert_eq!(scene.answer(heartbeat(1, "classic")), rebalancing);
+    assert_eq!(
+        rejoin(&mut scene, "classic"),
+        (2, vec![("read".into(), vec![0])])
+    );
+    assert_eq!(scene.told(joining_one("b", &["t"])).0, 2);
+    scene.now.0 -= 1500;
+    assert_eq!(
+        scene.told(beat("b", 2)).0,
+        3,
+        "after the clock was set back"
+    );
+}
+
+#[test]
+fn a_member_gives_up_what_it_no_longer_reads_before_the_next_assignment() {
+    let mut scene = scene(&[("t", 1), ("u", 1)]);
+    scene.machine.set_configs(Rc::new(Interval(1000)));
+    let both = scene.told(joining_one("a", &["t", "u"])).1.unwrap();
+    let (kept, none) = (partitions("t", [0]), Partitions::default());
+    assert_eq!(
+        scene.told(full("a", 1, &["t"], &both)),
+        (1, Some(kept.clone()))
+    );
+    assert_eq!(
+        scene.told(full("a", 1, &[], &kept)),
+        (1, Some(none.clone()))
+    );
+    scene.now.0 += 1000;
+    assert_eq!(
+        scene.told(full("a", 1, &["t", "u"], &none)),
+        (4, Some(both))
+    );
+}
+
+#[test]
+fn a_successor_with_fewer_rights_inherits_nothing_that_it_may_not_describe() {
+    let mut scene = scene(&[("secret", 1)]);
+    scene.machine.set_configs(Rc::new(Interval(1000)));
+    for (id, is_trusted) in [("trusted", true), ("plain", false)] {
+        let rights = Some(crate::coordinator::consumer::TopicRights {
+            holder: id.into(),
+            may_describe: Rc::new(move |_| is_trusted),
+        });
+        scene.next_origin = Origin::Member(Subscriber {
+            matches: None,
+            rights,
+        });
+        let mut request = with_instance(joining_one(id, &[]), "one");
+        request.pattern = Some(".*".into());
+        assert_eq!(
+            scene.told(request).1.unwrap().len(),
+            usize::from(is_trusted)
+        );
+        scene.told(with_instance(beat(id, AWAY), "one"));
+    }
+}
+
+#[test]
 fn a_static_member_changes_its_protocol_and_keeps_its_partitions() {
     let mut scene = scene(&[("read", 1)]);
     let join = |new_id, needs_known_id| {
@@ -934,6 +1025,7 @@ proptest! {
     #[test]
     fn no_partition_has_two_owners_and_in_the_end_all_have_one(
         steps in proptest::collection::vec(step(), 1..80),
+        interval_ms in prop_oneof![Just(0_u64), 1..20_u64],
     ) {
         let known = Known::of(&[("t", 5), ("u", 2)]);
         let mut scene = Scene::new();
@@ -941,6 +1033,7 @@ proptest! {
         let mut crowd = Crowd { scene, known, clients: Vec::new(), joined: 0 };
         for step in &steps {
             crowd.scene.now.0 += 1;
+            crowd.scene.machine.set_configs(Rc::new(Interval(interval_ms)));
             crowd.step(step);
             crowd.assert_nothing_is_owned_twice();
         }
@@ -948,6 +1041,7 @@ proptest! {
             return Ok(());
         }
         for _ in 0..8 {
+            crowd.scene.now.0 += 20;
             for place in 0..crowd.clients.len() {
                 crowd.beat(place, false);
                 crowd.obey(place);

@@ -1,0 +1,194 @@
+//! The group epoch, and the targets that follow it.
+//!
+//! A change only raises the epoch. The work over all members is left to the assignment, which runs with a later request
+//! if the last one was less than the *assignment interval* ago. So a join costs the same in a group of any size.
+
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::assignors::{Assignor, Subscriber, assign};
+use super::records::{ConsumerRecord, GroupEpoch};
+use super::{ConsumerGroup, Partitions, Topics};
+use crate::base::TimestampMs;
+use crate::coordinator::group::Turn;
+use crate::coordinator::notices::{Rebalance, RebalanceReason};
+use crate::coordinator::{ConsumerSettings, Text};
+
+impl ConsumerGroup {
+    /// Begins a new epoch where members subscribe to something else, or topics are not as they were.
+    pub(super) fn follow_topics(
+        &mut self,
+        turn: &mut Turn<'_>,
+        topics: &dyn Topics,
+        change: Option<(RebalanceReason, &Text)>,
+    ) {
+        let has_new_matches = self.store_matches(turn);
+        self.forget_patterns(turn);
+        if let Some((reason, member)) = change {
+            self.next_epoch(turn, reason, Some(member));
+        } else if has_new_matches || (!self.awaits_assignment() && self.have_topics_changed(topics))
+        {
+            self.next_epoch(turn, RebalanceReason::TopicsChanged, None);
+        }
+    }
+
+    /// The hash of the topics stays that of the last assignment.
+    pub(super) fn next_epoch(
+        &mut self,
+        turn: &mut Turn<'_>,
+        reason: RebalanceReason,
+        member: Option<&Text>,
+    ) {
+        let epoch = GroupEpoch {
+            epoch: self.epoch.epoch.saturating_add(1),
+            ..self.epoch
+        };
+        (self.topics_version, self.watched) = (None, Vec::new());
+        self.store(turn, ConsumerRecord::Epoch(Some(epoch)));
+        self.unreported = Some(Box::new(Rebalance {
+            group: turn.group.clone(),
+            protocol: "consumer",
+            generation: self.epoch.epoch,
+            members: self.members.len(),
+            reason,
+            member: member.cloned(),
+        }));
+    }
+
+    pub(crate) fn take_rebalance(&mut self) -> Option<Rebalance> {
+        self.unreported.take().map(|it| *it)
+    }
+
+    pub(super) fn awaits_assignment(&self) -> bool {
+        self.epoch.epoch > self.target_epoch
+    }
+
+    pub(super) fn is_assignment_due(&self, now: TimestampMs, interval: Duration) -> bool {
+        // In both directions, so that a clock that is set back does not hold the group.
+        let has_passed = |at: TimestampMs| Duration::from_millis(now.0.abs_diff(at.0)) >= interval;
+        self.awaits_assignment() && self.assigned_at.is_none_or(has_passed)
+    }
+
+    /// What a member is to have now. An outdated target may have topics that it no longer reads, or may not see.
+    pub(super) fn valid_target(&self, topics: &dyn Topics, id: &Text) -> Rc<Partitions> {
+        let Some(member) = self.members.get(id) else {
+            return Rc::default();
+        };
+        if !self.awaits_assignment() {
+            return Rc::clone(&member.target);
+        }
+        let matches = self.matches_of(&member.subscription).as_slice();
+        let reads = |name: Text| {
+            member.subscription.topics.binary_search(&name).is_ok()
+                || (matches.binary_search(&name).is_ok() && self.rights.allows(id, &name))
+        };
+        let ids = member.target.topics().map(|(topic, _)| topic);
+        let read: BTreeSet<_> = ids
+            .filter(|it| topics.name_of(*it).is_some_and(reads))
+            .collect();
+        Rc::new(member.target.filter(|topic, _| read.contains(&topic)))
+    }
+
+    /// Since the last assignment.
+    fn have_topics_changed(&mut self, topics: &dyn Topics) -> bool {
+        if self.topics_version == Some(topics.version()) {
+            return false;
+        }
+        self.watch_topics(topics);
+        self.topics_hash(topics) != self.epoch.topics_hash
+    }
+
+    fn watch_topics(&mut self, topics: &dyn Topics) {
+        self.watched = self.subscribed_names().into_iter().cloned().collect();
+        self.topics_version = Some(topics.version());
+    }
+
+    /// FNV-1a of all that matters of the watched topics.
+    fn topics_hash(&self, topics: &dyn Topics) -> i64 {
+        let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+        let mut add = |bytes: &[u8]| {
+            for byte in bytes {
+                hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+            }
+        };
+        for name in &self.watched {
+            if let Some(topic) = topics.find(name) {
+                add(topic.id.0.as_bytes());
+                add(&topic.partition_count.to_be_bytes());
+            }
+        }
+        if self.rights.is_restricting() {
+            // Topics that some members may have and others not.
+            for (id, member) in &self.members {
+                for name in self.matches_of(&member.subscription) {
+                    if self.watched.binary_search(name).is_ok() && !self.rights.allows(id, name) {
+                        add(id.as_bytes());
+                        add(name.as_bytes());
+                    }
+                }
+            }
+        }
+        hash.cast_signed()
+    }
+
+    /// Has the assignor say what each member is to have in the present epoch.
+    pub(super) fn choose_targets(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
+        self.assigned_at = Some(turn.now);
+        self.watch_topics(topics);
+        let topics_hash = self.topics_hash(topics);
+        if topics_hash != self.epoch.topics_hash {
+            let epoch = GroupEpoch {
+                topics_hash,
+                ..self.epoch
+            };
+            self.store(turn, ConsumerRecord::Epoch(Some(epoch)));
+        }
+        let mut places = HashMap::new();
+        let mut found = Vec::new();
+        for name in &self.watched {
+            if let Some(topic) = topics.find(name) {
+                places.insert(name.clone(), found.len());
+                found.push(topic);
+            }
+        }
+        let subscribers = self.members.iter().map(|(id, member)| {
+            let topics = self.topics_of(id, &member.subscription);
+            let topics: BTreeSet<usize> = topics
+                .filter_map(|name| places.get(&**name).copied())
+                .collect();
+            Subscriber {
+                id,
+                instance: member.subscription.instance.as_ref(),
+                topics: topics.into_iter().collect(),
+                former: &member.target,
+            }
+        });
+        let subscribers: Vec<Subscriber> = subscribers.collect();
+        let targets = assign(self.assignor(&turn.settings.consumer), &found, &subscribers);
+        let changed = subscribers.iter().zip(targets);
+        let changed = changed.filter(|(subscriber, target)| subscriber.former != target);
+        let changed: Vec<_> = changed
+            .map(|(subscriber, target)| (subscriber.id.clone(), target))
+            .collect();
+        for (id, target) in changed {
+            self.store(turn, ConsumerRecord::Target(id, Some(target.into())));
+        }
+        self.store(turn, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
+    }
+
+    /// The one that most members ask for, or the first of the settings.
+    pub(super) fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
+        let votes = |assignor: &Assignor| {
+            let members = self.members.values();
+            let asked = members.filter_map(|member| member.subscription.assignor.as_deref());
+            asked.filter(|name| *name == assignor.name()).count()
+        };
+        let most = settings
+            .assignors
+            .iter()
+            .rev()
+            .max_by_key(|assignor| votes(assignor));
+        most.copied().unwrap_or(Assignor::Uniform)
+    }
+}
