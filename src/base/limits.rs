@@ -264,6 +264,10 @@ pub const GROUP_RECORD_BYTES_MAX: usize = 32 << 20;
 /// read with as many elements at most as a request. Beyond it: GROUP_MAX_SIZE_REACHED.
 pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 
+/// Changes of topics that a core remembers for its groups. A group that has missed more between two heartbeats checks all
+/// of its subscriptions.
+pub(crate) const TOPIC_CHANGES_KEPT_MAX: usize = 4096;
+
 /// Partitions in all share sessions of a node, which take 20 bytes each. Beyond it a ShareFetch that adds some gets
 /// SHARE_SESSION_LIMIT_REACHED.
 pub(crate) const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;

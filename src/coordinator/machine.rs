@@ -11,7 +11,7 @@ mod stored;
 mod topic_ids;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -84,6 +84,8 @@ pub struct GroupCoordinator {
     budget: Rc<MemoryBudget>,
     topics: Arc<dyn Topics>,
     groups: BTreeMap<Text, Group>,
+    /// The groups that have offsets of each topic.
+    groups_by_topic: BTreeMap<Text, BTreeSet<Text>>,
     transactions: Transactions,
     unreturned: compat::Unreturned,
     /// The monotonic time since the load began.
@@ -152,6 +154,7 @@ impl GroupCoordinator {
             budget,
             topics: Arc::new(NoTopics),
             groups: BTreeMap::new(),
+            groups_by_topic: BTreeMap::new(),
             transactions: Transactions::default(),
             unreturned: compat::Unreturned::default(),
             age: Duration::ZERO,
@@ -241,6 +244,9 @@ impl GroupCoordinator {
             }
             Record::Consumer { record, .. } => group.replay_consumer(record),
         });
+        if let Record::Offset { topic, .. } = record {
+            self.index_offsets(id, topic);
+        }
     }
 
     /// Does something with a group that is there; drops it if nothing is left of it.
@@ -270,7 +276,9 @@ impl GroupCoordinator {
             }
             Event::Timeout(timer) => self.timeout(now, &timer, &mut out),
             Event::Loaded => self.loaded(now, &mut out),
-            Event::TopicsDeleted(topics) => self.forget_topics(&topics, &mut out.decision),
+            Event::TopicsDeleted(topics) => {
+                out.decision = self.forget_offsets(self.topics(), &topics)
+            }
             Event::ExpireOffsets => {
                 self.forget_deleted_share_topics(&mut out);
                 self.expire(now, &mut out);
@@ -552,6 +560,7 @@ impl GroupCoordinator {
 
     /// Lets go of all who wait for a group: the partition goes, or is loaded again.
     pub fn abandon(&mut self) -> Vec<(Caller, Reply)> {
+        self.groups_by_topic.clear();
         let groups = std::mem::take(&mut self.groups).into_values();
         groups
             .flat_map(|mut group| group.classic.abandon(GroupError::NotCoordinator))
@@ -582,10 +591,9 @@ impl GroupCoordinator {
         })
     }
 
-    /// Topics that have committed offsets; some may come more than once.
+    /// Topics that have committed offsets.
     pub fn topics(&self) -> impl Iterator<Item = &Text> {
-        let groups = self.groups.values();
-        groups.flat_map(|group| group.offsets.topics())
+        self.groups_by_topic.keys()
     }
 
     /// The records that stand for the next group after `id` (the first one for `None`), and its id:

@@ -93,6 +93,19 @@ impl Offsets {
         })
     }
 
+    /// [`Self::topic_ids`] of one topic.
+    pub(crate) fn topic_ids_of(
+        &self,
+        topic: &str,
+    ) -> impl Iterator<Item = (PartitionIndex, Option<TopicId>)> {
+        let partitions = self.by_topic.get(topic).into_iter().flatten();
+        partitions.map(|(partition, known)| (*partition, known.topic_id))
+    }
+
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
+        self.by_topic.contains_key(topic)
+    }
+
     /// The offset that was written last, with its transaction if it is pending.
     pub(crate) fn newest(
         &self,

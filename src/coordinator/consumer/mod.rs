@@ -46,6 +46,15 @@ pub trait Topics {
     fn is_created_after(&self, _name: &str, _version: i64) -> bool {
         false
     }
+    /// The names of the topics that were created, deleted or given more partitions after `version`; some may come
+    /// twice. `None` if that is not known, or if there are more than `count_max`.
+    fn changed_since(&self, _version: i64, _count_max: usize) -> Option<Vec<Text>> {
+        None
+    }
+    /// Whether the rights to describe topics may have changed after `version`.
+    fn have_rights_changed_since(&self, _version: i64) -> bool {
+        true
+    }
     /// True for the broker's own host, which matches patterns between events so that it can yield.
     /// Otherwise a heartbeat matches them itself.
     fn host_matches_patterns(&self) -> bool {

@@ -18,6 +18,8 @@ const REFRESH_INTERVAL_MS: u64 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Resolution {
     offered: BTreeMap<Text, Matches>,
+    /// The version of the topics for which each pattern's offered or stored matches are complete.
+    versions: BTreeMap<Text, i64>,
     /// The oldest version of the topics that a pattern was matched against; none after a load.
     version: Option<i64>,
     is_refreshing: bool,
@@ -74,27 +76,60 @@ impl ConsumerGroup {
         self.resolution.refreshed_at = Some(now);
     }
 
-    pub(crate) fn offer_matches(&mut self, pattern: &Text, matches: Matches) {
+    /// Only the topics that changed after this version have to be matched again. `None` after a load.
+    pub(crate) fn matched_version(&self, pattern: &str) -> Option<i64> {
+        self.resolution.versions.get(pattern).copied()
+    }
+
+    fn note_matched(&mut self, pattern: &Text, version: i64) {
         let state = &mut self.resolution;
-        let version = Some(matches.version);
+        state.versions.insert(pattern.clone(), version);
         state.version = if self.members.is_empty() {
-            version
+            Some(version)
         } else {
-            state.version.min(version)
+            state.version.min(Some(version))
         };
-        if self
-            .patterns
-            .get(pattern)
-            .is_some_and(|known| known.topics == matches.topics)
-        {
-            state.offered.remove(pattern);
+    }
+
+    pub(crate) fn offer_matches(&mut self, pattern: &Text, matches: Matches) {
+        self.note_matched(pattern, matches.version);
+        let known = self.patterns.get(pattern);
+        if known.is_some_and(|known| known.topics == matches.topics) {
+            self.resolution.offered.remove(pattern);
         } else {
-            state.offered.insert(pattern.clone(), matches);
+            self.resolution.offered.insert(pattern.clone(), matches);
         }
+    }
+
+    /// `changed` has the matching names among those that changed after [`Self::matched_version`].
+    pub(crate) fn offer_changes(
+        &mut self,
+        now: TimestampMs,
+        topics: &dyn Topics,
+        pattern: &Text,
+        changed: &[Text],
+    ) {
+        let stored = self.patterns.get(pattern).map(|it| &**it);
+        let Some(known) = self.resolution.offered.get(pattern).or(stored) else {
+            return;
+        };
+        if changed.is_empty() {
+            return self.note_matched(pattern, topics.version());
+        }
+        let mut names: BTreeSet<&Text> = known.topics.iter().collect();
+        for name in changed {
+            match topics.find(name) {
+                Some(_) => names.insert(name),
+                None => names.remove(name),
+            };
+        }
+        let matches = Matches::new(names, topics.version(), now);
+        self.offer_matches(pattern, matches);
     }
 
     pub(crate) fn withdraw_matches(&mut self, pattern: &Text) {
         self.resolution.offered.remove(pattern);
+        self.resolution.versions.remove(pattern);
     }
 
     /// Refuses a new pattern that could not be matched.
@@ -129,14 +164,17 @@ impl ConsumerGroup {
 
     /// Stores the offered matches that members still want; true if there were any.
     pub(super) fn store_matches(&mut self, turn: &mut Turn<'_>) -> bool {
-        let mut offered = std::mem::take(&mut self.resolution.offered);
-        offered.retain(|pattern, _| self.census.patterns.contains_key(pattern));
-        let has_any = !offered.is_empty();
-        for (pattern, matches) in offered {
-            self.store(
-                turn,
-                ConsumerRecord::Pattern(pattern, Some(Rc::new(matches))),
-            );
+        let mut has_any = false;
+        for (pattern, matches) in std::mem::take(&mut self.resolution.offered) {
+            if self.census.patterns.contains_key(&pattern) {
+                self.store(
+                    turn,
+                    ConsumerRecord::Pattern(pattern, Some(Rc::new(matches))),
+                );
+                has_any = true;
+            } else {
+                self.withdraw_matches(&pattern);
+            }
         }
         has_any
     }
@@ -150,6 +188,7 @@ impl ConsumerGroup {
         }
         let patterns = self.patterns.keys().filter(|it| !wanted.contains_key(*it));
         for pattern in patterns.cloned().collect::<Vec<_>>() {
+            self.withdraw_matches(&pattern);
             self.store(turn, ConsumerRecord::Pattern(pattern, None));
         }
     }

@@ -92,11 +92,26 @@ impl ConsumerGroup {
 
     /// Since the last assignment.
     fn have_topics_changed(&mut self, topics: &dyn Topics) -> bool {
-        if self.topics_version == Some(topics.version()) {
+        let compared = self.topics_version.replace(topics.version());
+        if compared.is_some_and(|it| it == topics.version() || self.is_unaffected_since(topics, it))
+        {
             return false;
         }
         self.watch_topics(topics);
         self.topics_hash(topics) != self.epoch.topics_hash
+    }
+
+    fn is_unaffected_since(&self, topics: &dyn Topics, version: i64) -> bool {
+        if !self.patterns.is_empty() && topics.have_rights_changed_since(version) {
+            return false;
+        }
+        // With more changes than this, it is cheaper to look at the subscriptions.
+        let changed = topics.changed_since(version, self.members.len() * self.watched.len());
+        changed.is_some_and(|names| {
+            names
+                .iter()
+                .all(|it| self.watched.binary_search(it).is_err())
+        })
     }
 
     fn watch_topics(&mut self, topics: &dyn Topics) {

@@ -94,6 +94,16 @@ impl Scene {
 
     /// The log tells what the machine knows, and so does the log after it was rewritten.
     fn check_log(&self, last: &dyn std::fmt::Debug) {
+        let mut by_topic: BTreeMap<Text, BTreeSet<Text>> = BTreeMap::new();
+        for (id, group) in &self.machine.groups {
+            for topic in group.offsets.topics() {
+                by_topic
+                    .entry(topic.clone())
+                    .or_default()
+                    .insert(id.clone());
+            }
+        }
+        assert_eq!(self.machine.groups_by_topic, by_topic, "after {last:#?}");
         let known = all_records(&self.machine);
         let fresh = self.replayed(&MemoryBudget::new(1 << 20));
         assert_eq!(all_records(&fresh), known, "after {last:#?}");

@@ -27,16 +27,43 @@ impl GroupCoordinator {
         all.any(|(topic, _, topic_id)| self.is_stale(topic, topic_id))
     }
 
-    /// Forgets stale offsets, and those without an id whose topic is among `deleted`.
-    pub(super) fn forget_topics(&self, deleted: &[Text], out: &mut Decision) {
-        for (id, group) in &self.groups {
-            for (topic, partition, topic_id) in group.offsets.topic_ids() {
-                if self.is_stale(topic, topic_id) || (topic_id.is_none() && deleted.contains(topic))
-                {
-                    out.records.push(forgotten(id, topic, partition));
+    pub(crate) fn has_offsets_of(&self, topic: &str) -> bool {
+        self.groups_by_topic.contains_key(topic)
+    }
+
+    /// After a group's offsets of a topic have changed.
+    pub(super) fn index_offsets(&mut self, id: &Text, topic: &Text) {
+        let group = self.groups.get_key_value(id);
+        let ids = self.groups_by_topic.entry(topic.clone()).or_default();
+        match group.filter(|(_, it)| it.offsets.has_topic(topic)) {
+            Some((id, _)) => ids.insert(id.clone()),
+            None => ids.remove(id),
+        };
+        if ids.is_empty() {
+            self.groups_by_topic.remove(topic);
+        }
+    }
+
+    /// Of the offsets of `topics`, forgets the stale ones, and those without an id whose topic is among `deleted`.
+    pub(crate) fn forget_offsets<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a Text>,
+        deleted: &[Text],
+    ) -> Decision {
+        let mut out = Decision::default();
+        for topic in topics {
+            let ids = self.groups_by_topic.get(topic).into_iter().flatten();
+            for (id, group) in ids.filter_map(|id| self.groups.get_key_value(id)) {
+                for (partition, topic_id) in group.offsets.topic_ids_of(topic) {
+                    if self.is_stale(topic, topic_id)
+                        || (topic_id.is_none() && deleted.contains(topic))
+                    {
+                        out.records.push(forgotten(id, topic, partition));
+                    }
                 }
             }
         }
+        out
     }
 
     /// Repeats the last record of each partition that lacks its topic's id; the replay adds it. Those of deleted

@@ -70,7 +70,18 @@ impl GroupCoordinator {
         let concerned = groups.filter(|(_, group)| group.offsets.has_pending());
         let concerned: Vec<_> = concerned.map(|(id, _)| id.clone()).collect();
         for id in concerned {
-            self.on_group(&id, |group| group.offsets.end_transaction(producer, result));
+            let emptied = self.on_group(&id, |group| {
+                let mut topics: Vec<_> = match result {
+                    TransactionResult::Abort => group.offsets.topics().cloned().collect(),
+                    TransactionResult::Commit => Vec::new(),
+                };
+                group.offsets.end_transaction(producer, result);
+                topics.retain(|it| !group.offsets.has_topic(it));
+                topics
+            });
+            for topic in emptied.unwrap_or_default() {
+                self.index_offsets(&id, &topic);
+            }
         }
     }
 }

@@ -29,7 +29,25 @@ struct Target {
     epoch: i32,
     topics_version: Option<i64>,
     topics: BTreeMap<String, Topic>,
+    /// The subscribed topics that do not exist.
+    missing: BTreeSet<String>,
     assignments: BTreeMap<Text, Assignment>,
+}
+
+impl Target {
+    /// Whether no subscribed topic can have changed since the last look.
+    fn is_unaffected_by(&self, topics: &dyn Topics) -> bool {
+        let is_subscribed =
+            |it: &Text| self.topics.contains_key(&**it) || self.missing.contains(&**it);
+        // With more changes than this, it is cheaper to look at the subscriptions.
+        let count_max = self.assignments.len() * (self.topics.len() + self.missing.len());
+        self.topics_version.is_some_and(|version| {
+            version == topics.version()
+                || topics
+                    .changed_since(version, count_max)
+                    .is_some_and(|it| !it.iter().any(is_subscribed))
+        })
+    }
 }
 
 fn member_bytes(member: &Member) -> usize {
@@ -285,15 +303,16 @@ impl ShareGroup {
     ) -> Outcome<bool> {
         let is_current = !has_new_topics && self.epoch == Some(self.target.epoch);
         let version = Some(topics.version());
-        if self.target.topics_version == version && is_current {
+        if is_current && self.target.is_unaffected_by(topics) {
+            self.target.topics_version = version;
             return Ok(false);
         }
         let mut members: BTreeMap<&Text, &Member> = self.members.iter().collect();
         members.insert(id, member);
         let names: BTreeSet<&String> = members.values().flat_map(|it| &it.topics).collect();
         let found = names
-            .into_iter()
-            .filter_map(|name| Some((name.clone(), topics.find(name)?)));
+            .iter()
+            .filter_map(|&name| Some((name.clone(), topics.find(name)?)));
         let found: BTreeMap<String, Topic> = found.collect();
         if is_current && found == self.target.topics {
             self.target.topics_version = version;
@@ -320,6 +339,11 @@ impl ShareGroup {
                 false => self.epoch.unwrap_or(1),
             },
             topics_version: version,
+            missing: names
+                .into_iter()
+                .filter(|it| !found.contains_key(*it))
+                .cloned()
+                .collect(),
             topics: found,
             assignments: members.into_keys().cloned().zip(assigned).collect(),
         };

@@ -2,7 +2,7 @@
 //! topics.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::environment::Environment;
+use super::topics::TopicHistory;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
-use crate::base::shared_map::SharedMap;
-use crate::base::{PartitionIndex, ProducerSession, TimestampMs, TopicId};
+use crate::base::{ProducerSession, TimestampMs};
 use crate::cluster::MetadataImage;
 use crate::config::{GroupsConfig, group_overrides};
-use crate::coordinator::consumer::{Assignor, Topic, Topics};
+use crate::coordinator::consumer::Assignor;
 use crate::coordinator::machine::GroupConfigs;
 use crate::coordinator::machine::input::{Effects, Origin};
 use crate::coordinator::messages::{ListedGroup, Membership};
@@ -48,32 +48,12 @@ pub struct Groups {
     /// Topics that were deleted while the groups' partition took nothing or was not loaded: their offsets are to
     /// be forgotten before anybody asks, as topics of the same names may come.
     deleted_topics: RefCell<BTreeMap<PartitionKey, Vec<Text>>>,
-    /// For the topics created since the start, the version of this shard's first image that had them.
-    first_versions: RefCell<SharedMap<TopicId, i64>>,
+    history: TopicHistory,
 }
 
 impl Groups {
     pub(crate) fn reply(&self, caller: Caller, reply: Reply) {
         (self.respond)(caller, reply);
-    }
-
-    fn known_topics(&self, image: &Arc<MetadataImage>) -> Arc<dyn Topics> {
-        Arc::new(KnownTopics {
-            image: Arc::clone(image),
-            first_versions: self.first_versions.borrow().clone(),
-        })
-    }
-
-    fn note_first_versions(&self, former: &MetadataImage, image: &MetadataImage) {
-        let mut versions = self.first_versions.borrow_mut();
-        for topic in former.topics_gone_in(image) {
-            versions.remove(&topic.id);
-        }
-        for topic in image.topics_changed_since(former) {
-            if former.topic_by_id(topic.id).is_none() {
-                versions.insert(topic.id, image.version());
-            }
-        }
     }
 
     fn configs(&self, image: &Arc<MetadataImage>) -> Rc<dyn GroupConfigs> {
@@ -132,7 +112,7 @@ impl Kind for Groups {
         let (settings, budget) = (Rc::clone(&self.settings), Rc::clone(&self.budget));
         let mut machine = GroupCoordinator::new(settings, budget);
         if let Some(image) = image {
-            machine.set_topics(self.known_topics(image));
+            machine.set_topics(self.history.topics(image));
             machine.set_configs(self.configs(image));
         }
         machine
@@ -271,7 +251,7 @@ impl Coordinators<Groups> {
             expiry_interval: Duration::from_millis(interval_ms),
             budget,
             deleted_topics: RefCell::default(),
-            first_versions: RefCell::default(),
+            history: TopicHistory::default(),
         };
         let pause = Duration::from_millis(config.append_linger_ms);
         Self::in_environment(groups, environment, pause)
@@ -279,12 +259,11 @@ impl Coordinators<Groups> {
 
     /// Acts on a new image, after its partitions were opened.
     pub fn follow(&self, image: &Arc<MetadataImage>) {
-        if let Some(former) = &*self.0.image.borrow() {
-            self.kind().note_first_versions(former, image);
-        }
-        let Some(former) = self.replace_image(image) else {
+        let Some(former) = self.0.image.borrow().clone() else {
             return;
         };
+        let gone = self.kind().history.follow(&former, image);
+        self.replace_image(image);
         // Under another leader, groups may commit offsets for a new topic of the same name.
         let epoch_in =
             |image: &MetadataImage, key| image.partition(key).map(|(_, it)| it.leader_epoch);
@@ -295,21 +274,14 @@ impl Coordinators<Groups> {
         if self.0.hosted.borrow().is_empty() {
             return;
         }
+        let (configs, topics) = (
+            self.kind().configs(image),
+            self.kind().history.topics(image),
+        );
         for hosted in self.0.hosted.borrow().values() {
             let mut machine = hosted.machine.borrow_mut();
-            machine.set_configs(self.kind().configs(image));
-        }
-        let gone = former.topics_gone_in(image);
-        let gone: Vec<Text> = gone.map(|topic| topic.name.clone()).collect();
-        // ACLs decide which topics a pattern yields.
-        let has_new_acls = !Arc::ptr_eq(&former.security().acls, &image.security().acls);
-        if has_new_acls || !gone.is_empty() || image.topics_changed_since(&former).next().is_some()
-        {
-            let topics = self.kind().known_topics(image);
-            for hosted in self.0.hosted.borrow().values() {
-                let mut machine = hosted.machine.borrow_mut();
-                machine.set_topics(Arc::clone(&topics));
-            }
+            machine.set_configs(Rc::clone(&configs));
+            machine.set_topics(Arc::clone(&topics));
         }
         if !gone.is_empty() {
             let hosted = self.0.hosted.borrow().clone();
@@ -317,8 +289,13 @@ impl Coordinators<Groups> {
             deleted.retain(|key, _| hosted.contains_key(key));
             drop(deleted);
             for hosted in hosted.into_values() {
-                self.note_deleted_topics(&hosted, &gone);
-                self.forget_deleted_topics(&hosted);
+                if hosted.is_active() && !self.refuses_appends(hosted.key()) {
+                    self.decide(&hosted, |it, _| {
+                        (decided(it.forget_offsets(&gone, &gone)), Vec::new())
+                    });
+                } else {
+                    self.note_deleted_topics(&hosted, &gone);
+                }
             }
         }
     }
@@ -327,8 +304,7 @@ impl Coordinators<Groups> {
         let mut gone = gone.to_vec();
         if hosted.is_active() {
             let machine = hosted.machine.borrow();
-            let known: BTreeSet<_> = machine.topics().collect();
-            gone.retain(|topic| known.contains(topic));
+            gone.retain(|topic| machine.has_offsets_of(topic));
         }
         if !gone.is_empty() {
             let mut deleted = self.kind().deleted_topics.borrow_mut();
@@ -481,44 +457,6 @@ fn only_asks(request: &Request) -> bool {
             | Request::Describe { .. }
             | Request::DescribeConsumers { .. }
     )
-}
-
-/// The topics of an image, for the groups that read them.
-struct KnownTopics {
-    image: Arc<MetadataImage>,
-    first_versions: SharedMap<TopicId, i64>,
-}
-
-impl Topics for KnownTopics {
-    fn host_matches_patterns(&self) -> bool {
-        true
-    }
-
-    fn version(&self) -> i64 {
-        self.image.version()
-    }
-
-    fn find(&self, name: &str) -> Option<Topic> {
-        let topic = self.image.topic(name)?;
-        Some(Topic {
-            id: topic.id,
-            partition_count: PartitionIndex::try_from(topic.partitions.len()).ok()?,
-        })
-    }
-
-    fn names(&self) -> Box<dyn Iterator<Item = &Text> + '_> {
-        Box::new(self.image.topics().map(|topic| &topic.name))
-    }
-
-    fn name_of(&self, id: TopicId) -> Option<Text> {
-        self.image.topic_by_id(id).map(|topic| topic.name.clone())
-    }
-
-    fn is_created_after(&self, name: &str, version: i64) -> bool {
-        let topic = self.image.topic(name);
-        let first = topic.and_then(|it| self.first_versions.get(&it.id));
-        first.is_some_and(|first| *first > version)
-    }
 }
 
 fn settings(config: &GroupsConfig) -> GroupSettings {

@@ -16,7 +16,7 @@
 //!
 //! Reading order: [`Kind`] (what sets groups and transactions apart), `environment` (the clock, tasks and logs, which
 //! the replica manager provides), [`outbox`] (what gathers), [`log`] (reads the log at the start, and
-//! keeps it short), [`groups`] with the [`ends`] of their transactions and with `shares`, [`transactions`] with their `markers` and
+//! keeps it short), [`groups`] with their `topics`, the [`ends`] of their transactions and `shares`, [`transactions`] with their `markers` and
 //! `verification`, `events` (for the event log).
 
 mod ends;
@@ -27,6 +27,7 @@ mod log;
 pub(crate) mod markers;
 mod outbox;
 mod shares;
+mod topics;
 pub mod transactions;
 pub(crate) mod verification;
 
@@ -329,15 +330,12 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    /// Acts on a new image, after its partitions were opened. Returns the one before; `None` before
-    /// the start.
-    fn replace_image(&self, image: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
-        let former = {
-            let mut known = self.0.image.borrow_mut();
-            std::mem::replace(known.as_mut()?, Arc::clone(image))
-        };
-        self.host(image);
-        Some(former)
+    /// Acts on a new image, after its partitions were opened. Does nothing before the start.
+    fn replace_image(&self, image: &Arc<MetadataImage>) {
+        if self.0.image.borrow().is_some() {
+            *self.0.image.borrow_mut() = Some(Arc::clone(image));
+            self.host(image);
+        }
     }
 
     pub(crate) fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {

@@ -14,8 +14,8 @@ use tracing::warn;
 use super::groups::Groups;
 use super::{Coordinators, Hosted};
 use crate::base::TimestampMs;
-use crate::coordinator::consumer::TopicRights;
 use crate::coordinator::consumer::records::Matches;
+use crate::coordinator::consumer::{ConsumerGroup, TopicRights};
 use crate::coordinator::machine::input::{Origin, Subscriber};
 use crate::coordinator::messages::ConsumerHeartbeat;
 use crate::coordinator::{Caller, GroupError, Request, Text};
@@ -175,21 +175,36 @@ impl Hosted<Groups> {
 
     async fn refresh(self: Rc<Self>, id: Text, patterns: BTreeSet<Text>) {
         for pattern in patterns {
-            let matches = self.match_topics(&pattern).await;
-            let mut machine = self.machine.borrow_mut();
-            let Some(group) = machine.consumer_group(&id) else {
-                return;
-            };
-            match matches {
-                Ok(matches) => group.offer_matches(&pattern, matches),
+            if let Err(error) = self.refresh_pattern(&id, &pattern).await {
                 // Topics have multiplied, or an earlier release accepted syntax that RE2/J lacks.
-                Err(error) => warn!(group = ?id, ?pattern, %error,
-                    "a subscription keeps its topics but finds no new ones; change its pattern"),
+                warn!(group = ?id, ?pattern, %error,
+                    "a subscription keeps its topics but finds no new ones; change its pattern");
             }
         }
-        if let Some(group) = self.machine.borrow_mut().consumer_group(&id) {
-            group.end_refresh(TimestampMs::now());
+        self.on_group(&id, |it| it.end_refresh(TimestampMs::now()));
+    }
+
+    /// Matches only the topics that have changed, if those are known.
+    async fn refresh_pattern(&self, id: &Text, pattern: &Text) -> Result<(), PatternError> {
+        let topics = self.machine.borrow().known_topics();
+        let Some(version) = self.on_group(id, |it| it.matched_version(pattern)) else {
+            return Ok(());
+        };
+        if let Some(changed) = version.and_then(|it| topics.changed_since(it, usize::MAX)) {
+            let changed =
+                patterns::filter(pattern, Subject::TopicName, changed, |name: &Text| name).await?;
+            self.on_group(id, |it| {
+                it.offer_changes(TimestampMs::now(), &*topics, pattern, &changed)
+            });
+        } else {
+            let matches = self.match_topics(pattern).await?;
+            self.on_group(id, |it| it.offer_matches(pattern, matches));
         }
+        Ok(())
+    }
+
+    fn on_group<T>(&self, id: &Text, act: impl FnOnce(&mut ConsumerGroup) -> T) -> Option<T> {
+        self.machine.borrow_mut().consumer_group(id).map(act)
     }
 
     async fn match_topics(&self, pattern: &str) -> Result<Matches, PatternError> {

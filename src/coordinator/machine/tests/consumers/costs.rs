@@ -11,6 +11,8 @@ const TOPICS: usize = 100;
 
 struct Counted {
     known: Known,
+    /// Since the version before.
+    changed: Vec<Text>,
     lookups: Arc<AtomicUsize>,
 }
 
@@ -30,6 +32,10 @@ impl Topics for Counted {
 
     fn name_of(&self, id: TopicId) -> Option<Text> {
         self.known.name_of(id)
+    }
+
+    fn changed_since(&self, version: i64, _: usize) -> Option<Vec<Text>> {
+        (version + 1 == self.version()).then(|| self.changed.clone())
     }
 
     fn host_matches_patterns(&self) -> bool {
@@ -57,6 +63,7 @@ impl Large {
         machine.set_configs(Rc::new(Interval(1000)));
         machine.set_topics(Arc::new(Counted {
             known: known.clone(),
+            changed: Vec::new(),
             lookups: Arc::clone(&lookups),
         }));
         Self {
@@ -105,6 +112,15 @@ impl Large {
             Request::ConsumerHeartbeat(Box::new(request)),
             Origin::Member(sender),
         );
+    }
+
+    fn set_topic(&mut self, name: &str, partition_count: i32) {
+        self.known.set(name, partition_count);
+        self.machine.set_topics(Arc::new(Counted {
+            known: self.known.clone(),
+            changed: vec![name.into()],
+            lookups: Arc::clone(&self.lookups),
+        }));
     }
 
     fn join_by_names(&mut self, id: &str) {
@@ -173,4 +189,54 @@ fn a_loaded_group_checks_its_topics_once_for_all_members() {
     }
     (0..50).for_each(|it| loaded.beat(beat(&format!("m{it}"), 1)));
     assert_eq!(loaded.take_work(), (0, TOPICS));
+}
+
+#[test]
+fn a_group_looks_at_its_topics_only_when_one_of_them_has_changed() {
+    let mut group = Large::new();
+    group.beat(joining_one("a", &["later", "t0"]));
+    group.take_work();
+    for (topic, epoch, is_read) in [
+        ("new", 1, false),
+        ("t1", 1, false),
+        ("t0", 1, true),
+        ("later", 2, true),
+    ] {
+        group.now.0 += 1000;
+        group.set_topic(topic, 2);
+        group.beat(beat("a", epoch));
+        let (assignments, lookups) = group.take_work();
+        assert_eq!(
+            (assignments > 0, lookups > 0),
+            (is_read, is_read),
+            "{topic}"
+        );
+    }
+}
+
+#[test]
+fn the_matches_of_a_pattern_follow_the_changed_names_alone() {
+    let mut group = Large::new();
+    group.join_by_own_pattern("a");
+    group.take_work();
+    group.known.topics.remove("t0");
+    group.set_topic("t-new", 1);
+    let (id, pattern) = (Text::from(GROUP), Text::from("t.*|a"));
+    let topics = group.machine.known_topics();
+    let consumer = group.machine.consumer_group(&id).unwrap();
+    for name in ["t0", "t-new"] {
+        consumer.offer_changes(group.now, &*topics, &pattern, &[name.into()]);
+    }
+    assert_eq!(consumer.matched_version(&pattern), Some(topics.version()));
+    group.beat(beat("a", 1));
+    assert_eq!(group.take_work(), (0, 2));
+    let expected: BTreeSet<&str> = topics.names().map(|it| &**it).collect();
+    assert_eq!(
+        group
+            .machine
+            .consumer_group(&id)
+            .unwrap()
+            .subscribed_topics(),
+        expected
+    );
 }
