@@ -17,7 +17,7 @@ use super::{ClientError, Cluster};
 use crate::base::compact::CollectCompact;
 use crate::protocol::wire::WireError;
 
-pub(crate) use groups::SurveyedGroup;
+pub(crate) use groups::{GROUPS_PER_REQUEST_MAX, SurveyedGroup};
 pub(crate) use partitions::{FETCH_BYTES_MAX, FetchPosition, Fetched, PerTopic};
 
 /// Why something is not known.

@@ -78,6 +78,16 @@ pub fn decode_assignment(bytes: &[u8]) -> Result<Option<NamedPartitions>, WireEr
     Ok((!has_more).then_some(partitions))
 }
 
+/// The topics of which an assignment has partitions; none if it is unreadable.
+pub(crate) fn assigned_topics(bytes: &[u8]) -> impl Iterator<Item = Text> {
+    let mut reader = Reader::new(bytes);
+    let topics = reader
+        .read_i16()
+        .and_then(|_version| read_partitions(&mut reader));
+    let topics = topics.unwrap_or_default().into_iter();
+    topics.filter(|it| !it.1.is_empty()).map(|it| it.0)
+}
+
 fn read_partitions(reader: &mut Reader<'_>) -> Result<NamedPartitions, WireError> {
     let mut topics = Vec::new();
     for _ in 0..reader.read_count(false, 6)? {

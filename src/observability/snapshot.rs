@@ -140,6 +140,8 @@ pub(crate) struct GroupLag {
     pub members: usize,
     /// The topics with committed offsets, by name.
     pub topics: Vec<TopicLag>,
+    /// The other topics of which members have partitions. Metrics leave them out.
+    pub uncommitted: Vec<TopicLag>,
 }
 
 #[derive(Debug, Clone)]

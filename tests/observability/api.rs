@@ -1,6 +1,7 @@
 //! The `/v1` routes for topics, records, groups, transactions and reassignments, checked with librdkafka.
 
 mod administration;
+mod group_list;
 mod groups;
 mod partial;
 mod records;

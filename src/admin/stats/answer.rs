@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 
 use super::lag::TopicFilter;
 use super::query::{
-    Answer, CoreStats, DiskStats, NodeCores, NodeOverview, NodeStats, Query, Symptoms, TrafficStep,
+    Answer, CoreStats, DiskStats, GroupTotals, NodeCores, NodeOverview, NodeStats, Query, Symptoms,
+    TrafficStep,
 };
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
@@ -47,6 +48,32 @@ pub(crate) fn answer(state: &AdminState, query: &Query) -> Answer {
             let points = id.map(|id| state.history().samples().topics.points(id));
             Answer::TopicTraffic(points.unwrap_or_default())
         }
+        Query::GroupTotals { topic, viewer } => {
+            let may_see = viewer.as_ref().map(|it| topic_filter(state, it));
+            let counts = |name: &str| {
+                topic.as_deref().is_none_or(|it| it == name)
+                    && may_see.as_ref().is_none_or(|it| it(name))
+            };
+            let lags = state.metrics().group_lags();
+            let groups = lags.iter().flat_map(|it| it.iter());
+            Answer::GroupTotals(
+                groups
+                    .map(|it| (it.group.to_string(), group_totals(it, &counts)))
+                    .collect(),
+            )
+        }
+    }
+}
+
+fn group_totals(group: &GroupLag, counts: TopicFilter<'_>) -> GroupTotals {
+    let topics = group.topics.iter().chain(&group.uncommitted);
+    let topics: Vec<_> = topics.filter(|it| counts(&it.topic)).collect();
+    GroupTotals {
+        members: group.members,
+        topics: topics.len(),
+        lag: topics.iter().try_fold(0_i64, |sum, it| {
+            (it.stale_partitions == 0).then_some(sum.saturating_add_unsigned(it.records))
+        }),
     }
 }
 

@@ -40,6 +40,13 @@ pub(crate) enum Query {
     TopicTraffic {
         topic: String,
     },
+    /// Of the groups that the node coordinates. Earlier releases refuse it.
+    GroupTotals {
+        /// Only this topic counts.
+        topic: Option<String>,
+        /// Only the topics that this user may describe count.
+        viewer: Option<User>,
+    },
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -49,6 +56,18 @@ pub(crate) enum Answer {
     Cores(Box<NodeCores>),
     GroupLag(Vec<LagPoint>),
     TopicTraffic(Vec<TopicPoint>),
+    GroupTotals(Vec<(String, GroupTotals)>),
+}
+
+/// A group at its coordinator's last measurement.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupTotals {
+    pub members: usize,
+    /// In how many topics it has an assignment or an offset.
+    pub topics: usize,
+    /// `None` if a partition's leader did not respond.
+    pub lag: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

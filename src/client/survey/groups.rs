@@ -21,13 +21,13 @@ use crate::client::responses::{read_structs, skip_throttle_time, text};
 use crate::protocol::wire::WireError;
 
 /// Bounds the work of one request on a broker's core, and the size of its response.
-const GROUPS_PER_REQUEST_MAX: usize = 128;
+pub(crate) const GROUPS_PER_REQUEST_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct SurveyedGroup {
     pub listing: GroupListing,
     pub coordinator: i32,
-    /// Like `offsets`, `None` if the coordinator did not tell.
+    /// Like `offsets`, `None` until the coordinator has described it.
     pub members: Option<Vec<MemberInfo>>,
     pub offsets: Option<GroupOffsets>,
     /// Of a share group, by partition.
@@ -43,7 +43,7 @@ impl SurveyedGroup {
 
 impl Survey<'_> {
     /// The groups that `is_wanted` picks by id, in order, and why those of some nodes are missing.
-    pub fn groups(
+    pub fn list_groups(
         &mut self,
         is_wanted: impl Fn(&str) -> bool,
     ) -> (Vec<SurveyedGroup>, BTreeMap<i32, Gap>) {
@@ -74,9 +74,13 @@ impl Survey<'_> {
         groups.sort_compact_by(|a, b| a.listing.name.cmp(&b.listing.name));
         // During a failover, two brokers may list a group.
         groups.dedup_by(|a, b| a.listing.name == b.listing.name);
-        self.add_members(&mut groups);
-        self.add_offsets(&mut groups);
         (groups, gaps)
+    }
+
+    /// Adds the members and offsets of listed groups, which are in order.
+    pub fn describe_groups(&mut self, groups: &mut [SurveyedGroup]) {
+        self.add_members(groups);
+        self.add_offsets(groups);
     }
 
     fn add_members(&mut self, groups: &mut [SurveyedGroup]) {

@@ -1,4 +1,4 @@
-//! Lists, describes and deletes consumer groups and share groups.
+//! Describes and deletes consumer groups and share groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,145 +6,19 @@ use axum::http::StatusCode;
 use kafka_protocol::ResponseError::TopicAuthorizationFailed;
 use serde::{Deserialize, Serialize};
 
-use super::paging::{LIMIT_DEFAULT, Page, Window, matcher};
-use super::sorting::{Field, Key, Order};
-use super::{find_topic, internal_topics};
+use super::internal_topics;
 use crate::base::limits::GROUP_TEXT_BYTES_MAX;
 use crate::client::groups::MemberInfo;
 use crate::client::groups::description::DescribedGroup;
 use crate::client::groups::share::Positions;
 use crate::client::lag::{LagReader, topics_of, with_share_lags};
-use crate::client::survey::{Survey, SurveyedGroup};
+use crate::client::survey::Survey;
 use crate::client::{ClientError, Cluster};
 use crate::console::{ApiError, Json, Need, Query, Session};
 use crate::security::acl::{Operation, ResourceType};
 use crate::security::audit::shorten;
 
-const UNKNOWN_STATE: &str = "Unknown";
-
-const FIELDS: &[Field<GroupSummary>] = &[
-    ("id", |it| Key::Text(&it.id)),
-    ("state", |it| Key::Text(&it.state)),
-    ("protocol", |it| Key::Text(&it.protocol)),
-    ("members", |it| it.members.map_or(Key::Unknown, Key::count)),
-    ("lag", |it| Key::optional(it.lag)),
-];
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct ListQuery {
-    search: String,
-    offset: usize,
-    limit: Option<usize>,
-    sort: Option<String>,
-    /// Only the groups that read this topic, with their lag in it.
-    topic: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Groups {
-    #[serde(flatten)]
-    page: Page<GroupSummary>,
-    errors: Vec<String>,
-}
-
-#[derive(Debug, Serialize)]
-struct GroupSummary {
-    id: String,
-    state: String,
-    protocol: String,
-    members: Option<usize>,
-    lag: Option<i64>,
-}
-
-impl GroupSummary {
-    fn new(group: SurveyedGroup, reader: &LagReader) -> Self {
-        let members = group.members.as_deref();
-        let lag = group
-            .offsets
-            .as_ref()
-            .and_then(|offsets| match group.is_of_type("share") {
-                true => (offsets.keys().filter(|it| reader.knows(&it.0)))
-                    .try_fold(0_i64, |sum, it| {
-                        Some(sum.saturating_add(*group.share_lags.get(it)?))
-                    }),
-                false => reader.exact_total(members.unwrap_or_default(), offsets),
-            });
-        Self {
-            id: group.listing.name,
-            state: group
-                .listing
-                .state
-                .unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
-            protocol: group.listing.kind.unwrap_or_default().to_ascii_lowercase(),
-            members: members.map(<[_]>::len),
-            lag,
-        }
-    }
-}
-
-pub(super) async fn list(
-    session: Session,
-    Query(query): Query<ListQuery>,
-) -> Result<Json<Groups>, ApiError> {
-    let window = Window::new(query.offset, query.limit.unwrap_or(LIMIT_DEFAULT))?;
-    let order = Order::parse(query.sort.as_deref().unwrap_or("-lag"), FIELDS)?;
-    let mut errors = Vec::new();
-    if internal_topics::lacks_group_coordinator(&session) {
-        errors.push(
-            "groups without a coordinator are missing; `ringmain cluster status` says why"
-                .to_owned(),
-        );
-    }
-    let list = move |cluster: &mut Cluster| -> Result<_, ApiError> {
-        let mut topics = match &query.topic {
-            Some(name) => vec![find_topic(cluster, name)?],
-            None => cluster.info()?.topics,
-        };
-        let mut survey = Survey::new(cluster)?;
-        let (mut groups, gaps) = survey.groups(matcher(&query.search));
-        errors.extend(
-            gaps.iter()
-                .map(|(node, gap)| format!("the groups of node {node} are missing: {gap}")),
-        );
-        if let Some(topic) = &query.topic {
-            if let unknown @ 1.. = groups.iter().filter(|it| it.offsets.is_none()).count() {
-                errors.push(format!(
-                    "the offsets of {unknown} groups are unknown, and they may read this topic; try again"
-                ));
-            }
-            groups.retain(|it| reads(it, topic));
-        }
-        let mut read = BTreeSet::new();
-        for group in &groups {
-            if let Some(offsets) = &group.offsets {
-                read.extend(topics_of(
-                    group.members.as_deref().unwrap_or_default(),
-                    offsets,
-                ));
-            }
-        }
-        topics.retain(|it| read.contains(it.name.as_str()));
-        let reader = LagReader::from_survey(&mut survey, &topics);
-        let mut summaries: Vec<_> = groups
-            .into_iter()
-            .map(|it| GroupSummary::new(it, &reader))
-            .collect();
-        order.sort(&mut summaries);
-        Ok(Json(Groups {
-            page: window.cut(summaries),
-            errors,
-        }))
-    };
-    session.kafka(Need::Describe, list).await
-}
-
-/// Whether the group has an assignment or a committed offset in the topic.
-fn reads(group: &SurveyedGroup, topic: &str) -> bool {
-    let assigned = group.members.iter().flatten().flat_map(|it| &it.partitions);
-    let committed = group.offsets.iter().flat_map(|it| it.keys());
-    assigned.chain(committed).any(|it| it.0 == topic)
-}
+pub(super) const UNKNOWN_STATE: &str = "Unknown";
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -6,6 +6,7 @@ mod acls;
 mod configs;
 mod cursor;
 mod disks;
+mod group_list;
 mod groups;
 mod internal_topics;
 mod links;
@@ -46,7 +47,7 @@ pub(super) fn routes() -> Router<Console> {
             "/v1/topics/{name}/records",
             get(records::read).post(produce::produce),
         )
-        .route("/v1/groups", get(groups::list))
+        .route("/v1/groups", get(group_list::list))
         .route("/v1/group", get(groups::describe).delete(groups::delete))
         .route("/v1/group/reset", post(offset_reset::reset))
         .route("/v1/transactions/hanging", get(transactions::list_hanging))

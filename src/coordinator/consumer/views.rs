@@ -6,6 +6,7 @@ use super::Topics;
 use super::heartbeat::wanted;
 use super::records::Subscription;
 use super::state::ConsumerGroup;
+use crate::base::TopicId;
 use crate::coordinator::messages::{
     CommitRequest, DescribedConsumer, DescribedConsumerGroup, Membership,
 };
@@ -66,6 +67,14 @@ impl ConsumerGroup {
             }
         }
         topics
+    }
+
+    pub(crate) fn assigned_topics(&self) -> BTreeSet<TopicId> {
+        let assigned = self
+            .members
+            .values()
+            .flat_map(|it| it.current.assigned.topics());
+        assigned.map(|(topic, _)| topic).collect()
     }
 
     /// Whether a member, or somebody without a group's help, may commit now.

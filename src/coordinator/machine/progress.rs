@@ -1,10 +1,12 @@
 //! How far the groups have read, one group at a time, so that the host can yield between them.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::GroupCoordinator;
+use super::{Group, GroupCoordinator};
 use crate::base::{Offset, PartitionIndex};
 use crate::coordinator::Text;
+use crate::coordinator::embedded::assigned_topics;
 
 pub(crate) struct GroupProgress {
     pub group: Text,
@@ -13,6 +15,8 @@ pub(crate) struct GroupProgress {
     pub is_share: bool,
     /// The committed offsets, by topic name.
     pub offsets: Vec<(Text, Vec<(PartitionIndex, Offset)>)>,
+    /// The other topics of which members have partitions.
+    pub uncommitted: BTreeSet<Text>,
 }
 
 impl GroupCoordinator {
@@ -45,6 +49,10 @@ impl GroupCoordinator {
                 _ => offsets.push((topic, vec![entry])),
             }
         }
+        let mut uncommitted = self.assigned_topics(group);
+        for (topic, _) in &offsets {
+            uncommitted.remove(topic);
+        }
         Some(GroupProgress {
             group: id.clone(),
             is_share: group.share.is_some(),
@@ -54,6 +62,24 @@ impl GroupCoordinator {
                 _ => group.classic.members().len(),
             },
             offsets,
+            uncommitted,
         })
+    }
+
+    /// None of a share group, which has its offsets from the first fetch on.
+    fn assigned_topics(&self, group: &Group) -> BTreeSet<Text> {
+        match &group.consumer {
+            Some(consumer) => {
+                let ids = consumer.assigned_topics().into_iter();
+                ids.filter_map(|it| self.topics.name_of(it)).collect()
+            }
+            None if group.classic.is_of_consumers() => {
+                let members = group.classic.members().iter();
+                members
+                    .flat_map(|it| assigned_topics(it.assignment()))
+                    .collect()
+            }
+            None => BTreeSet::new(),
+        }
     }
 }

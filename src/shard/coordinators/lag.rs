@@ -108,10 +108,10 @@ async fn measure(shard: &Rc<Shard>, topics: &mut HashMap<TopicId, TopicRanges>, 
     for hosted in coordinators.active() {
         let mut groups: Vec<GroupProgress> = Vec::new();
         while let Some(group) = next_group(&hosted, groups.last()) {
-            let known = group
-                .offsets
-                .iter()
-                .filter_map(|(topic, _)| image.topic(topic));
+            let committed = group.offsets.iter().map(|(topic, _)| topic);
+            let known = committed
+                .chain(&group.uncommitted)
+                .filter_map(|topic| image.topic(topic));
             read.extend(known.map(|topic| (topic.id, &**topic)));
             groups.push(group);
             executor::yield_if_needed().await;
@@ -184,10 +184,12 @@ fn group_lag(
         let ranges = topics.get(&image.topic(&topic)?.id)?;
         Some(ranges.lag(topic, &offsets))
     };
+    let uncommitted = group.uncommitted.into_iter().map(|it| (it, Vec::new()));
     GroupLag {
         group: group.group,
         members: group.members,
         topics: group.offsets.into_iter().filter_map(lag).collect(),
+        uncommitted: uncommitted.filter_map(lag).collect(),
     }
 }
 
