@@ -82,6 +82,26 @@ export const monitoring: Steps = {
     await tab.page.unroute("**/v1/cores");
   },
 
+  async "default settings stay folded, so that the next node is on the screen"(tab) {
+    const { nodes } = await tab.api<Cores>("/v1/cores");
+    for (const node of nodes) {
+      if (node.id !== 2) node.cores.splice(1);
+      for (const setting of node.cores.flatMap((core) => core.settings)) setting.source = "default";
+    }
+    await tab.page.route("**/v1/cores", (route) => route.fulfill({ json: { nodes } }));
+    await tab.go("/cores");
+    const second = tab.page.getByRole("region", { name: "Node 2" });
+    await second.locator("button.heat-row").first().click();
+    const selected = second.locator('button.heat-row[aria-pressed="true"]');
+    assert.ok(await selected.evaluate((row) => row.getBoundingClientRect().bottom + scrollY <= innerHeight));
+    assert.equal(await tab.page.locator("details[open]").count(), 0);
+    await tab.screenshot("cores-defaults");
+    await second.locator("summary").click();
+    await second.getByRole("row", { name: /direct\.bytes/ }).waitFor();
+    await tab.go("/groups");
+    await tab.page.unroute("**/v1/cores");
+  },
+
   async "cores show their pool, partitions and settings, also for one topic"(tab, cluster) {
     const { nodes } = await tab.api<Cores>("/v1/cores");
     const core = nodes[0]?.cores[1]?.core;

@@ -57,7 +57,8 @@ function Topics({ cores, isComplete }: { cores: Core[]; isComplete: boolean }) {
   );
 }
 
-function Settings({ cores, isOpen }: { cores: Core[]; isOpen: boolean }) {
+/** The table is as tall as the rest of a node, so it starts open only for a core of interest with a configured value. */
+function Settings({ cores, isSingledOut }: { cores: Core[]; isSingledOut: boolean }) {
   type Row = [CoreSetting & { core: number }, ...{ core: number }[]];
   const all = cores.flatMap(({ core, settings }) => settings.map((setting) => ({ ...setting, core })));
   const rows: Row[] = groupBy(
@@ -80,8 +81,9 @@ function Settings({ cores, isOpen }: { cores: Core[]; isOpen: boolean }) {
     },
   ];
   const changed = rows.filter(([{ source }]) => source !== "default").length;
+  const isConfigured = rows.some(([{ source }]) => source !== "default" && source !== "fitted");
   return (
-    <details open={isOpen}>
+    <details open={isSingledOut && isConfigured}>
       <summary>
         Settings <span class="muted">{changed > 0 ? `${changed} not at the default` : "all at the default"}</span>
       </summary>
@@ -133,7 +135,7 @@ export function Placement({ node, cores, ofTopic = false }: { node: Node; cores:
         </Notice>
       )}
       <Table label="Pools and partitions" columns={columns} rows={rows} rowKey={([{ core }]) => core} />
-      <Settings cores={cores} isOpen={cores.length === 1} />
+      <Settings cores={cores} isSingledOut={cores.length === 1 && node.cores.length > 1} />
     </div>
   );
 }
