@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Whether leadership is handed over before a stop."],
     ["controller.listener.names", String, null, Any, High, ReadOnly, Effective,
       "Listeners for the metadata quorum, not for clients. Every node of a cluster opens the first; \
-       a single node opens none."],
+       a single node does only as its own bootstrap server or as a dedicated controller."],
     ["controller.quorum.append.linger.ms", Int, "25", AtLeast(0), Medium, ReadOnly, Inert(QUORUM),
       "How long the quorum's leader gathers writes, in milliseconds."],
     ["controller.quorum.auto.join.enable", Boolean, "false", Any, Low, ReadOnly, Inert(AUTO_JOIN),
