@@ -7,6 +7,7 @@
 //! A fetch looks only at the partitions that are due: those that have changed or where the consumer is behind. With
 //! less than `min_bytes` it waits, holding no records, until an owner reports a change or `max_wait_ms` is over.
 
+mod loads;
 mod part;
 mod reading;
 pub(super) mod resolution;

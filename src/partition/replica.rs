@@ -129,6 +129,8 @@ pub(crate) struct CountedRead<S> {
     pub records: u64,
     /// The records are on their way from the object store.
     pub is_loading: bool,
+    /// Since when, by the monotonic clock, if a fetch is to wait for them even though it has other records.
+    pub awaited_since: Option<std::time::Duration>,
     /// The size of a first batch that was left out, because the reader has no memory for it.
     pub needed_bytes: usize,
 }
@@ -146,6 +148,7 @@ impl<S> CountedRead<S> {
             read,
             records: 0,
             is_loading: false,
+            awaited_since: None,
             needed_bytes: 0,
         }
     }
@@ -461,6 +464,7 @@ impl<D: Disk> Partition<D> {
             read,
             records,
             is_loading: false,
+            awaited_since: None,
             needed_bytes: 0,
         })
     }

@@ -57,14 +57,18 @@ pub(crate) trait ReadReplicas: Core {
             isolation,
             bytes_max,
             at_least_one,
+            load_bytes: item.bytes_max,
         };
         partition.read_with(self.tier(), request, read_local).await
     }
 
     /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
-    /// or the read has an error to report.
+    /// are remote, or the read has an error to report.
     async fn measure_replica(&self, item: &ReadItem, is_debugging: bool) -> Option<u64> {
         let partition = self.replicas().get(item.key).ok()?;
+        if partition.is_remote(item.offset) {
+            return None;
+        }
         let offsets = item.offset..partition.visible_end(item.isolation);
         if let Some(bytes) = partition.log().cached_bytes(offsets) {
             return Some(bytes).filter(|it| *it <= item.bytes_max as u64);

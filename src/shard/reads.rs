@@ -31,6 +31,8 @@ pub(crate) struct Read {
     /// Any replica serves it, in sync or not.
     pub is_debugging: bool,
     pub wanted: Wanted,
+    /// No partition loads more than this from the object store for one read.
+    pub response_bytes_max: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -39,6 +41,8 @@ pub(crate) enum Wanted {
     Records { copied_bytes_max: usize },
     /// The replies tell how many bytes there are, until so many are found.
     Sizes { up_to: u64 },
+    /// No records. The replies tell which partitions still wait for the object store.
+    Loads,
 }
 
 #[derive(Clone)]
@@ -67,6 +71,7 @@ impl PartitionCall for Read {
             Wanted::Sizes { up_to } => {
                 Box::pin(async move { self.measure_all(&shard, reads, up_to).await })
             }
+            Wanted::Loads => Box::pin(async move { self.poll_loads(&shard, reads).await }),
         }
     }
 
@@ -170,13 +175,24 @@ impl Read {
         replies
     }
 
+    async fn poll_loads(self, shard: &Shard, reads: Vec<GrantedRead>) -> Vec<ReadResult> {
+        let mut replies = Vec::with_capacity(reads.len());
+        for read in reads {
+            // A limit of one byte fits no batch, but starts the next load.
+            replies.push(self.read(shard, read, 1).await);
+            executor::yield_if_needed().await;
+        }
+        replies
+    }
+
     async fn read(self, shard: &Shard, read: GrantedRead, bytes_max: usize) -> ReadResult {
-        let (item, partitions) = (&read.item, shard.replicas());
+        let (mut item, partitions) = (read.item, shard.replicas());
+        item.bytes_max = item.bytes_max.min(self.response_bytes_max);
         let partition = partitions.get(item.key)?;
         partition.subscribe(read.notifier);
         let reading = shard.read_replica(
             &partition,
-            item,
+            &item,
             bytes_max,
             read.at_least_one,
             self.is_debugging,
@@ -191,7 +207,7 @@ impl Read {
                     ..CountedRead::empty(found.read.info, item.isolation, true)
                 }
             }
-            Wanted::Records { .. } | Wanted::Sizes { .. } => found,
+            Wanted::Records { .. } | Wanted::Sizes { .. } | Wanted::Loads => found,
         })
     }
 }

@@ -7,7 +7,7 @@
 //! | [`broker`], [`shard`], [`hooks`], [`control`], [`fetching`], [`requests`], [`admitting`], [`tiering`], [`disks`], [`coordinators`] | one process; they stand in for `shard` and `node` |
 //! | [`clients`], [`transacting`], [`members`], [`faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | the load, and what goes wrong |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`warnings`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], [`move_scenarios`], [`operator_scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`mirroring`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], [`move_scenarios`], [`operator_scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`tier_read_scenarios`], [`mirroring`] | the tests |
 //!
 //! Deliberately absent: threads, sockets, the wire protocol and the ballast. Tests with real processes cover them.
 
@@ -50,6 +50,7 @@ mod script;
 mod seeds;
 mod shard;
 mod share_scenarios;
+mod tier_read_scenarios;
 mod tier_scenarios;
 mod tiering;
 mod topics;

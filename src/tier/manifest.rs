@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{Place, Stamp};
 use crate::base::compact::{CollectCompact, SortCompact};
+use crate::base::limits::BATCH_HEADER_BYTES;
 use crate::base::{LeaderEpoch, Offset, ProducerId};
 use crate::storage::framing::{frame, unframe};
-use crate::storage::{AbortedTransaction, BatchView};
+use crate::storage::{AbortedTransaction, BatchFault, BatchView};
 
 const MANIFEST_MAGIC: &[u8; 4] = b"RMTM";
 const META_MAGIC: &[u8; 4] = b"RMTI";
@@ -56,7 +57,7 @@ pub(crate) struct Meta {
     pub producers: Vec<u8>,
 }
 
-/// Whole batches that are read with one request.
+/// Whole batches: the most that one request reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BatchRange {
     pub position: u64,
@@ -216,35 +217,140 @@ impl BatchRange {
     }
 }
 
-/// The verified contents of a [`BatchRange`].
+/// The beginning of a batch in a [`BatchRange`], with what a read from there needs. The greater one saves more work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Cursor {
+    /// In the object.
+    pub position: u64,
+    /// Behind the earlier batches.
+    pub offset: Offset,
+    /// A shorter read yields no batch; 0 if that is not known.
+    pub needed_bytes: u64,
+    /// [`BatchRange::checksum`] of the earlier batches.
+    checksum: u32,
+}
+
+impl Cursor {
+    pub fn first(range: &BatchRange, offset: Offset) -> Self {
+        Self {
+            position: range.position,
+            offset,
+            needed_bytes: 0,
+            checksum: 0,
+        }
+    }
+
+    /// Where a read from here ends that is to have about `bytes` from `offset` on. If batches are of one size, that is
+    /// behind a header, which tells the size of the next read.
+    pub fn part_end(&self, range: &BatchRange, offset: Offset, bytes: u64) -> u64 {
+        let rest_bytes = range.span().end - self.position;
+        let distance = |to: Offset| to.0.abs_diff(self.offset.0) as f64;
+        let skipped_bytes = (rest_bytes as f64 * distance(offset) / distance(range.end)) as u64;
+        let unit = self.needed_bytes.max(1);
+        let bytes = (bytes / unit).max(1) * unit + BATCH_HEADER_BYTES as u64;
+        self.position + skipped_bytes.saturating_add(bytes).min(rest_bytes)
+    }
+}
+
+/// The verified contents of a [`BatchRange`], or of a part of one.
 #[derive(Debug)]
 pub(crate) struct Batches {
     bytes: Bytes,
-    /// The offset and the position behind each batch.
-    ends: Vec<(Offset, usize)>,
+    start: Cursor,
+    /// The offset, the position in `bytes` and the checksum behind each batch.
+    ends: Vec<(Offset, usize, u32)>,
+    end: Cursor,
 }
 
 impl Batches {
     pub fn decode(bytes: Bytes, range: &BatchRange) -> Result<Self, String> {
-        let (mut ends, mut position, mut checksum) = (Vec::new(), 0, 0);
-        while position < bytes.len() {
-            let batch = BatchView::whole(&bytes[position..]).map_err(|fault| {
-                let at = range.position.saturating_add(position as u64);
-                format!("at byte {at}: {fault}")
-            })?;
-            checksum = with_header(checksum, &batch);
-            position += batch.len();
-            ends.push((batch.last_offset().next(), position));
+        let start = Cursor::first(range, Offset::ZERO);
+        Self::decode_part(bytes, range, start, range.span().end, &[])
+    }
+
+    /// The bytes from `start` to the position `until`. A batch's CRC omits its base offset and leader epoch, and the range's
+    /// checksum can be compared only at its end. So before that, a batch counts only if it continues the offsets, in the
+    /// epoch that `epochs` gives it. Any other one takes the rest of the range.
+    pub fn decode_part(
+        bytes: Bytes,
+        range: &BatchRange,
+        start: Cursor,
+        until: u64,
+        epochs: &[(LeaderEpoch, Offset)],
+    ) -> Result<Self, String> {
+        let is_partial = until < range.span().end;
+        let (mut ends, mut length, mut end) = (Vec::new(), 0, start);
+        while length < bytes.len() {
+            let batch = match BatchView::whole(&bytes[length..]) {
+                Ok(batch) => batch,
+                Err(BatchFault::Truncated { missing }) if is_partial => {
+                    end.needed_bytes = (bytes.len() - length) as u64 + missing;
+                    break;
+                }
+                Err(fault) => return Err(format!("at byte {}: {fault}", end.position)),
+            };
+            if is_partial && !continues(&batch, end.offset..range.end, epochs) {
+                end.needed_bytes = range.span().end.saturating_sub(end.position);
+                break;
+            }
+            length += batch.len();
+            end = Cursor {
+                position: start.position.saturating_add(length as u64),
+                offset: batch.last_offset().next(),
+                needed_bytes: 0,
+                checksum: with_header(end.checksum, &batch),
+            };
+            ends.push((end.offset, length, end.checksum));
         }
-        let end = ends.last().map(|it| it.0);
-        if (checksum, bytes.len() as u64, end) != (range.checksum, range.bytes, Some(range.end)) {
+        let is_intact = is_partial || (end.checksum, end.offset) == (range.checksum, range.end);
+        if !is_intact || bytes.len() as u64 != until - start.position {
             let at = range.position;
             return Err(format!(
                 "the batches from byte {at} on are not those that were uploaded"
             ));
         }
+        if !is_partial {
+            // It is the beginning of the next range.
+            end.checksum = 0;
+        }
         ends.shrink_to_fit();
-        Ok(Self { bytes, ends })
+        Ok(Self {
+            bytes,
+            start,
+            ends,
+            end,
+        })
+    }
+
+    /// For an offset of its range.
+    pub fn contains(&self, offset: Offset) -> bool {
+        (self.start.offset..self.end.offset).contains(&offset)
+    }
+
+    pub fn end(&self) -> Cursor {
+        self.end
+    }
+
+    /// The bytes behind the last batch, which are not verified.
+    pub fn remainder(&self) -> &[u8] {
+        &self.bytes[self.ends.last().map_or(0, |it| it.1)..]
+    }
+
+    /// At the batch that contains `offset`, or at the end.
+    pub fn cursor_at(&self, offset: Offset) -> Cursor {
+        let (earlier, later) = self
+            .ends
+            .split_at(self.ends.partition_point(|it| it.0 <= offset));
+        match (earlier.last(), later.first()) {
+            (_, None) => self.end,
+            (None, _) => self.start,
+            (Some(&(offset, length, checksum)), Some(next)) => Cursor {
+                position: self.start.position + length as u64,
+                offset,
+                needed_bytes: (next.1 - length) as u64,
+                checksum,
+            },
+        }
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -266,7 +372,7 @@ impl Batches {
         let fitting = visible.partition_point(|it| it.1 - start <= bytes_max);
         let count = fitting.max(usize::from(at_least_one)).min(visible.len());
         match visible[..count].last() {
-            Some(&(end, position)) => (&self.bytes[start..position], end),
+            Some(&(end, position, _)) => (&self.bytes[start..position], end),
             None => (&[], from),
         }
     }
@@ -279,4 +385,16 @@ impl Batches {
             BatchView::header(&self.bytes[start..self.ends[index].1]).ok()
         })
     }
+}
+
+/// Whether the batch is the first of these offsets but not their last, and has their leader epoch.
+fn continues(
+    batch: &BatchView<'_>,
+    offsets: std::ops::Range<Offset>,
+    epochs: &[(LeaderEpoch, Offset)],
+) -> bool {
+    let later = epochs.partition_point(|it| it.1 <= offsets.start);
+    let epoch = epochs.get(later.saturating_sub(1)).map(|it| it.0);
+    (batch.base_offset(), Some(batch.leader_epoch())) == (offsets.start, epoch)
+        && batch.last_offset().next() < offsets.end
 }

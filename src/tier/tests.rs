@@ -8,7 +8,7 @@ use futures_lite::future::block_on;
 use super::bucket::Bucket;
 use super::inspect::{Listing, newest_manifest};
 use super::keys::{Place, Stamp};
-use super::manifest::{Batches, Manifest, Meta, Object};
+use super::manifest::{Batches, Cursor, Manifest, Meta, Object};
 use super::store::{Store, StoreError, Upload};
 use super::{catalog, forks, writers};
 use crate::base::ids::PartitionKey;
@@ -110,6 +110,40 @@ fn any_changed_or_missing_byte_is_noticed() {
                 !is_accepted(&changed) && !is_accepted(&intact[..at]),
                 "{at}"
             );
+        }
+    }
+}
+
+#[test]
+fn a_range_that_is_read_in_parts_yields_no_changed_byte() {
+    let (intact, meta) = batches();
+    let range = &meta.ranges[0];
+    let is_read = |bytes: &[u8], part_bytes: u64, epoch: i32| {
+        let (mut start, epochs) = (
+            Cursor::first(range, Offset(0)),
+            [(LeaderEpoch(epoch), Offset(0))],
+        );
+        while start.offset < range.end {
+            let (from, until) = (
+                start.position as usize,
+                start.part_end(range, start.offset, part_bytes),
+            );
+            let part = Bytes::copy_from_slice(&bytes[from..until as usize]);
+            let Ok(part) = Batches::decode_part(part, range, start, until, &epochs) else {
+                return false;
+            };
+            let (found, _) = part.select((start.offset, range.end), usize::MAX, true);
+            assert!(intact[from..].starts_with(found) && part.end() > start);
+            start = part.end();
+        }
+        true
+    };
+    for (part_bytes, epoch) in [(1, 2), (30, 2), (100, 2), (30, 1)] {
+        assert!(is_read(&intact, part_bytes, epoch));
+        for at in 0..intact.len() {
+            let mut changed = intact.clone();
+            changed[at] ^= 0x20;
+            assert!(!is_read(&changed, part_bytes, epoch), "{part_bytes}, {at}");
         }
     }
 }

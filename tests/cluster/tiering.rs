@@ -2,6 +2,7 @@
 
 mod absences;
 mod copies;
+mod pace;
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,7 @@
 //! One partition of a fetch in progress.
 
+use std::time::Duration;
+
 use crate::base::NodeId;
 use crate::broker::errors::ResponseError;
 use crate::broker::fetch_session::Session;
@@ -72,6 +74,11 @@ impl Part {
     /// Records follow that the response does not have.
     pub fn has_more(&self) -> bool {
         self.read().is_some_and(|it| it.read.has_more)
+    }
+
+    /// See [`CountedRead::awaited_since`].
+    pub fn awaited_since(&self) -> Option<Duration> {
+        self.read()?.awaited_since
     }
 
     pub fn may_have_records(&self) -> bool {

@@ -8,7 +8,7 @@ use crate::broker::fetch_session::SessionError;
 use crate::io::disk::Extent;
 use crate::net::unsent::RecordMemory;
 use crate::partition::PartitionError;
-use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds};
+use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds, is_worth_reading};
 use crate::shard::reads::{GrantedRead, Read, Wanted};
 
 /// The call and the reply for one partition.
@@ -42,13 +42,12 @@ impl Fetch {
                 return Ok(None);
             };
             let copied_bytes_max = memory.bytes().max(unsent.allowance());
-            self.read_within(
-                parts,
-                candidates,
-                memory.bytes().min(wanted),
-                copied_bytes_max,
-            )
-            .await?;
+            let bytes_max = memory.bytes().min(wanted);
+            self.read_within(parts, candidates, bytes_max, copied_bytes_max)
+                .await?;
+            if parts.iter().any(|it| it.awaited_since().is_some()) {
+                Box::pin(self.read_awaited(parts, bytes_max, copied_bytes_max)).await?;
+            }
             if let Some(bytes) = parts.iter_mut().find_map(Part::take_needed_bytes) {
                 self.needed_bytes = bytes;
                 parts.iter_mut().for_each(Part::drop_records);
@@ -135,6 +134,43 @@ impl Fetch {
         Ok(())
     }
 
+    /// Fills the rest of the response with remote records, once they are loaded.
+    async fn read_awaited(
+        &mut self,
+        parts: &mut [Part],
+        bytes_max: usize,
+        copied_bytes_max: usize,
+    ) -> Result<(), SessionError> {
+        let mut read_bytes: usize = parts.iter().map(|it| it.bytes() as usize).sum();
+        let room = bytes_max.saturating_sub(read_bytes);
+        let awaited = self.candidates(parts, |it| it.awaited_since().is_some());
+        let fits = |it: &Candidate| is_worth_reading(it.bytes_max, room, bytes_max);
+        if !awaited.iter().any(fits) || !self.wait_for_loads(parts).await {
+            return Ok(());
+        }
+        if read_bytes == 0 {
+            return self
+                .read_within(parts, awaited, bytes_max, copied_bytes_max)
+                .await;
+        }
+        let (mut rounds, wanted) = (
+            Rounds::new(awaited, bytes_max),
+            Wanted::Records { copied_bytes_max },
+        );
+        while let Some(round) = rounds.next(read_bytes) {
+            read_bytes += self.ask(parts, &round, None, wanted).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn call(&self, wanted: Wanted) -> Read {
+        Read {
+            is_debugging: self.access.is_debugging,
+            wanted,
+            response_bytes_max: self.bytes_max,
+        }
+    }
+
     /// Calls the owners together, and returns the bytes that they have found. `first` gets at least one batch.
     async fn ask(
         &mut self,
@@ -152,10 +188,7 @@ impl Fetch {
             };
             round.iter().map(begin).collect()
         })?;
-        let call = Read {
-            is_debugging: self.access.is_debugging,
-            wanted,
-        };
+        let call = self.call(wanted);
         let replies = (self.broker.shard.call_retrying(call, || reads.clone())).await;
         let image = self.broker.image();
         for ((candidate, read), reply) in round.iter().zip(reads).zip(replies) {

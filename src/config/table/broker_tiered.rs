@@ -15,7 +15,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["log.remote.copy.lag.ms", Long, "0", AtLeast(-1), Medium, ClusterWide, Effective,
       "Default of the topic setting `remote.copy.lag.ms`."],
     ["remote.fetch.max.wait.ms", Int, "500", AtLeast(1), Medium, ClusterWide, Effective,
-      "How long a fetch that has no other records waits for remote storage at least, in milliseconds."],
+      "How long a fetch waits for remote storage, in milliseconds: at least if it has no other records, and else at most."],
     ["remote.list.offsets.request.timeout.ms", Long, "30000", AtLeast(1), Medium, ClusterWide,
       Effective,
       "How long ListOffsets waits for remote storage, in milliseconds."],

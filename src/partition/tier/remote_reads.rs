@@ -1,11 +1,9 @@
-//! Fetches and ListOffsets below a replica's local start. A fetch never waits for the store: it finds nothing, and is
-//! woken when its range is in the cache.
+//! Fetches and ListOffsets below a replica's local start. A read never waits for the store: it finds nothing, and its
+//! fetch is woken when the batches are in the cache.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
-
-use bytes::Bytes;
 
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::image::tiers::TierState;
@@ -16,13 +14,10 @@ use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
 use crate::storage::BatchView;
-use crate::tier::cache::{Cache, Demand};
+use crate::tier::cache::{Cache, Demand, Found, RemoteRead};
 use crate::tier::keys::Place;
 use crate::tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
 use crate::tier::store::StoreError;
-
-/// For a reader that has gone on from one range to the next. Any other gets one.
-const RANGES_AHEAD: usize = 16;
 
 /// What a consumer asks of one partition.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +26,8 @@ pub(crate) struct ReadRequest {
     pub isolation: Isolation,
     pub bytes_max: usize,
     pub at_least_one: bool,
+    /// See [`RemoteRead::load_bytes`].
+    pub load_bytes: usize,
 }
 
 /// One partition of a ListOffsets request.
@@ -42,21 +39,13 @@ pub(crate) struct OffsetRequest {
     pub isolation: Isolation,
 }
 
-/// The cached contents of the range that a read begins in.
-struct Hit {
-    batches: Arc<Batches>,
-    meta: Arc<Meta>,
-    object: Object,
-    range: BatchRange,
-}
-
 pub(in crate::partition) fn no_store() -> PartitionError {
     let reason = "the topic is tiered, and this node has no ringmain.tier.url";
     PartitionError::Storage(reason.to_owned())
 }
 
 impl<D: Disk> Partition<D> {
-    fn is_remote(&self, offset: Offset) -> bool {
+    pub(crate) fn is_remote(&self, offset: Offset) -> bool {
         (self.earliest_offset()..self.log_start()).contains(&offset)
     }
 
@@ -87,44 +76,41 @@ impl<D: Disk> Partition<D> {
     ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, PartitionError> {
         let place = self.with_tiered(|it| Arc::clone(&it.place));
         let place = place.ok_or(PartitionError::NotLeader)?;
-        let wants_records = request.bytes_max > 0 || request.at_least_one;
-        let found = match wants_records {
-            true => self.find_range(cache, &place, request.offset),
-            false => Ok(Break(None)),
-        };
-        let hit = match found {
-            Ok(Continue(offset)) => return Ok(Continue(offset)),
-            Ok(Break(hit)) => hit,
-            Err(StoreError::Unavailable(_)) => None,
-            Err(error) => return Err(PartitionError::Storage(error.to_string())),
-        };
-        let (state, from) = (self.state.borrow(), request.offset);
-        let lists_aborted = request.isolation == Isolation::Committed;
+        let (state, offset) = (self.state.borrow(), request.offset);
         let info = ReadInfo {
             high_watermark: state.high_watermark(),
             last_stable_offset: state.last_stable_offset(),
             log_start_offset: state.earliest_offset(),
         };
+        drop(state);
         let mut found = CountedRead::empty(info, request.isolation, true);
-        let Some(hit) = hit else {
-            found.is_loading = wants_records;
+        if request.bytes_max == 0 && !request.at_least_one {
             return Ok(Break(found));
+        }
+        let read = RemoteRead {
+            offset,
+            visible_end: self.visible_end(request.isolation),
+            local_start: self.log_start(),
+            bytes_max: request.bytes_max,
+            at_least_one: request.at_least_one,
+            load_bytes: request.load_bytes,
         };
-        let read = &mut found.read;
-        let visible = (from, state.visible_end(request.isolation));
-        let (bytes, end) = (hit.batches).select(visible, request.bytes_max, request.at_least_one);
-        if !bytes.is_empty() {
-            // A copy, or a slow consumer would keep the whole range in memory, outside of any budget.
-            read.extents
-                .push(Extent::Memory(Bytes::copy_from_slice(bytes)));
-            read.bytes = bytes.len() as u64;
-            read.aborted = lists_aborted.then(|| hit.meta.aborted_within(from, end));
-            self.count_cost(read.bytes);
+        let manifest = self.cached_manifest(cache, &place, offset);
+        match manifest.and_then(|it| cache.read(&place, it.as_ref(), read)) {
+            Ok(Found::Batches { bytes, .. }) if bytes.is_empty() => {}
+            Ok(Found::Batches { bytes, end, meta }) => {
+                let lists_aborted = request.isolation == Isolation::Committed;
+                found.records = end.0.abs_diff(offset.0);
+                found.read.bytes = bytes.len() as u64;
+                found.read.extents.push(Extent::Memory(bytes));
+                found.read.aborted = lists_aborted.then(|| meta.aborted_within(offset, end));
+                self.count_cost(found.read.bytes);
+            }
+            Ok(Found::Gap(end)) => return Ok(Continue(end)),
+            Ok(Found::Loading(since)) => (found.is_loading, found.awaited_since) = (true, since),
+            Err(StoreError::Unavailable(_)) => found.is_loading = true,
+            Err(error) => return Err(PartitionError::Storage(error.to_string())),
         }
-        if end >= hit.range.end {
-            cache.release(&place, &hit.object, &hit.range);
-        }
-        found.records = end.0.abs_diff(from.0);
         Ok(Break(found))
     }
 
@@ -149,40 +135,6 @@ impl<D: Disk> Partition<D> {
             Err(error) if known.as_ref().is_none_or(|it| it.end <= needed) => Err(error),
             Ok(None) | Err(_) => Ok(known),
         }
-    }
-
-    fn find_range<H: TierHost>(
-        &self,
-        cache: &Cache<H>,
-        place: &Place,
-        offset: Offset,
-    ) -> Result<ControlFlow<Option<Hit>, Offset>, StoreError> {
-        let manifest = self.cached_manifest(cache, place, offset)?;
-        let objects = manifest
-            .as_ref()
-            .map_or(&[][..], |it| it.objects_from(offset));
-        let Some(&object) = objects.first() else {
-            return Ok(Break(None));
-        };
-        let Some(meta) = cache.meta(place, &object, Demand::Now)? else {
-            return Ok(Break(None));
-        };
-        let Some(&range) = meta.ranges.get(meta.range_at(offset)) else {
-            cache.release_meta(place, &object);
-            return Ok(Continue(object.end));
-        };
-        let batches = cache.batches(place, &object, range, Demand::Now)?;
-        let count = match cache.was_read_ahead(place, &object, &range) {
-            true => RANGES_AHEAD,
-            false => 1,
-        };
-        read_ahead(cache, place, objects, range.end..self.log_start(), count);
-        Ok(Break(batches.map(|batches| Hit {
-            batches,
-            meta,
-            object,
-            range,
-        })))
     }
 
     /// The leader epochs from the log start on. Of remote records, only those of a manifest that is in memory.
@@ -271,35 +223,6 @@ impl<D: Disk> Partition<D> {
                 Err(_) if self.earliest_offset() > starts.0 => continue,
                 Err(error) => Err(PartitionError::Storage(error.to_string())),
             };
-        }
-    }
-}
-
-/// Starts loading up to `count` ranges with these offsets. An object whose index is not there yet counts as one.
-/// Indexes are loaded twice as far, or an object's ranges would wait for two requests in a row.
-fn read_ahead<H: TierHost>(
-    cache: &Cache<H>,
-    place: &Place,
-    objects: &[Object],
-    offsets: std::ops::Range<Offset>,
-    count: usize,
-) {
-    let mut passed = 0;
-    for object in objects.iter().take(2 * RANGES_AHEAD + 1) {
-        let mut next = object.base.max(offsets.start);
-        if passed >= 2 * count || next >= offsets.end {
-            return;
-        }
-        let Ok(Some(meta)) = cache.meta(place, object, Demand::Ahead) else {
-            passed += 1;
-            continue;
-        };
-        for range in meta.ranges[meta.range_at(next)..].iter().take(2 * count) {
-            if std::mem::replace(&mut next, range.end) < offsets.end && passed < count {
-                // The reader that needs it learns of a failure.
-                let _ = cache.batches(place, object, *range, Demand::Ahead);
-            }
-            passed += 1;
         }
     }
 }
