@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 /// A core names its pool. Dedicated controllers register, and hear the brokers' defaults.
 /// A link commits and lists offsets at their coordinator.
 /// Leaders store the state of share groups, and append dead letters.
-pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 3 };
+/// In version 4, a follower whose disk fills asks for an upload.
+pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 4 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
 /// Level 2 adds links, tiered storage and share groups.
 pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };

@@ -249,6 +249,8 @@ impl BrokerConfig {
         is_tiered.then(|| TierConfig {
             skips_uploaded: Reader(|name: &str| self.settings.value(name))
                 .boolean("follower.fetch.last.tiered.offset.enable"),
+            upload_delay_ms_max: Reader(|name: &str| self.settings.value(name))
+                .limit("ringmain.tier.upload.max.delay.ms"),
             ..TierConfig::of_topic(&self.topic_defaults, overrides)
         })
     }
@@ -263,6 +265,8 @@ pub(crate) struct TierConfig {
     /// A closed segment is uploaded once it has reached either of these (KIP-1241).
     pub copy_lag_ms: Option<u64>,
     pub copy_lag_bytes: Option<u64>,
+    /// The active segment is closed so long after its first append.
+    pub upload_delay_ms_max: Option<u64>,
     /// An empty follower begins at the tier end (KIP-1023).
     pub skips_uploaded: bool,
 }
@@ -285,6 +289,7 @@ impl TierConfig {
             is_copy_disabled: reader.boolean("remote.log.copy.disable"),
             copy_lag_ms: lag("ms"),
             copy_lag_bytes: lag("bytes"),
+            upload_delay_ms_max: None,
             skips_uploaded: false,
         }
     }

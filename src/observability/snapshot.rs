@@ -87,6 +87,8 @@ pub(crate) struct TierSnapshot {
     pub lag_bytes: u64,
     /// For how long a segment is due and none was uploaded.
     pub lag_time: Duration,
+    /// Of the oldest record that is not uploaded, in any segment.
+    pub pending_age: Duration,
 }
 
 /// Writes of records, to the commit log, the backlog and segments.

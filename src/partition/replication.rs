@@ -51,7 +51,22 @@ pub(crate) enum Need {
     IntactBatches,
     /// From [`SUMMARY_VERSION`] on.
     Summary,
+    /// Batches, and an upload of those that it has, since its disk fills. From [`UPLOAD_VERSION`] on.
+    Upload,
 }
+
+impl Need {
+    /// A leader closes the connection over a need that its protocol version lacks.
+    pub fn in_version(self, version: u16) -> Self {
+        match self {
+            Self::Upload if version < UPLOAD_VERSION => Self::Batches,
+            need => need,
+        }
+    }
+}
+
+/// The first peer protocol version with [`Need::Upload`].
+const UPLOAD_VERSION: u16 = 4;
 
 /// The first peer protocol version with [`Need::Summary`] and [`FetchOutcome::Summary`].
 pub(crate) const SUMMARY_VERSION: u16 = 3;
@@ -162,6 +177,13 @@ pub(crate) struct MarkerSerial {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_leader_that_knows_the_need_is_asked_for_an_upload() {
+        let versions = [1, 3, crate::base::versions::PEER_PROTOCOL.max];
+        let needs = versions.map(|it| Need::Upload.in_version(it));
+        assert_eq!(needs, [Need::Batches, Need::Batches, Need::Upload]);
+    }
 
     #[test]
     fn older_protocol_versions_read_a_need_as_their_flag() {

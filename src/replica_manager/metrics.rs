@@ -96,7 +96,7 @@ impl<R: Runtime> ReplicaManager<R> {
             traffic,
             size_bytes: partition.size_bytes(),
             start_offset: partition.earliest_offset().0,
-            tier: partition.tier_snapshot(R::now()),
+            tier: partition.tier_snapshot(R::now(), R::timestamp()),
             end_offset: partition.log_end().0,
             high_watermark: partition.high_watermark().0,
         })

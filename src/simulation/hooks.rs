@@ -25,6 +25,7 @@ impl Hooks for SimHooks {
         (world.plan.is_tiered && !world.is_internal(topic.key(0))).then(|| TierConfig {
             local_retention_bytes: Some([0, 1, 1_000][number as usize % 3]),
             copy_lag_ms: Some(0),
+            upload_delay_ms_max: world.plan.seed.is_multiple_of(4).then_some(300),
             skips_uploaded: number.is_multiple_of(2),
             ..TierConfig::default()
         })

@@ -136,6 +136,28 @@ fn uploads_go_on_when_older_objects_are_denied() {
 }
 
 #[test]
+fn a_full_disk_on_any_replica_has_its_open_segment_uploaded_and_deleted() {
+    for (replicas, full) in [(1, 1), (3, 1), (3, 3)] {
+        let script = start(replicas, false);
+        let end = script.commit(script.record());
+        script.run_for(3_000);
+        assert!(
+            script
+                .image()
+                .tier(script.key)
+                .is_some_and(|it| !it.has_records())
+        );
+        script.fill_disk(NodeId(full), true);
+        script.run_until("the full disk has no records", || {
+            let replica = script.replica(full);
+            replica.log_start() == end && replica.size_bytes() == 0
+        });
+        script.fill_disk(NodeId(full), false);
+        script.finish_tiered();
+    }
+}
+
+#[test]
 fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
     fn scenario() {
         let script = start(3, false);

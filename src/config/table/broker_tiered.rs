@@ -130,6 +130,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.tier.sweep.interval.ms", Int, "3600000", AtLeast(100), Low, ReadOnly, Effective,
       "How often an unchanged partition's objects are listed to find garbage, and how long after a topic's deletion \
        that is done for the last time, in milliseconds."],
+    ["ringmain.tier.upload.max.delay.ms", Long, "3600000", AtLeast(-1), Medium, ClusterWide, Effective,
+      "How long a record of a tiered topic waits at most until its segment is closed for upload, in milliseconds; -1 is no limit."],
     ["ringmain.tier.url", String, null, Any, High, ReadOnly, Effective,
       "The object store for tiered topics, the same on all nodes: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`."],
 };

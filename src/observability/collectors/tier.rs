@@ -60,6 +60,14 @@ impl Collector for Tier {
             sum(|it| it.lag_bytes),
         )?;
         let partitions = snapshots.iter().flat_map(|it| &it.partitions);
+        let ages = partitions.filter_map(|it| Some(it.tier?.pending_age.as_secs()));
+        gauge(
+            encoder,
+            "tier_pending_age_seconds",
+            "How long the oldest record that is not uploaded has waited, in the partitions that this node leads",
+            ages.max().unwrap_or(0),
+        )?;
+        let partitions = snapshots.iter().flat_map(|it| &it.partitions);
         let waits = partitions.filter_map(|it| Some(it.tier?.lag_time.as_secs()));
         gauge(
             encoder,

@@ -107,7 +107,10 @@ impl<D: Disk> Partition<D> {
             saved_log_start: replication.saved_log_start,
             watermarks: following.watermarks,
             copy_began_at: following.copy_began_at,
-            need: following.need,
+            need: match following.need {
+                Need::Batches if self.is_upload_urgent() => Need::Upload,
+                need => need,
+            },
         })
     }
 
@@ -181,15 +184,15 @@ impl<D: Disk> Partition<D> {
                     following.producers_expired_below
                 });
                 if let Some(source) = source {
+                    // To free a full disk, it must know that the uploaded records which it has are committed.
+                    if self.tier().is_some() && self.log.refuses_appends() {
+                        self.follow_commit(watermarks.high_watermark);
+                    }
                     self.append_fetched(batches, &source, now).await?;
                 }
                 self.expire_producers_below(expired_below.unwrap_or_default());
                 self.fsync_if_due().await?;
-                let moved = self
-                    .state
-                    .borrow_mut()
-                    .leader_committed(watermarks.high_watermark);
-                self.replication.committed(moved);
+                self.follow_commit(watermarks.high_watermark);
                 self.with_following(|following| following.watermarks = Some(watermarks));
                 Ok(())
             }
@@ -224,6 +227,11 @@ impl<D: Disk> Partition<D> {
             FetchOutcome::Stale => Err(FetchError::Stale),
             FetchOutcome::Failed(reason) => Err(failed(format!("on the leader: {reason}"))),
         }
+    }
+
+    fn follow_commit(&self, high_watermark: Offset) {
+        let moved = self.state.borrow_mut().leader_committed(high_watermark);
+        self.replication.committed(moved);
     }
 
     /// Leaves the rest to a task that may wait for the object store.

@@ -54,6 +54,9 @@ impl<D: Disk> Partition<D> {
         self.replication
             .waiters
             .wake_through(position.saved_log_start.0);
+        if position.need == Need::Upload {
+            self.request_upload_below(position.end.offset);
+        }
         Ok(())
     }
 

@@ -1,5 +1,5 @@
 //! Tiered storage: what to give up and what to delete, as pure functions, and the [`Tiering`] that one core's replicas
-//! share. A replica's steps are in `replica`, `uploading` and [`remote_reads`].
+//! share. A replica's steps are in `replica`, `rolling`, `uploading` and [`remote_reads`].
 //!
 //! ```text
 //!   log start           local start        tier end      LSO    LEO
@@ -15,6 +15,7 @@
 
 pub(crate) mod remote_reads;
 pub(super) mod replica;
+mod rolling;
 mod uploading;
 
 use std::cell::RefCell;
@@ -111,7 +112,7 @@ impl<H: TierHost> Tiering<H> {
         on_end: impl FnOnce() + 'static,
     ) -> Option<Duration> {
         let (key, now) = (replica.key(), H::Runtime::now());
-        let due = replica.tier_work_at(now, access)?;
+        let due = replica.tier_work_at(now, H::Runtime::timestamp(), access)?;
         if due > now {
             return Some(due - now);
         }
@@ -129,7 +130,7 @@ impl<H: TierHost> Tiering<H> {
                 {
                     warn!(target: LOGGER, dir = %replica.log().dir().display(), reason, "tiered storage cannot go on with a partition; retrying");
                 }
-                let due = || replica.tier_work_at(now, this.host.access());
+                let due = || replica.tier_work_at(now, H::Runtime::timestamp(), this.host.access());
                 if result != Ok(true) || due().is_none_or(|due| due > now) {
                     break;
                 }

@@ -18,6 +18,7 @@ use crate::partition::Partition;
 use crate::partition::replica::role::RoleState;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::storage::Retention;
+use crate::storage::log::Age;
 use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::keys::{Place, Stamp};
 use crate::tier::manifest::{Manifest, Object};
@@ -50,8 +51,8 @@ pub(in crate::partition) struct Tiered {
     pub replaced: Option<(Stamp, Duration)>,
     /// The leader has seen that the store is not ahead of the image.
     pub knows_all_commits: bool,
-    /// As of the last local retention.
-    pub is_short_of_space: bool,
+    /// In this leader epoch, a replica needs the space of the records below this offset.
+    pub urgent_end: (LeaderEpoch, Offset),
     /// The next segment waits for `remote.copy.lag.*`.
     pub is_copy_delayed: bool,
     /// Since when a segment is due and none was uploaded.
@@ -109,7 +110,7 @@ impl<D: Disk> Partition<D> {
                     needs_manifest: false,
                     replaced: None,
                     knows_all_commits: false,
-                    is_short_of_space: false,
+                    urgent_end: (LeaderEpoch::UNKNOWN, Offset::ZERO),
                     is_copy_delayed: false,
                     lagging_since: None,
                     source_start: Offset::ZERO,
@@ -155,16 +156,13 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Moves the local start past what is uploaded and exceeds `local.retention.*`, or past all that is uploaded if the
-    /// disk `is_short_of_space`. The caller goes on as after [`Partition::delete_records`].
+    /// disk `is_short_of_space`, which also hastens the next upload. The caller goes on as after [`Partition::delete_records`].
     pub(crate) async fn apply_local_retention(
         &self,
         is_short_of_space: bool,
         now: TimestampMs,
     ) -> io::Result<()> {
-        let config = self.with_tiered(|it| {
-            it.is_short_of_space = is_short_of_space;
-            it.config
-        });
+        let config = self.with_tiered(|it| it.config);
         let Some((tier, config)) = self.tier().zip(config) else {
             return Ok(());
         };
@@ -183,17 +181,24 @@ impl<D: Disk> Partition<D> {
         // A link compares a mirror's last batch with the source's.
         let kept_from = self.log_end().plus(-i64::from(self.is_mirror()));
         let end = uploaded(tier).min(kept_from.max(Offset::ZERO));
-        let expired = self.log.expiry(retention, end, now).await?;
+        let expired = self.log.expiry_by(Age::Local, retention, end, now).await?;
         if let Some(tier) = self.tier()
             && !self.log.is_truncating()
         {
             let start = expired.below.max(tier.start).min(uploaded(tier));
             self.delete_records(Some(start)).map_err(io::Error::other)?;
         }
+        if is_short_of_space {
+            self.roll_for_space(now).await;
+        }
         Ok(())
     }
 
-    pub(crate) fn tier_snapshot(&self, now: Duration) -> Option<TierSnapshot> {
+    pub(crate) fn tier_snapshot(
+        &self,
+        now: Duration,
+        timestamp: TimestampMs,
+    ) -> Option<TierSnapshot> {
         let tier = self.tier()?;
         let (config, since) = self.with_tiered(|it| (it.config, it.lagging_since))?;
         let is_copying = self.is_leader() && !config.is_copy_disabled;
@@ -205,16 +210,25 @@ impl<D: Disk> Partition<D> {
                 false => 0,
             },
             lag_time: since.map_or(Duration::ZERO, |it| now.saturating_sub(it)),
+            pending_age: match is_copying {
+                true => self.pending_age(timestamp),
+                false => Duration::ZERO,
+            },
         })
     }
 
     /// When the next step is due, unless the replica [notifies](Partition::subscribe) before.
-    pub(super) fn tier_work_at(&self, now: Duration, access: Access) -> Option<Duration> {
+    pub(super) fn tier_work_at(
+        &self,
+        now: Duration,
+        timestamp: TimestampMs,
+        access: Access,
+    ) -> Option<Duration> {
         let (retry_at, awaits_reset) = self.with_tiered(|it| (it.retry_at, it.awaits_reset))?;
         let has_follower_work =
             || awaits_reset || self.restart().is_some() || self.unread_tier().is_some();
         let due = match self.is_leader() {
-            true => self.leader_work_at(now, access),
+            true => self.leader_work_at(now, timestamp, access),
             false => has_follower_work().then_some(now),
         };
         Some(due?.max(retry_at))

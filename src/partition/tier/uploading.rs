@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use tracing::warn;
 
-use crate::base::{LeaderEpoch, Offset};
+use crate::base::{LeaderEpoch, Offset, TimestampMs};
 use crate::cluster::controller::tiers::{TierCommit, TierUpdate};
 use crate::cluster::image::tiers::TierState;
 use crate::cluster::reports::LogEnd;
@@ -41,7 +41,12 @@ struct Step<'a, D: Disk, H> {
 }
 
 impl<D: Disk> Partition<D> {
-    pub(super) fn leader_work_at(&self, now: Duration, access: Access) -> Option<Duration> {
+    pub(super) fn leader_work_at(
+        &self,
+        now: Duration,
+        timestamp: TimestampMs,
+        access: Access,
+    ) -> Option<Duration> {
         let tier_end = self.tier().map_or(Offset::ZERO, |it| it.end.offset);
         if access == Access::Read && tier_end < self.log_start() {
             return None;
@@ -50,6 +55,7 @@ impl<D: Disk> Partition<D> {
             return Some(now);
         };
         let (epoch, has_segment) = (self.leader_epoch(), self.uploadable_end(tier).is_some());
+        let roll_at = now.saturating_add(self.time_to_roll(timestamp).unwrap_or(Duration::MAX));
         self.with_tiered(|it| {
             if std::mem::replace(&mut it.epoch, epoch) != epoch {
                 (it.check_at, it.sweep_at, it.lagging_since) = (now, now, None);
@@ -61,7 +67,7 @@ impl<D: Disk> Partition<D> {
             match is_due || is_outdated || it.needs_manifest {
                 _ if access == Access::Read && it.backoff.is_zero() => it.check_at,
                 true => now,
-                false => it.check_at.min(it.sweep_at),
+                false => it.check_at.min(it.sweep_at).min(roll_at),
             }
         })
     }
@@ -180,7 +186,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             }
             Access::Overwrite | Access::Delete => {}
         }
-        if Box::pin(self.recover_commits()).await? {
+        if self.roll_if_due(tier).await || Box::pin(self.recover_commits()).await? {
             return Ok(true);
         }
         let manifest = manifest?;
@@ -190,6 +196,12 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         }
         let swept = self.sweep().await;
         checked.and(swept).and(extended)
+    }
+
+    /// True if it has closed the active segment.
+    async fn roll_if_due(&self, tier: TierState) -> bool {
+        let (replica, now) = (self.replica, H::Runtime::timestamp());
+        replica.time_to_roll(now) == Some(Duration::ZERO) && replica.log.close_segment(tier.end.offset, now).await
     }
 
     /// Commits the first state, or one that gives up a tier which ends below the local log.
@@ -341,7 +353,6 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             return Ok(false);
         };
         let mut is_due = config.copy_lag_ms == Some(0)
-            || self.replica.with_tiered(|it| it.is_short_of_space) == Some(true)
             || (config.copy_lag_bytes).is_some_and(|lag| log.bytes_from(end).at_least >= lag);
         if let Some(lag_ms) = config.copy_lag_ms.filter(|_| !is_due) {
             let newest = log.segment_time(tier.end.offset).await;
@@ -350,6 +361,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             let age_ms = H::Runtime::timestamp().0.saturating_sub(newest.0);
             is_due = age_ms < 0 || age_ms.unsigned_abs() >= lag_ms;
         }
+        is_due |= self.replica.is_upload_urgent();
         self.replica.with_tiered(|it| it.is_copy_delayed = !is_due);
         Ok(is_due)
     }

@@ -221,7 +221,8 @@ impl Fetcher {
         if version < SUMMARY_VERSION {
             partition.skip_summary();
         }
-        let position = partition.position()?;
+        let mut position = partition.position()?;
+        position.need = position.need.in_version(version);
         let passes_throttle = || self.throttle.admits(key, &position, &followed.waker);
         let is_fetch = followed.plan.poll(position, passes_throttle)? == Update::Fetch;
         Some(PositionUpdate {

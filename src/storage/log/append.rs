@@ -90,6 +90,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if state.must_roll(&batch, now) {
             state.begin_segment(inner.derived.borrow().encode_snapshot(), now);
         }
+        if state.active().size_bytes.get() == 0 {
+            state.active().first_append.set(Some(now));
+        }
         inner.place(&mut state, &batch);
         state.active().last_append.set(Some(now));
         if batch.max_timestamp.0 < 0 && len > BATCH_HEADER_BYTES {

@@ -447,6 +447,7 @@ impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
         let Truncation { count, end, .. } = seal.truncation;
         let rolled = seal.segments.iter().map(|(original, size_bytes, _)| {
             let segment = Segment::<D::File>::rolled(original.base, original.created, *size_bytes);
+            segment.first_append.set(original.first_append.get());
             segment.last_append.set(original.last_append.get());
             segment.has_untimed.set(original.has_untimed.get());
             if let Some(index) = seal.indexes.borrow_mut().remove(&original.base) {

@@ -21,6 +21,15 @@ pub struct Retention {
     pub bytes: Option<u64>,
 }
 
+/// What a segment's age counts from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Age {
+    /// Its greatest timestamp.
+    Records,
+    /// That or its last append, whichever is earlier: a timestamp in the future keeps no local copy of tiered records.
+    Local,
+}
+
 /// The records that a log need not keep, and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Expiry {
@@ -57,6 +66,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         now: TimestampMs,
     ) -> io::Result<Expiry> {
+        self.expiry_by(Age::Records, retention, visible_end, now)
+            .await
+    }
+
+    pub(crate) async fn expiry_by(
+        &self,
+        age: Age,
+        retention: Retention,
+        visible_end: Offset,
+        now: TimestampMs,
+    ) -> io::Result<Expiry> {
         let _turn = self.inner.maintenance.acquire(1).await;
         let mut expired = Expiry {
             from: self.log_start_offset(),
@@ -79,6 +99,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 Some(ms) if !is_too_much => {
                     let cutoff = TimestampMs(now.0.saturating_sub_unsigned(ms));
                     self.inner.is_older(segment, cutoff).await?
+                        || (age == Age::Local && self.inner.last_append(segment).await? < cutoff)
                 }
                 _ => false,
             };
@@ -107,6 +128,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Begins a new segment. Resolves when the former one is flushed whole and the new one has its
     /// file, which says where the log ends when nothing else is left of it.
     async fn roll(&self, now: TimestampMs) -> io::Result<()> {
+        let base = self.begin_roll(now);
+        self.inner.wait_for(|state| state.flushed.segment_base >= base).await
+    }
+
+    /// Returns the new segment's base offset.
+    pub(super) fn begin_roll(&self, now: TimestampMs) -> Offset {
         let inner = &self.inner;
         let base = {
             let mut state = inner.state.borrow_mut();
@@ -114,9 +141,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             state.log_end
         };
         inner.wake_writer();
-        inner
-            .wait_for(|state| state.flushed.segment_base >= base)
-            .await
+        base
     }
 
     /// The lowest log start that recovery can find. A crash undoes a start that no checkpoint has yet.

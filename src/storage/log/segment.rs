@@ -40,6 +40,8 @@ pub struct Segment<F: DiskFile> {
     pub base: Offset,
     /// When the segment was begun or opened; `segment.ms` counts from here while its records tell no time.
     pub created: TimestampMs,
+    /// The broker's clock at the first append; `None` if that was before the log was opened.
+    pub first_append: Cell<Option<TimestampMs>>,
     /// The broker's clock at the last append; `None` where only the file's modification time tells.
     pub last_append: Cell<Option<TimestampMs>>,
     /// Whether a batch has records but no timestamp; `None` until the file is scanned for it.
@@ -88,6 +90,7 @@ pub struct Segment<F: DiskFile> {
 pub struct SegmentParts {
     pub base: Offset,
     created: TimestampMs,
+    first_append: Option<TimestampMs>,
     last_append: Option<TimestampMs>,
     has_untimed: Option<bool>,
     size_bytes: u64,
@@ -108,6 +111,7 @@ impl<F: DiskFile> Segment<F> {
         SegmentParts {
             base: self.base,
             created: self.created,
+            first_append: self.first_append.get(),
             last_append: self.last_append.get(),
             has_untimed: self.has_untimed.get(),
             size_bytes: self.size_bytes.get(),
@@ -126,6 +130,7 @@ impl<F: DiskFile> Segment<F> {
         let segment = Self::rolled(parts.base, parts.created, parts.size_bytes);
         segment.allocated_bytes.set(parts.allocated_bytes);
         segment.exists.set(parts.exists);
+        segment.first_append.set(parts.first_append);
         segment.last_append.set(parts.last_append);
         segment.has_untimed.set(parts.has_untimed);
         segment.index_saved_bytes.set(parts.index_saved_bytes);
@@ -142,6 +147,7 @@ impl<F: DiskFile> Segment<F> {
         Self {
             base,
             created,
+            first_append: Cell::new(None),
             last_append: Cell::new(None),
             has_untimed: Cell::new(Some(false)),
             size_bytes: Cell::new(0),

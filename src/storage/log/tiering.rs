@@ -1,8 +1,10 @@
 //! What tiered storage asks of a log beside its batches.
 
 use std::borrow::Cow;
+use std::rc::Rc;
 
 use super::Log;
+use super::segment::Segment;
 use crate::base::{Offset, TimestampMs};
 use crate::io::disk::Disk;
 use crate::protocol::contents::{BatchContents, ContentsError};
@@ -45,12 +47,50 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// The greatest timestamp of the segment that contains `offset`.
     pub(crate) async fn segment_time(&self, offset: Offset) -> Result<TimestampMs, ReadError> {
-        let segment = {
-            let segments = &self.inner.state.borrow().segments;
-            let next = segments.partition_point(|it| it.base <= offset);
-            segments[next.saturating_sub(1)].clone()
-        };
-        self.inner.greatest_timestamp(&segment).await
+        self.inner
+            .greatest_timestamp(&self.segment_with(offset))
+            .await
+    }
+
+    /// When the segment that contains `offset` got its first batch. If that was before the log was opened, its timestamps
+    /// tell, unless they are later.
+    pub(crate) fn first_append(&self, offset: Offset) -> TimestampMs {
+        let segment = self.segment_with(offset);
+        let index = &segment.index.borrow().recent;
+        let stamped = index
+            .first_timestamp()
+            .or(index.max_timestamp().map(|it| it.0));
+        let stamped = stamped.filter(|it| (0..segment.created.0).contains(&it.0));
+        segment
+            .first_append
+            .get()
+            .or(stamped)
+            .unwrap_or(segment.created)
+    }
+
+    /// Its base offset and its bytes.
+    pub(crate) fn active_segment(&self) -> (Offset, u64) {
+        let state = self.inner.state.borrow();
+        (state.active().base, state.active().size_bytes.get())
+    }
+
+    /// Begins a new segment if the active one contains `offset`, and returns whether it did. It waits for no write:
+    /// on a full disk, that may need the space which the caller is about to free.
+    pub(crate) async fn close_segment(&self, offset: Offset, now: TimestampMs) -> bool {
+        let _turn = self.inner.maintenance.acquire(1).await;
+        let (base, bytes) = self.active_segment();
+        let is_active = bytes > 0 && (base..self.log_end_offset()).contains(&offset);
+        if !is_active || self.is_truncating() || self.inner.state.borrow().is_closed() {
+            return false;
+        }
+        self.begin_roll(now);
+true
+    }
+
+    fn segment_with(&self, offset: Offset) -> Rc<Segment<D::File>> {
+        let segments = &self.inner.state.borrow().segments;
+        let next = segments.partition_point(|it| it.base <= offset);
+        Rc::clone(&segments[next.saturating_sub(1)])
     }
 
     /// Calls `work` with the records of a batch, whose CRC must be right. A large one takes a worker thread.

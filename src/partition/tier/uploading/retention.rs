@@ -6,6 +6,7 @@ use crate::io::disk::Disk;
 use crate::io::runtime::Runtime;
 use crate::partition::tier::{self, Span, TierHost};
 use crate::storage::Retention;
+use crate::storage::log::Age;
 use crate::tier::manifest::Manifest;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
@@ -22,7 +23,9 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             bytes: self.config.local_retention_bytes.filter(|it| *it == 0),
         };
         // This only rolls the active segment.
-        let rolled = log.expiry(idle, replica.high_watermark(), now).await;
+        let rolled = log
+            .expiry_by(Age::Local, idle, replica.high_watermark(), now)
+            .await;
         rolled.map_err(|error| error.to_string())?;
         let source_start = replica.with_tiered(|it| it.source_start);
         if let Some(start) = source_start.filter(|it| *it > tier.start && replica.is_mirror()) {
