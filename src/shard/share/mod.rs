@@ -17,6 +17,7 @@ use crate::coordinator::Text;
 use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
+use crate::protocol::records::RecordsError;
 use crate::replica_manager::Replica;
 use crate::replica_manager::share::{Appended, ShareHost, Shares};
 
@@ -78,6 +79,15 @@ impl Shard {
         producing.start(call, Vec::new()).await;
         match &producing.finished().await.results[0] {
             Ok(_) => Appended::Committed,
+            // The error's own message only counts the records.
+            Err(CommitError::Partition(PartitionError::Records(RecordsError::Records {
+                message,
+                records,
+                ..
+            }))) => {
+                let reason = records.first().map_or(message.as_str(), |it| it.message);
+                Appended::Refused(reason.to_owned())
+            }
             Err(CommitError::Partition(
                 error @ (PartitionError::Records(_) | PartitionError::LargerThanSegment { .. }),
             )) => Appended::Refused(error.to_string()),
