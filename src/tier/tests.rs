@@ -18,12 +18,24 @@ use crate::protocol::batch::{self, Compression};
 use crate::protocol::builder::BatchBuilder;
 use crate::storage::BatchView;
 
-const STAMP: Stamp = Stamp {
+pub(super) const STAMP: Stamp = Stamp {
     generation: 1,
     leader_epoch: LeaderEpoch(2),
     broker_epoch: 3,
     serial: 4,
 };
+
+pub(super) fn place() -> Place {
+    Place {
+        cluster_id: "c".into(),
+        key: PartitionKey {
+            topic_id: TopicId::random(),
+            partition: 0,
+        },
+        generation: STAMP.generation,
+        origins: Vec::new(),
+    }
+}
 
 fn manifest() -> Manifest {
     Manifest {
@@ -309,15 +321,7 @@ fn a_restore_prefers_the_longer_history_to_the_higher_stamp() {
     let home = tempfile::tempdir().unwrap();
     let bucket = open(Location::Directory(home.path().to_owned()));
     bucket.create().unwrap();
-    let place = Place {
-        cluster_id: "c".into(),
-        key: PartitionKey {
-            topic_id: TopicId::random(),
-            partition: 0,
-        },
-        generation: STAMP.generation,
-        origins: Vec::new(),
-    };
+    let place = place();
     let stamp = Stamp { serial: 1, ..STAMP };
     let object = Object {
         end: Offset(18),

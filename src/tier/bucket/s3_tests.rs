@@ -15,8 +15,9 @@ use super::Bucket;
 use super::upload::PART_BYTES;
 use crate::config::layers::{BrokerSettings, Entries};
 use crate::config::tier::{URL, location};
+use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::store::{Store, StoreError, Upload};
-use crate::tier::tests::{open, read};
+use crate::tier::tests::{STAMP, open, place, read};
 
 const KEYS: &str = "access.key.id=the-id secret.access.key=hunter2";
 /// In place of a status: the mock sends nothing.
@@ -322,6 +323,19 @@ fn an_object_is_denied_only_while_the_credentials_work() {
             found => panic!("{code}: {found:?}"),
         }
     }
+}
+
+#[test]
+fn a_denied_manifest_is_skipped_only_up_to_the_committed_one() {
+    let (url, _) = mock(|head, _| match head.contains("list-type") {
+        true => page("t/a", ""),
+        false => refusal(403, "AccessDenied"),
+    });
+    let (bucket, place) = (s3(&url, KEYS), place());
+    let listing = Listing([(place.manifest_key(STAMP), 1)].into());
+    let newest = |committed| block_on(newest_manifest(&bucket, &place, &listing, committed));
+    assert_eq!(newest(Some(STAMP)), Ok(None));
+    assert!(matches!(newest(None), Err(StoreError::Denied { .. })));
 }
 
 #[test]
