@@ -117,31 +117,62 @@ pub(crate) struct Mirror {
 
 /// The partitions that may go on behind what they have missed.
 ///
-/// Both sets are stored in one list, with `-1 - index` for a first copy. Release 0.2.0 refuses a new field, but keeps
-/// these numbers and ignores them.
+/// It is stored as one list: the indexes of `once`, -1 if `first_copy` is known, and `-2 - index` for each in that.
+/// Release 0.2.0 refuses a new field, but keeps negative numbers and ignores them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<i32>", into = "Vec<i32>")]
 pub(crate) struct Skipping {
     /// After `link resume --skip`.
     pub once: BTreeSet<PartitionIndex>,
     /// Those that have never been caught up. They skip deleted records, but no missed tombstone.
-    pub first_copy: BTreeSet<PartitionIndex>,
+    /// `None` in a mirror that 0.2.0 has created.
+    pub first_copy: Option<BTreeSet<PartitionIndex>>,
+}
+
+/// Whether a partition has yet to catch up for the first time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum FirstCopy {
+    /// It counts as running while the log has never had a record.
+    #[default]
+    Unknown,
+    /// What the source deletes meanwhile, a link that was created later would lack too.
+    Running,
+    Done,
+}
+
+impl Skipping {
+    pub fn first_copy_of(&self, partition: PartitionIndex) -> FirstCopy {
+        match &self.first_copy {
+            None => FirstCopy::Unknown,
+            Some(running) if running.contains(&partition) => FirstCopy::Running,
+            Some(_) => FirstCopy::Done,
+        }
+    }
 }
 
 impl From<Vec<i32>> for Skipping {
     fn from(stored: Vec<i32>) -> Self {
-        let (once, negative): (BTreeSet<i32>, _) = stored.into_iter().partition(|it| *it >= 0);
+        let running = stored
+            .iter()
+            .copied()
+            .filter(|it| *it < -1)
+            .map(|it| -2 - it);
         Self {
-            once,
-            first_copy: negative.into_iter().map(|it| -1 - it).collect(),
+            once: stored.iter().copied().filter(|it| *it >= 0).collect(),
+            first_copy: stored.contains(&-1).then(|| running.collect()),
         }
     }
 }
 
 impl From<Skipping> for Vec<i32> {
     fn from(skipping: Skipping) -> Self {
-        let negative = skipping.first_copy.into_iter().rev().map(|it| -1 - it);
-        negative.chain(skipping.once).collect()
+        let mut stored = Self::new();
+        if let Some(running) = skipping.first_copy {
+            stored.extend(running.into_iter().rev().map(|it| -2 - it));
+            stored.push(-1);
+        }
+        stored.extend(skipping.once);
+        stored
     }
 }
 

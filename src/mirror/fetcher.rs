@@ -20,7 +20,7 @@ use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
 use crate::client::topics::EARLIEST;
 use crate::client::{Client, ClientError};
 use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::links::Stop;
+use crate::cluster::links::{FirstCopy, Stop};
 use crate::partition::PartitionError;
 use crate::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
 use crate::shard::mirrors::PendingAppends;
@@ -304,14 +304,23 @@ impl Fetcher<'_> {
         })
     }
 
-    /// See [`Cursor::ends_first_copy`]. If that cannot be stored, those partitions lose their `appends` and fetch again.
+    /// See [`Cursor::first_copy_ends_at`]. If that cannot be stored, those partitions lose their `appends` and fetch again.
     fn end_first_copies(&mut self, appends: &mut Vec<(PartitionKey, MirrorAppend)>) {
-        let ending = self.partitions.values_mut().filter(|it| {
-            it.cursor
-                .as_ref()
-                .is_some_and(|cursor| cursor.ends_first_copy(&it.assigned.rules))
+        let caught_up = self.partitions.values_mut().filter_map(|it| {
+            let ends_at = it.cursor.as_ref()?.first_copy_ends_at(&it.assigned.rules)?;
+            Some((it, ends_at))
         });
-        let ending: Vec<&mut Copying> = ending.collect();
+        let caught_up: Vec<(&mut Copying, Offset)> = caught_up.collect();
+        if caught_up.is_empty() {
+            return;
+        }
+        let keys = caught_up.iter().map(|it| it.0.assigned.key).collect();
+        let (ranges, mut ending) = (self.runner.host.shards.ranges(keys), Vec::new());
+        for ((partition, ends_at), range) in caught_up.into_iter().zip(ranges) {
+            if range.is_ok_and(|(_, high_watermark)| high_watermark >= ends_at) {
+                ending.push(partition);
+            }
+        }
         if ending.is_empty() {
             return;
         }
@@ -319,7 +328,7 @@ impl Fetcher<'_> {
         let stored = self.runner.host.change(&self.runner.name, command);
         for partition in ending {
             match &stored {
-                Ok(_) => partition.assigned.rules.is_first_copy = false,
+                Ok(_) => partition.assigned.rules.first_copy = FirstCopy::Done,
                 Err(error) => partition.fail_here(&error.message),
             }
         }

@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use crate::client::source::{SourceFetch, read_group_offsets, read_offsets, read_source_fetch};
 use crate::client::{configs, metadata};
+use crate::cluster::links::FirstCopy;
 use crate::partition::LeaderEpochs;
 use crate::partition::mirror::comparison::{Tally, compare};
 use crate::partition::mirror::{Cursor, MirrorPosition, MirrorRules, SourceRead};
@@ -63,7 +64,8 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bo
     let rules = MirrorRules {
         tombstone_retention_ms: (choice & 16 != 0).then_some(1000),
         may_skip: choice & 32 != 0,
-        is_first_copy: choice & 8 != 0,
+        first_copy: [FirstCopy::Unknown, FirstCopy::Running, FirstCopy::Done]
+            [usize::from(choice % 3)],
         since_ms: 0,
     };
     let position = MirrorPosition {

@@ -233,7 +233,7 @@ impl Runner {
                                 tombstone_retention_ms,
                                 may_skip: is_purged
                                     || mirror.skipping.once.contains(&key.partition),
-                                is_first_copy: mirror.skipping.first_copy.contains(&key.partition),
+                                first_copy: mirror.skipping.first_copy_of(key.partition),
                                 since_ms: mirror.since_ms,
                             },
                         }),

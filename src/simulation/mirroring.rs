@@ -217,7 +217,7 @@ impl Linked {
     }
 
     async fn copy(&self, broker: Rc<Broker>) {
-        let (world, rules, mut open) = (&self.world, MirrorRules::default(), None::<(Cursor, u64)>);
+        let (world, mut open) = (&self.world, None::<(Cursor, u64)>);
         loop {
             broker.process.sleep(5 + world.below(40)).await;
             let Some(replica) = broker.route(self.key).await else {
@@ -225,6 +225,10 @@ impl Linked {
             };
             broker.update_cut_off(&replica);
             self.seal(&broker, &replica).await;
+            let rules = MirrorRules {
+                first_copy: self.mirror().skipping.first_copy_of(self.key.partition),
+                ..MirrorRules::default()
+            };
             let source_epoch = self.source.borrow().leader_epoch;
             let Some((mut cursor, known_epoch)) = open.take() else {
                 let position = replica.mirror_position().await.ok();
@@ -247,6 +251,10 @@ impl Linked {
                 .map_err(Refusal::Stop),
             };
             let leader_epoch = cursor.position().leader_epoch;
+            let ends_at = cursor.first_copy_ends_at(&rules);
+            if ends_at.is_some_and(|it| replica.high_watermark() >= it) {
+                broker.change_link(LinkCommand::EndFirstCopy(vec![self.key]));
+            }
             match step {
                 Ok(None) => {}
                 Ok(Some(append)) => {

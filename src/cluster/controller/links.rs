@@ -129,8 +129,10 @@ pub(crate) fn decide(
         }
         LinkCommand::EndFirstCopy(keys) => {
             for key in keys {
-                if let Some(mirror) = draft.mirror(key.topic_id) {
-                    mirror.skipping.first_copy.remove(&key.partition);
+                if let Some(mirror) = draft.mirror(key.topic_id)
+                    && let Some(running) = &mut mirror.skipping.first_copy
+                {
+                    running.remove(&key.partition);
                 }
             }
         }

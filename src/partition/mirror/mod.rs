@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::base::limits::MIRROR_GAP_OFFSETS_MAX;
 use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::links::Stop;
+use crate::cluster::links::{FirstCopy, Stop};
 use crate::protocol::batch::{self, Attributes, Compression, LOG_OVERHEAD_BYTES, MAGIC};
 use crate::storage::BatchView;
 use comparison::{Fingerprint, Likeness};
@@ -33,7 +33,7 @@ pub(crate) struct MirrorPosition {
     pub end: Offset,
     /// `None` if the log is empty, or ends with a filler.
     pub last: Option<Fingerprint>,
-    /// It has never had a record or been caught up, so it may begin wherever the source does.
+    /// It has never had a record or, as far as this leader knows, been caught up.
     pub is_blank: bool,
 }
 
@@ -43,8 +43,7 @@ pub(crate) struct MirrorRules {
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
     pub may_skip: bool,
-    /// It has never been caught up. What the source deletes meanwhile, a link that was created later would lack too.
-    pub is_first_copy: bool,
+    pub first_copy: FirstCopy,
     /// See [`crate::cluster::links::Mirror::since_ms`].
     pub since_ms: i64,
 }
@@ -104,6 +103,8 @@ pub(crate) struct Cursor {
     goal: Option<(Offset, i64)>,
     is_uninterrupted: bool,
     has_caught_up: bool,
+    /// No offset from here on was skipped.
+    gapless_from: Offset,
 }
 
 impl Cursor {
@@ -115,6 +116,7 @@ impl Cursor {
             goal: None,
             is_uninterrupted: false,
             has_caught_up: false,
+            gapless_from: position.end,
         };
         cursor.interrupt();
         cursor
@@ -138,10 +140,10 @@ impl Cursor {
         self.next == Next::Copy && self.is_uninterrupted
     }
 
-    /// Whether the end of the first copy must be stored before the next append. In that order, no crash lets a mirror
-    /// skip that was seen to be caught up.
-    pub fn ends_first_copy(&self, rules: &MirrorRules) -> bool {
-        rules.is_first_copy && self.has_caught_up
+    /// Once a first copy has caught up: the high watermark from which no failure makes it skip again. From then on, store
+    /// its end before the next append. In that order, no crash lets a mirror skip that was seen to equal its source.
+    pub fn first_copy_ends_at(&self, rules: &MirrorRules) -> Option<Offset> {
+        (rules.first_copy == FirstCopy::Running && self.has_caught_up).then_some(self.gapless_from)
     }
 
     pub fn fetch_offset(&self) -> Offset {
@@ -166,10 +168,14 @@ impl Cursor {
         if source_start <= self.fetch_offset() {
             return Err(Stop::Truncated { end });
         }
+        let is_first_copy = match rules.first_copy {
+            FirstCopy::Unknown => self.position.is_blank,
+            FirstCopy::Running => !self.has_caught_up,
+            FirstCopy::Done => false,
+        };
         self.next = match source_start > end {
             false => Next::Copy,
-            true if self.position.is_blank || rules.may_skip => Next::Jump(source_start),
-            true if rules.is_first_copy && !self.has_caught_up => Next::Jump(source_start),
+            true if is_first_copy || rules.may_skip => Next::Jump(source_start),
             true => return Err(Stop::Outrun { end, source_start }),
         };
         Ok(())
@@ -208,7 +214,7 @@ impl Cursor {
             return Err(gap_too_large(from));
         }
         // The records before a gap are deleted here too, so their tombstones are not missed.
-        let leaves_gap = start > from && !self.position.is_blank;
+        let leaves_gap = start > from;
         let begins_anew = self.position.is_blank || rules.may_skip || leaves_gap;
         if begins_anew {
             (self.caught_up_ms, self.goal) = (asked.0, None);
@@ -229,8 +235,10 @@ impl Cursor {
         self.note_progress(high_watermark, asked);
         let end = self.position.end;
         self.position.is_blank &= high_watermark > end;
-        // If the append with a gap fails, the next cursor must be allowed to skip again.
-        self.has_caught_up |= high_watermark <= end && !leaves_gap;
+        self.has_caught_up |= high_watermark <= end;
+        if leaves_gap {
+            self.gapless_from = start;
+        }
         let starts_later = self.position.log_start < log_start && log_start <= end;
         Ok((end > from || starts_later).then(|| MirrorAppend {
             leader_epoch: self.position.leader_epoch,

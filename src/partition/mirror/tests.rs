@@ -11,7 +11,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch(2);
 const PLAIN: MirrorRules = MirrorRules {
     tombstone_retention_ms: None,
     may_skip: false,
-    is_first_copy: false,
+    first_copy: FirstCopy::Unknown,
     since_ms: NOW.0,
 };
 const COMPACTED: MirrorRules = MirrorRules {
@@ -120,9 +120,9 @@ fn an_empty_mirror_that_was_caught_up_can_be_outrun() {
 }
 
 #[test]
-fn a_first_copy_skips_deleted_records_until_it_has_caught_up_behind_the_gap() {
+fn a_first_copy_skips_deleted_records_until_it_has_caught_up() {
     let rules = MirrorRules {
-        is_first_copy: true,
+        first_copy: FirstCopy::Running,
         since_ms: 0,
         ..COMPACTED
     };
@@ -132,17 +132,13 @@ fn a_first_copy_skips_deleted_records_until_it_has_caught_up_behind_the_gap() {
         cursor.clone().handle_read(compacted, &rules, NOW).err(),
         Some(Stop::Compacted { offset: Offset(2) }.into())
     );
-    for start in [6, 10] {
+    for (start, ends_at) in [(6, None), (10, Some(Offset(10)))] {
         cursor.handle_out_of_range(Offset(start), &rules).unwrap();
         let append = cursor.handle_read(read(start, 12, &[two(start, b"v")]), &rules, NOW);
         assert_eq!(append.unwrap().unwrap().missed_until, Offset(start));
-        assert!(!cursor.ends_first_copy(&rules));
+        assert_eq!(cursor.first_copy_ends_at(&rules), ends_at);
         cursor.interrupt();
     }
-    cursor
-        .handle_read(read(10, 12, &[two(10, b"v")]), &rules, NOW)
-        .unwrap();
-    assert!(cursor.ends_first_copy(&rules));
     let (end, source_start) = (Offset(12), Offset(14));
     assert_eq!(
         cursor.handle_out_of_range(source_start, &rules),

@@ -32,3 +32,18 @@ fn a_first_copy_skips_deleted_records_through_restarts_and_a_later_gap_stops_the
     pair.target.start_again();
     pair.await_status("stopped: t-0: the source has deleted offsets 7 to 7");
 }
+
+#[test]
+fn an_empty_mirror_that_was_caught_up_stops_at_records_that_it_has_missed_while_down() {
+    let mut pair = Pair::start(&["idle", "t"]);
+    pair.create("");
+    pair.await_status("caught up");
+    // One fetcher has both, so it has seen the end of `idle` by then.
+    write(&pair.source, "t", &Batch::of(&["a"]));
+    pair.await_copy("t");
+    pair.target.kill();
+    write(&pair.source, "idle", &Batch::of(&["missed"]));
+    output(&pair.source, "topic delete-records idle --before 1 --yes");
+    pair.target.start_again();
+    pair.await_status("stopped: idle-0: the source has deleted offsets 0 to 0");
+}

@@ -172,7 +172,7 @@ impl LinkDraft<'_> {
             match result.result {
                 Ok(created) => {
                     let mut mirror = Mirror::new(name, topic.id, source.now);
-                    mirror.skipping.first_copy = (0..).take(count).collect();
+                    mirror.skipping.first_copy = Some((0..).take(count).collect());
                     self.mirrors.insert(created.id, Mirror { phase, ..mirror });
                 }
                 Err(error) => self.reply.push((result.name, error.message)),
@@ -200,9 +200,11 @@ impl LinkDraft<'_> {
             *room -= missing;
             let added = MetadataRecord::PartitionsAdded { id, partitions };
             self.before.push(MetadataEntry::Record(added));
-            if let Some(mirror) = self.mirror(id) {
+            if let Some(mirror) = self.mirror(id)
+                && let Some(running) = &mut mirror.skipping.first_copy
+            {
                 let indexes = (0_i32..).skip(local.partitions.len()).take(missing);
-                mirror.skipping.first_copy.extend(indexes);
+                running.extend(indexes);
             }
         }
         let overrides = followed_settings(local, source);

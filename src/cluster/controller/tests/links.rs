@@ -162,8 +162,8 @@ fn each_new_partition_is_stored_as_a_first_copy_until_it_catches_up() {
     linked.run(LinkCommand::EndFirstCopy(vec![key]));
     linked.follow("m", 3);
     let skipping = &linked.0.links().mirror(key.topic_id).unwrap().skipping;
-    assert!(skipping.first_copy.iter().copied().eq([0, 2]));
-    assert_eq!(serde_json::to_string(skipping).unwrap(), "[-3,-1]");
+    assert_eq!(skipping.first_copy, Some([0, 2].into()));
+    assert_eq!(serde_json::to_string(skipping).unwrap(), "[-4,-2,-1]");
     super::assert_rewritten_alike("link-first-copy-entries.json");
 }
 
