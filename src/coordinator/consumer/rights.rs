@@ -3,7 +3,7 @@
 //! A pattern's matches are shared by the group, but its members may be different principals. So the matches are stored
 //! unfiltered, and each member's are filtered whenever they are used.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
@@ -29,9 +29,11 @@ impl fmt::Debug for TopicRights {
 #[derive(Debug, Default)]
 pub(super) struct MemberRights {
     by_member: BTreeMap<Text, TopicRights>,
-    /// Stands in for members that have not been heard from since the group was loaded. Their targets are corrected
-    /// before they learn them.
+    /// Stands in for members that have not been heard from since the group was loaded.
     stand_in: Option<TopicRights>,
+    /// Members whose targets may have been chosen under other rights than their own. They keep what they have until
+    /// the next assignment.
+    pub misjudged: BTreeSet<Text>,
 }
 
 impl MemberRights {
@@ -46,6 +48,7 @@ impl MemberRights {
 
     pub fn forget(&mut self, member: &str) {
         self.by_member.remove(member);
+        self.misjudged.remove(member);
     }
 }
 
@@ -66,7 +69,7 @@ impl ConsumerGroup {
     /// Has the group's topics checked again if a member's pattern yields others under its next rights.
     pub(super) fn compare_rights(
         &mut self,
-        id: &str,
+        id: &Text,
         will_allow: impl Fn(&MemberRights, &str) -> bool,
     ) {
         let Some(member) = self.members.get(id) else {
@@ -74,6 +77,7 @@ impl ConsumerGroup {
         };
         let mut matches = self.matches_of(&member.subscription);
         if matches.any(|it| self.rights.allows(id, it) != will_allow(&self.rights, it)) {
+            self.rights.misjudged.insert(id.clone());
             self.topics_version = None;
         }
     }

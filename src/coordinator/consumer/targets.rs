@@ -83,11 +83,15 @@ impl ConsumerGroup {
             member.subscription.topics.binary_search(&name).is_ok()
                 || (matches.binary_search(&name).is_ok() && self.rights.allows(id, &name))
         };
-        let ids = member.target.topics().map(|(topic, _)| topic);
+        let target: &Partitions = match self.rights.misjudged.contains(id) {
+            true => &member.current.assigned,
+            false => &member.target,
+        };
+        let ids = target.topics().map(|(topic, _)| topic);
         let read: BTreeSet<_> = ids
             .filter(|it| topics.name_of(*it).is_some_and(reads))
             .collect();
-        Rc::new(member.target.filter(|topic, _| read.contains(&topic)))
+        Rc::new(target.filter(|topic, _| read.contains(&topic)))
     }
 
     /// Since the last assignment.
@@ -150,6 +154,7 @@ impl ConsumerGroup {
     /// Has the assignor say what each member is to have in the present epoch.
     pub(super) fn choose_targets(&mut self, turn: &mut Turn<'_>, topics: &dyn Topics) {
         self.assigned_at = Some(turn.now);
+        self.rights.misjudged.clear();
         self.watch_topics(topics);
         let topics_hash = self.topics_hash(topics);
         if topics_hash != self.epoch.topics_hash {

@@ -732,6 +732,39 @@ fn a_successor_with_fewer_rights_inherits_nothing_that_it_may_not_describe() {
 }
 
 #[test]
+fn after_a_load_a_member_loses_nothing_for_the_rights_of_another() {
+    let topics = [("secret", 1)];
+    let mut scene = scene(&topics);
+    let told = |scene: &mut Scene, mut request: ConsumerHeartbeat| {
+        let holder = request.membership.member.clone();
+        let is_trusted = &*holder == "trusted";
+        let rights = Some(crate::coordinator::consumer::TopicRights {
+            holder,
+            may_describe: Rc::new(move |_| is_trusted),
+        });
+        scene.next_origin = Origin::Member(Subscriber {
+            matches: None,
+            rights,
+        });
+        request.pattern = Some(".*".into());
+        scene.told(request)
+    };
+    assert_eq!(
+        told(&mut scene, joining_one("trusted", &[])),
+        (1, Some(partitions("secret", [0])))
+    );
+    told(&mut scene, joining_one("plain", &[]));
+    scene.restart();
+    scene.machine.set_topics(Arc::new(Known::of(&topics)));
+    scene.machine.set_configs(Rc::new(Interval(1000)));
+    // This assignment takes the rights of "plain" for those of both.
+    assert_eq!(told(&mut scene, beat("plain", 2)), (3, None));
+    assert_eq!(told(&mut scene, beat("trusted", 1)), (3, None));
+    scene.now.0 += 1000;
+    assert_eq!(told(&mut scene, beat("trusted", 3)), (4, None));
+}
+
+#[test]
 fn a_static_member_changes_its_protocol_and_keeps_its_partitions() {
     let mut scene = scene(&[("read", 1)]);
     let join = |new_id, needs_known_id| {
