@@ -1,17 +1,19 @@
 //! A list of groups that is too long to be described as a whole.
 
-use serde_json::json;
+use kafka_protocol::messages::FindCoordinatorRequest;
+use serde_json::{Value, json};
 
-use super::column;
-use crate::harness::wait_equal;
+use super::{column, create};
+use crate::harness::security::{ADMIN, APP, Operation, Peers, Resource};
+use crate::harness::{Cluster, wait_equal};
 use crate::http::Http;
-use crate::support::calls::create_topic;
+use crate::support::Settings;
+use crate::support::calls::{create_topic, text};
 use crate::support::groups::{Consumer, commit, find_coordinator};
-use crate::support::{Broker, Settings};
 
 /// Each has the offsets of at most 128 groups.
-fn offset_fetches(broker: &Broker) -> u64 {
-    let body = broker.admin_get("/metrics").1;
+fn offset_fetches(node: &Http) -> u64 {
+    let body = node.get("/metrics").text;
     let lines = body
         .lines()
         .filter(|it| it.starts_with("ringmain_requests_total{"));
@@ -19,6 +21,17 @@ fn offset_fetches(broker: &Broker) -> u64 {
     lines
         .map(|it| it.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
         .sum()
+}
+
+/// Waits until a page has this total, these ids and these lags, and takes one OffsetFetch on all `nodes` together.
+fn wait_page(user: &Http, nodes: &[&Http], query: &str, expected: Value) {
+    let fetches = || nodes.iter().copied().map(offset_fetches).sum::<u64>();
+    wait_equal(query, (expected, 1), || {
+        let before = fetches();
+        let page = user.get(&format!("/v1/groups?{query}")).ok();
+        let (ids, lags) = (column(&page["items"], "id"), column(&page["items"], "lag"));
+        (json!([page["total"], ids, lags]), fetches() - before)
+    });
 }
 
 #[test]
@@ -76,14 +89,61 @@ fn a_page_describes_only_its_own_groups() {
         ),
         ("&topic=rare", 1, json!(["g099"]), json!([0])),
     ] {
-        // The page is the same before and after the groups are measured.
-        wait_equal("the requests for a page", 1, || {
-            let before = offset_fetches(&broker);
-            let page = http.get(&format!("/v1/groups?limit=2{query}")).ok();
-            assert_eq!(page["total"], total, "{query}");
-            assert_eq!(column(&page["items"], "id"), ids, "{query}");
-            assert_eq!(column(&page["items"], "lag"), lags, "{query}");
-            offset_fetches(&broker) - before
+        wait_page(
+            &http,
+            &[&http],
+            &format!("limit=2{query}"),
+            json!([total, ids, lags]),
+        );
+    }
+}
+
+#[test]
+fn the_groups_of_all_nodes_are_ranked_by_the_topics_that_the_user_may_describe() {
+    let mut cluster = Cluster::configure(3, None, &[]);
+    cluster.secure(Peers::PlainAndTls);
+    cluster.revive();
+    let admins = [1, 2, 3].map(|id| Http::of_node(&cluster[id]).as_user(ADMIN));
+    let (admin, app) = (&admins[0], Http::of_node(&cluster[1]).as_user(APP));
+    for name in ["mine", "secret"] {
+        create(admin, json!({"name": name}));
+    }
+    for name in ["mine", "secret", "secret"] {
+        let record = json!({"partition": 0, "value": "v"});
+        admin
+            .post(&format!("/v1/topics/{name}/records"), record)
+            .ok();
+    }
+    cluster[1].allow(APP, Operation::Read, Resource::Group, "*");
+    cluster[1].allow(APP, Operation::Read, Resource::Topic, "mine");
+    cluster.wait_visible(APP, "mine");
+    let mut wires = [1, 2, 3].map(|id| cluster[id].wire());
+    let find = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g000")]);
+    wait_equal("a coordinator", 0, || {
+        wires[0].call(4, &find).coordinators[0].error_code
+    });
+    for number in 0..130 {
+        let (topic, offset) = match number {
+            // One for each partition of the offsets topic.
+            70..=72 => ("secret", 0),
+            90 => ("mine", 0),
+            _ => ("mine", 1),
+        };
+        let group = format!("g{number:03}");
+        wait_equal("a commit", true, || {
+            wires
+                .iter_mut()
+                .any(|it| commit(it, &group, (-1, ""), topic, (0, offset)) == 0)
         });
     }
+    let nodes = admins.each_ref();
+    wait_page(admin, &nodes, "limit=1", json!([130, ["g070"], [2]]));
+    wait_page(&app, &nodes, "limit=1", json!([130, ["g090"], [1]]));
+    wait_page(
+        &app,
+        &nodes,
+        "limit=1&topic=mine",
+        json!([127, ["g090"], [1]]),
+    );
+    app.get("/v1/groups?topic=secret").error(403);
 }
