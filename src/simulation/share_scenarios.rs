@@ -254,30 +254,49 @@ fn locks_follow_their_partition_to_another_core() {
     assert_caught(Flaw::MoveWithoutLocks, "the locks are lost", scenario);
 }
 
-#[test]
-fn locks_outlast_the_removal_of_one_follower_after_another() {
-    let (cluster, node) = (start(0), NodeId(1));
-    let (key, broker) = (cluster.key_of(TOPIC), cluster.broker(node).unwrap());
+/// Removes three followers, one after another. Returns how often the leader has loaded the share-partition.
+fn remove_followers(skips_images: bool) -> u64 {
+    let (cluster, leader) = (start(0), NodeId(1));
+    let (key, broker) = (cluster.key_of(TOPIC), cluster.broker(leader).unwrap());
     let (_load, seen) = (Load::start(&cluster), Seen::start(&cluster));
-    let reassign = |count: i32| {
+    let reassign = |asked: NodeId, count: i32| {
         let target: Vec<NodeId> = (1..=count).map(NodeId).collect();
-        cluster.reassign(node, key, Some(target.clone()));
-        cluster.run_until("the leader sees the reassignment's end", || {
-            let image = broker.image();
+        cluster.reassign(asked, key, Some(target.clone()));
+        cluster.run_until("the node sees the reassignment's end", || {
+            let image = cluster.broker(asked).unwrap().image();
             image.reassignment(key).is_none()
                 && partition_in(&image, key).is_some_and(|it| it.replicas == target)
         });
     };
-    reassign(4);
+    reassign(leader, 5);
     cluster.run_until("a record is locked", || {
         !broker.share_locks.borrow().is_empty()
     });
     let epoch = cluster.partition(key).leader_epoch;
-    reassign(3);
-    reassign(2);
-    assert_eq!(cluster.partition(key).leader_epoch.0, epoch.0 + 2);
+    cluster.delay_images(leader, skips_images);
+    for count in [4, 3, 2] {
+        reassign(if skips_images { NodeId(2) } else { leader }, count);
+    }
+    cluster.run_for(200);
+    cluster.delay_images(leader, false);
     seen.progress(&cluster);
-    assert_eq!(cluster.trace.count_of("share-partition loaded"), 1);
+    let partition = cluster.partition(key);
+    assert_eq!(
+        (partition.leader, partition.leader_epoch.0),
+        (leader, epoch.0 + 3)
+    );
+    cluster.trace.count_of("share-partition loaded")
+}
+
+#[test]
+fn locks_outlast_the_removal_of_one_follower_after_another() {
+    assert_eq!(remove_followers(false), 1);
+}
+
+/// It cannot know that no other node has led meanwhile.
+#[test]
+fn a_leader_that_skips_an_epoch_loads_the_share_partition_again() {
+    assert_eq!(remove_followers(true), 2);
 }
 
 /// The leader is paused with records left to deliver, and does not hear of its successor.

@@ -6,12 +6,12 @@ use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, OffsetCommitReq
 
 use crate::support::batch::{Batch, LZ4};
 use crate::support::calls::{
-    alter_brokers, code, create_topic, fetch_all, fetch_request, produce, produce_ok,
-    produce_request,
+    alter_brokers, alter_topic, code, create_topic, fetch_all, fetch_request, pin, produce,
+    produce_ok, produce_request,
 };
 use crate::support::groups::{commit, commit_request, committed, find_coordinator};
 use crate::support::wire::{Outcome, Wire, encode_request};
-use crate::support::{Broker, Settings, eventually};
+use crate::support::{Broker, Settings, eventually, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const NO_MEMBER: (i32, &str) = (-1, "");
@@ -121,6 +121,31 @@ fn the_default_limit_of_decompressed_records_changes_at_runtime() {
     assert_eq!(refused.error_code, code::INVALID_RECORD);
     set(wire, "max.decompressed.message.bytes", "4000000");
     assert_eq!(produce_ok(wire, "t", 0, batch), 0);
+}
+
+#[test]
+fn a_topics_limit_of_decompressed_records_follows_changes_moves_and_restarts() {
+    const KEY: &str = "max.decompressed.message.bytes";
+    let mut broker = start("ringmain.shards = 2\nringmain.commit.log.bytes = 4194304");
+    let codes = |wire: &mut Wire| {
+        let batch = Batch::sized(1, 5000).compression(LZ4).build();
+        [0, 1].map(|partition| produce(wire, "t", partition, batch.clone()).error_code)
+    };
+    let wire = &mut broker.wire();
+    create_topic(wire, "t", 2);
+    assert_eq!(codes(wire), [0; 2]);
+    assert_eq!(alter_topic(wire, "t", KEY, "1000"), 0);
+    assert_eq!(codes(wire), [code::INVALID_RECORD; 2]);
+
+    pin(wire, "t", &[0, 0]);
+    wait_until("a move", || broker.metric("partition_moves_total") > 0);
+    assert_eq!(codes(wire), [code::INVALID_RECORD; 2]);
+
+    broker.restart();
+    let wire = &mut broker.wire();
+    assert_eq!(codes(wire), [code::INVALID_RECORD; 2]);
+    assert_eq!(alter_topic(wire, "t", KEY, "6000"), 0);
+    assert_eq!(codes(wire), [0; 2]);
 }
 
 #[test]

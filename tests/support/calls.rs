@@ -336,17 +336,28 @@ pub fn delete_topic(wire: &mut Wire, topic: &str) {
 
 /// Sets a setting of a broker, or of all where the name is empty; one error code a resource.
 pub fn alter_brokers(wire: &mut Wire, brokers: &[&str], key: &str, value: &str) -> Vec<i16> {
-    let resource = |broker: &&str| {
+    const BROKER: i8 = 4;
+    alter_resources(wire, BROKER, brokers, key, value)
+}
+
+/// Sets a setting of a topic, and returns the error code.
+pub fn alter_topic(wire: &mut Wire, topic: &str, key: &str, value: &str) -> i16 {
+    const TOPIC: i8 = 2;
+    alter_resources(wire, TOPIC, &[topic], key, value)[0]
+}
+
+fn alter_resources(wire: &mut Wire, kind: i8, names: &[&str], key: &str, value: &str) -> Vec<i16> {
+    let resource = |name: &&str| {
         let entry = AlterableConfig::default()
             .with_name(text(key))
             .with_value(Some(text(value)));
         AlterConfigsResource::default()
-            .with_resource_type(4)
-            .with_resource_name(text(broker))
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
             .with_configs(vec![entry])
     };
     let request = IncrementalAlterConfigsRequest::default()
-        .with_resources(brokers.iter().map(resource).collect());
+        .with_resources(names.iter().map(resource).collect());
     let responses = wire.call(1, &request).responses;
     responses.into_iter().map(|it| it.error_code).collect()
 }
