@@ -100,6 +100,10 @@ impl FetchSession {
             return;
         }
         self.epoch = request.session_epoch.checked_add(1).unwrap_or(1);
+        // Kafka throttles with an empty response, which leaves out the changed partitions too.
+        if head.throttle_ms > 0 && results.iter().all(Option::is_none) {
+            return;
+        }
         for (fetch, result) in wanted.iter().zip(results) {
             let partitions = self.topics.get_mut(fetch.topic);
             let Some(known) =
@@ -111,8 +115,6 @@ impl FetchSession {
                 Some(it) => {
                     known.range = (it.error_code == 0).then_some((it.log_start, it.high_watermark))
                 }
-                // Kafka leaves out the changed partitions too while it throttles.
-                None if head.throttle_ms > 0 => {}
                 None => {
                     *result = known
                         .range
@@ -182,6 +184,24 @@ mod tests {
             if let Some(id) = granted {
                 session.handle_response(&request, head(id, 0), &[], &mut []);
             }
+        }
+    }
+
+    #[test]
+    fn a_throttled_response_that_names_a_partition_leaves_out_only_unchanged_ones() {
+        let (mut session, wanted) = (FetchSession::default(), at(&[4, 4]));
+        for named in [[true, true], [true, false]] {
+            let request = session.request(&wanted, LIMITS, 13);
+            let mut results = named.map(|is_named| {
+                is_named.then(|| SourceFetched {
+                    error_code: 0,
+                    log_start: 0,
+                    high_watermark: 4,
+                    batches: BytesMut::new(),
+                })
+            });
+            session.handle_response(&request, head(7, 100), &wanted, &mut results);
+            assert_eq!(results[1].as_ref().map(|it| it.high_watermark), Some(4));
         }
     }
 
