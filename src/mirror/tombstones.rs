@@ -71,7 +71,8 @@ impl TombstoneRetentions {
     }
 }
 
-fn retention_ms(configs: &[DescribedConfig]) -> Option<i64> {
+/// `None` if the topic is not compacted.
+pub(super) fn retention_ms(configs: &[DescribedConfig]) -> Option<i64> {
     let value = |name: &str| {
         configs
             .iter()

@@ -6,6 +6,7 @@ use super::Host;
 use super::api::Note;
 use super::settings::source_topic;
 use super::source::{Source, explain, refusal};
+use super::tombstones;
 use crate::base::TimestampMs;
 use crate::base::text::shortened;
 use crate::client::{ClusterInfo, TopicInfo};
@@ -68,6 +69,9 @@ impl Matcher {
 }
 
 /// The topics whose mirrors had the source's settings when those were last read, oldest first, with the notes on them.
+///
+/// Compacted topics are never among them: a mirror compacts by its own settings, so stale ones would remove records that
+/// the source keeps. Its retention has no effect before the promotion.
 #[derive(Default)]
 pub(super) struct CheckedTopics(VecDeque<(String, Vec<Note>)>);
 
@@ -109,7 +113,11 @@ impl Survey {
             .config()
             .map(|it| it.topic_defaults)
             .unwrap_or_default();
-        let info = source.metadata(None)?.info;
+        // Any setting may change during an outage.
+        let info = source
+            .metadata(None)
+            .inspect_err(|_| checked.0.clear())?
+            .info;
         let (phase, mut wanted, mut notes) =
             (first_phase(&image, name, link), BTreeMap::new(), Vec::new());
         for topic in copyable(&info) {
@@ -137,8 +145,9 @@ impl Survey {
                 match (wanted.remove(topic.as_str()), configs) {
                     (Some(topic), Ok(configs)) => {
                         let first_note = notes.len();
+                        let is_compacted = tombstones::retention_ms(&configs).is_some();
                         let topic = source_topic(topic, configs, &defaults, &mut notes);
-                        if is_followed(&image, &topic) {
+                        if !is_compacted && is_followed(&image, &topic) {
                             checked
                                 .0
                                 .push_back((topic.name.clone(), notes[first_note..].to_vec()));

@@ -76,3 +76,31 @@ fn a_restart_does_not_stop_a_mirror_that_was_quiet_for_longer_than_tombstones_ar
     pair.await_copy("c");
     output(&pair.target, "link verify l");
 }
+
+#[test]
+fn a_mirror_among_many_stops_compacting_with_the_next_pass() {
+    let pair = Pair::start(&[]);
+    let (source, target) = (&pair.source, &pair.target);
+    let wire = &mut source.wire();
+    for number in 0..64 {
+        calls::create_topic(wire, &format!("t{number}"), 1);
+    }
+    calls::create_topic_with(wire, "z", 1, &[("cleanup.policy", "compact")]);
+    pair.create("");
+    // A change of the link starts a pass at once.
+    let await_pass = |number: u32| {
+        let former = pair.status()["groups_synced_ms"].as_i64();
+        output(target, &format!("link alter l --throttle {number}M"));
+        wait_until("a pass", || {
+            pair.status()["groups_synced_ms"].as_i64() > former
+        });
+    };
+    let is_compacted = || output(target, "topic describe z --json").contains("\"compact\"");
+    await_pass(1);
+    assert!(is_compacted());
+    output(source, "topic alter z -c cleanup.policy=delete");
+    // This one may have begun before the change.
+    await_pass(2);
+    await_pass(3);
+    assert!(!is_compacted());
+}
