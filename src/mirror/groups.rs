@@ -465,3 +465,6 @@ fn create_offsets_topic(host: &Host) {
         );
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -38,7 +38,10 @@ fn an_empty_mirror_that_was_caught_up_stops_at_records_that_it_has_missed_while_
     let mut pair = Pair::start(&["idle", "t"]);
     pair.create("");
     pair.await_status("caught up");
-    // One fetcher has both, so it has seen the end of `idle` by then.
+    // An empty fetch outlasts the retry for a replica that opened late, so the fetch that gets the record has `idle` too.
+    let fetches = || traffic::requests(&pair.source, "Fetch");
+    let before = fetches();
+    wait_until("empty fetches", || fetches() >= before + 3);
     write(&pair.source, "t", &Batch::of(&["a"]));
     pair.await_copy("t");
     pair.target.kill();

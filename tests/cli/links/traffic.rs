@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn requests(broker: &Broker, api: &str) -> u64 {
+pub(super) fn requests(broker: &Broker, api: &str) -> u64 {
     let (page, label) = (broker.admin_get("/metrics").1, format!("api=\"{api}\""));
     let lines = page
         .lines()
