@@ -95,6 +95,8 @@ mod tests {
             ("log.retention.ms", "1000", "1000"),
             ("listener.name.a.ssl.key.password", "x", HIDDEN),
             ("listener.name.a.plain.sasl.jaas.config", "x", HIDDEN),
+            ("ringmain.tier.s3.session.token", "x", HIDDEN),
+            ("ringmain.tier.s3.container.credentials.url", "x", HIDDEN),
             ("ssl.keystore.location", "/a ssl.key.password=x", HIDDEN),
         ];
         for (key, value, expected) in table {
