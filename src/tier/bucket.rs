@@ -442,7 +442,11 @@ impl Client {
     /// Shows whether the credentials work. Error codes do not: `AccessDenied` is also what a revoked role gets.
     async fn can_list_beside(&self, key: &str) -> bool {
         let folder = key.rsplit_once('/').map_or(key, |it| it.0);
-        self.list(folder.to_owned()).await.is_ok()
+        let Ok(path) = self.path(folder) else {
+            return false;
+        };
+        let first = self.objects.list(Some(&path)).next().await;
+        first.is_none_or(|it| it.is_ok())
     }
 
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), StoreError> {

@@ -326,6 +326,18 @@ fn an_object_is_denied_only_while_the_credentials_work() {
 }
 
 #[test]
+fn a_denied_read_lists_one_page_of_a_large_folder() {
+    let (url, heads) = mock(|head, _| match head.contains("list-type") {
+        true if head.contains("continuation-token") => page("t/b", ""),
+        true => page("t/a", "<NextContinuationToken>more</NextContinuationToken>"),
+        false => refusal(403, "AccessDenied"),
+    });
+    let found = read(&s3(&url, KEYS), "t/a", None);
+    assert!(matches!(found, Err(StoreError::Denied { .. })), "{found:?}");
+    assert_eq!(count(&heads, "list-type"), 1);
+}
+
+#[test]
 fn a_denied_manifest_is_skipped_only_up_to_the_committed_one() {
     let (url, _) = mock(|head, _| match head.contains("list-type") {
         true => page("t/a", ""),
