@@ -146,13 +146,13 @@ pub(crate) fn reconcile<F: Folders>(
         let home = replicas.get(key).unwrap_or(copies[0].0);
         replicas.set(key, home);
         let dir = &dirs[usize::from(home.0)];
-        let mut was_durable = || {
+        let mut is_required = || {
             let keys = durable
                 .entry(home)
                 .or_insert_with(|| durable_folders::<F>(dir));
-            keys.as_ref().is_none_or(|it| it.contains(&key)) || flaw!(NewFolderRequired)
+            is_folder_required(image, key, keys.as_ref())
         };
-        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) && was_durable() {
+        if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) && is_required() {
             return Err(format!(
                 "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
                  folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
@@ -164,6 +164,19 @@ pub(crate) fn reconcile<F: Folders>(
         strays.extend(copies);
     }
     Ok(strays)
+}
+
+/// Whether a folder elsewhere was moved by hand, if the replica's directory, with these [`lost::durable_folders`], lacks it.
+/// They omit recent writes with relaxed flushing, so a sole replica's only folder is never taken for an old copy.
+pub(crate) fn is_folder_required(
+    image: &MetadataImage,
+    key: PartitionKey,
+    durable: Option<&BTreeSet<PartitionKey>>,
+) -> bool {
+    let is_sole = image
+        .partition(key)
+        .is_some_and(|(_, it)| it.replicas.len() == 1);
+    is_sole || durable.is_none_or(|it| it.contains(&key)) || flaw!(NewFolderRequired)
 }
 
 fn durable_folders<F: Folders>(dir: &LogDir) -> Option<BTreeSet<PartitionKey>> {

@@ -287,3 +287,27 @@ fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
     broker.start_again();
     check(&broker, "orders", 1);
 }
+
+#[test]
+fn a_moved_folder_is_refused_although_nothing_else_tells_of_its_records() {
+    let disks = ["a", "b"];
+    let Some(mut broker) = start(&disks, "log.flush.interval.messages = 1000") else {
+        return;
+    };
+    let home = broker.data_dir().to_owned();
+    calls::create_topic(&mut broker.wire(), "orders", PARTITIONS);
+    write(&broker, "orders", 0);
+    broker.kill();
+
+    let mut folders = disks.map(|it| home.join(it).join("orders-0"));
+    folders.sort_by_key(|it| it.exists());
+    let [wrong, right] = &folders;
+    fs::rename(right, wrong).unwrap();
+    let found = verify(disks.map(|it| home.join(it))).to_string();
+    assert!(found.contains("move this one back"), "{found}");
+    let ended = Settings::default().disks(&disks).run_to_end(&home);
+    assert!(ended.stderr.contains("move the folder back"), "{ended:?}");
+    fs::rename(wrong, right).unwrap();
+    broker.start_again();
+    check(&broker, "orders", 1);
+}

@@ -12,6 +12,7 @@ use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
 use crate::cluster::store::{RealFiles, read_image};
 use crate::command::Failure;
 use crate::io::reading_disk::ReadingDisk;
+use crate::replica_manager::sweep::is_folder_required;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::lost::durable_folders;
 
@@ -92,8 +93,12 @@ impl Verification {
             topic_id,
             partition,
         };
+        let image = self.node.as_ref().and_then(|it| it.image.as_ref());
         let was_moved = !home.join(folder.file_name().unwrap_or_default()).exists()
-            && block_on(durable_folders(&ReadingDisk, home)).is_none_or(|it| it.contains(&key));
+            && image.is_none_or(|image| {
+                let durable = block_on(durable_folders(&ReadingDisk, home));
+                is_folder_required(image, key, durable.as_ref())
+            });
         let advice = match was_moved {
             true => "its folder is missing there, so move this one back",
             false => "the next start puts this folder aside as an old copy",
