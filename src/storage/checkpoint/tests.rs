@@ -1,6 +1,9 @@
 use super::*;
 use crate::io::sim_disk::SimDisk;
 use crate::io::sim_executor::SimExecutor;
+use crate::storage::LogIdentity;
+use crate::storage::inventory::{self, InventoryEntry, RequiredFile};
+use crate::storage::lost::durable_folders;
 use crate::storage::partition_files::place_partition_metadata;
 
 const DATA_DIR: &str = "/data";
@@ -185,5 +188,33 @@ fn an_unknown_version_is_an_error_that_says_what_to_do() {
             error.contains("version 9") && error.contains("newer broker"),
             "{error}"
         );
+    });
+}
+
+#[test]
+fn checkpoints_and_the_inventory_tell_which_folders_are_durable() {
+    on_a_disk(async |disk| {
+        let dir = Path::new(DATA_DIR);
+        let mut unflushed = entry(2, 3);
+        unflushed.state.position = FilePosition(0);
+        let saved = checkpoint(1, 1, &[entry(1, 10), unflushed]);
+        write(disk, dir, ShardId(0), &saved).await.unwrap();
+        let announced = InventoryEntry {
+            generation: 1,
+            file: RequiredFile::Log(LogIdentity {
+                topic_id: topic(3),
+                partition: 0,
+                ownership: 0,
+            }),
+        };
+        inventory::add(disk, dir, &[announced]).await.unwrap();
+        let keys = durable_folders(disk, dir).await.unwrap();
+        let topics: Vec<_> = keys.iter().map(|it| it.topic_id).collect();
+        assert_eq!(topics, [topic(1), topic(3)]);
+
+        replace_file(disk, &core_dir(dir, ShardId(1)), FILE_NAME, b"damaged")
+            .await
+            .unwrap();
+        assert_eq!(durable_folders(disk, dir).await, None);
     });
 }
