@@ -5,18 +5,28 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use futures_lite::future::or;
 
 use super::{ReplicaManager, Store};
-use crate::base::PartitionKey;
+use crate::base::{PartitionKey, TopicId};
 use crate::cluster::log_dirs::DirIndex;
+use crate::cluster::log_dirs::assignment::Assignment;
 use crate::cluster::log_dirs::failure::{name_of, or_disk_change};
 use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 
 /// The replicas in failed directories for which a shard responds, with their names.
 pub(super) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
+
+/// What the [`FailedReplicas`] were derived from.
+pub(super) struct FailureScan {
+    /// Of the failed directories.
+    reasons: BTreeMap<DirIndex, String>,
+    rebuild_count: u64,
+    assignment: Assignment,
+}
 
 impl<R: Runtime> Store<R> {
     /// Also true before the shard has acted on it.
@@ -97,30 +107,65 @@ impl<R: Runtime> ReplicaManager<R> {
         is_news
     }
 
-    /// Due after each image and each failure.
+    /// Due after each image and each failure. While the same directories have failed, it reads only changed topics.
     pub(super) fn find_failed_replicas(&self) {
         let (dirs, metrics) = (&self.0.dirs, &self.0.metrics);
-        let (mut former, mut failed) = (self.0.failed.take(), FailedReplicas::new());
-        for (index, reason) in
-            (dirs.iter()).filter_map(|(at, dir)| Some((at, dir.offline_reason()?)))
-        {
-            let (homes, image) = (dirs.homes(), self.image());
-            for key in homes.replicas_in(index, &image, self.config().node_id) {
-                if homes.home_of(key) == self.0.shard {
-                    let known = former.remove(&key).map(|(_, name)| name);
-                    let name = known.unwrap_or_else(|| {
-                        let name = name_of(&image, key);
-                        metrics.partition_offline(&name, &reason);
-                        name
-                    });
-                    failed.insert(key, (index, name));
+        let reasons: BTreeMap<DirIndex, String> = dirs
+            .iter()
+            .filter_map(|(at, dir)| Some((at, dir.offline_reason()?)))
+            .collect();
+        let last = self.0.failure_scan.take();
+        if reasons.is_empty() {
+            for (_, name) in self.0.failed.take().values() {
+                metrics.partition_not_offline(name);
+            }
+            return;
+        }
+        let (rebuild_count, homes) = (dirs.rebuild_count(), dirs.homes());
+        let assignment = Assignment {
+            image: self.image(),
+            replicas: Arc::clone(&homes.replicas),
+        };
+        let (mut failed, mut former) = (self.0.failed.take(), FailedReplicas::new());
+        let mut topics: Vec<TopicId> = Vec::new();
+        match last.filter(|it| it.reasons == reasons && it.rebuild_count == rebuild_count) {
+            Some(last) => {
+                for topic in assignment.topics_changed_since(&last.assignment) {
+                    let placed = last.assignment.replicas.of_topic(topic);
+                    former.extend(placed.filter_map(|(key, _)| failed.remove_entry(&key)));
+                    topics.push(topic);
                 }
+            }
+            None => {
+                former.append(&mut failed);
+                topics.extend(homes.replicas.topics());
+            }
+        }
+        let (image, node) = (&assignment.image, self.config().node_id);
+        for (key, index) in topics.iter().flat_map(|it| homes.replicas.of_topic(*it)) {
+            if let Some(reason) = reasons.get(&index)
+                && homes.home_of(key) == self.0.shard
+                && let Some((_, partition)) = image.partition(key)
+                && partition.replicas.contains(&node)
+            {
+                let known = former.remove(&key).map(|(_, name)| name);
+                let name = known.unwrap_or_else(|| {
+                    let name = name_of(image, key);
+                    metrics.partition_offline(&name, reason);
+                    name
+                });
+                failed.insert(key, (index, name));
             }
         }
         for (_, name) in former.values() {
             metrics.partition_not_offline(name);
         }
         self.0.failed.replace(failed);
+        self.0.failure_scan.replace(Some(FailureScan {
+            reasons,
+            rebuild_count,
+            assignment,
+        }));
     }
 
     /// Gives up on `work` for a partition whose disk is stalled, because other partitions share the request or the

@@ -72,7 +72,7 @@ use crate::replica_manager::routes::Routes;
 use crate::storage::Log;
 use crate::storage::changed::Reader;
 use crate::storage::log_manager::{ManagedLog, Slot};
-use failure::FailedReplicas;
+use failure::{FailedReplicas, FailureScan};
 use startup::StoreSetup;
 pub(crate) use store::Store;
 use store::StoreList;
@@ -124,6 +124,8 @@ struct Inner<R: Runtime> {
     /// For the store on a disk that replaces a failed one.
     store_setup: OnceCell<StoreSetup>,
     failed: RefCell<FailedReplicas>,
+    /// `None` while no directory has failed.
+    failure_scan: RefCell<Option<FailureScan>>,
     /// [`LogDirs::rebuild_count`] as of the last image.
     rebuild_count: Cell<u64>,
     /// The next image does what was [`postponed`].
@@ -179,6 +181,7 @@ impl<R: Runtime> ReplicaManager<R> {
             disk_moves_changed: Notify::new(),
             store_setup: OnceCell::new(),
             failed: RefCell::default(),
+            failure_scan: RefCell::default(),
             rebuild_count: Cell::new(0),
             is_catching_up: Cell::new(false),
             core_config: Cell::new(core_config),

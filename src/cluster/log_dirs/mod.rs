@@ -5,8 +5,9 @@
 //!
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
 //! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
-//! [`failure`], [`details`] (for operators). All but [`LogDirs::update`] is pure.
+//! [`assignment`] (what has changed), [`failure`], [`details`] (for operators). All but [`LogDirs::update`] is pure.
 
+pub(crate) mod assignment;
 pub(crate) mod binding;
 mod details;
 pub(crate) mod failure;
