@@ -9,7 +9,7 @@
 mod moving;
 mod packing;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,9 @@ use self::moving::{MOVES_AT_A_TIME, Move};
 use self::packing::Packer;
 use super::placement;
 use super::state::AdminState;
-use crate::base::ShardId;
+use crate::base::{ShardId, TopicId};
 use crate::cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
+use crate::cluster::log_dirs::assignment::Assignment;
 use crate::cluster::pools::warnings::Warning;
 use crate::cluster::pools::{CoreLayout, ShardSet};
 use crate::cluster::{MetadataImage, TopicImage};
@@ -73,6 +74,22 @@ struct Memory {
     packer: Packer,
 }
 
+/// What placement and its warnings depend on, apart from the balancer's own moves.
+struct Inputs {
+    config: Arc<BrokerConfig>,
+    /// Moves between disks, and rebuilds. Each can give a partition another owner.
+    disk_changes: u64,
+    assignment: Assignment,
+}
+
+impl Inputs {
+    /// `None` if any topic may be affected.
+    fn topics_changed_since(&self, former: &Self) -> Option<BTreeSet<TopicId>> {
+        (self.config == former.config && self.disk_changes == former.disk_changes)
+            .then(|| self.assignment.topics_changed_since(&former.assignment))
+    }
+}
+
 impl Balancer {
     /// Begins when clients are served, and runs until it is dropped.
     pub async fn run(self) {
@@ -87,15 +104,24 @@ impl Balancer {
         let mut memory = Memory::default();
         let mut looked_at = Instant::now();
         let mut retry_pause = RETRY_PAUSE_MIN;
+        // Those of the last round, if it left every partition in its place.
+        let mut settled: Option<Inputs> = None;
         loop {
             let changed = self.state.changed();
             let image = self.state.image();
             if let Ok(in_force) = broker_config(&image, &self.config) {
                 config = Arc::new(in_force);
             }
-            self.follow_settings(&image, &config, &mut memory);
+            let inputs = self.inputs(&image, &config);
+            let topics = settled
+                .take()
+                .and_then(|it| inputs.topics_changed_since(&it));
+            if topics.as_ref().is_none_or(|it| !it.is_empty()) {
+                self.follow_settings(&image, &config, &mut memory);
+            }
             self.limit_packing(&config, &mut memory);
-            let are_all_there = self.enforce(&image, &mut memory).await;
+            let are_settled = topics.is_some_and(|it| self.are_settled(&it, &image, &memory));
+            let are_all_there = are_settled || self.enforce(&image, &mut memory).await;
             let next_look = config
                 .placement_interval
                 .map(|interval| looked_at + interval);
@@ -106,6 +132,7 @@ impl Balancer {
                 self.even_out(&image, interval, &mut memory).await;
                 continue;
             }
+            settled = are_all_there.then_some(inputs);
             let retry_at = (!are_all_there).then(|| Instant::now() + retry_pause);
             let mut changed = pin!(changed);
             retry_pause = loop {
@@ -116,6 +143,20 @@ impl Balancer {
                     () = reached(memory.packer.next_at()) => self.pack(&mut memory).await,
                 }
             };
+        }
+    }
+
+    fn inputs(&self, image: &MetadataImage, config: &Arc<BrokerConfig>) -> Inputs {
+        let dirs = self.state.log_dirs();
+        Inputs {
+            config: Arc::clone(config),
+            disk_changes: dirs
+                .as_ref()
+                .map_or(0, |it| it.moves.completed_total() + it.rebuild_count()),
+            assignment: Assignment {
+                image: image.clone(),
+                replicas: dirs.map(|it| it.homes().replicas).unwrap_or_default(),
+            },
         }
     }
 
@@ -157,9 +198,38 @@ impl Balancer {
         memory.warnings = warnings;
     }
 
+    /// A topic's partitions on this node.
+    fn placed<'a>(
+        &self,
+        topic: &'a TopicImage,
+        memory: &Memory,
+    ) -> Vec<Placed<(&'a TopicImage, PartitionKey)>> {
+        let node = self.state.node_id();
+        let partitions = topic.keys().zip(&topic.partitions);
+        let own = partitions.filter(|(_, it)| it.replicas.contains(&node));
+        let placed = own.map(|(key, _)| Placed {
+            partition: (topic, key),
+            owner: memory.packer.origin_of(key, self.state.owner_of(key)),
+            allowed: self.allowed_shards(&memory.layout, topic, key),
+            displaced: memory.displaced.get(&key).cloned(),
+        });
+        placed.collect()
+    }
+
+    /// Whether no partition of these topics needs a core. Choosing one takes the counts of all topics.
+    fn are_settled(
+        &self,
+        topics: &BTreeSet<TopicId>,
+        image: &MetadataImage,
+        memory: &Memory,
+    ) -> bool {
+        let mut topics = topics.iter().filter_map(|id| image.topic_by_id(*id));
+        topics.all(|topic| self.placed(topic, memory).iter().all(Placed::is_settled))
+    }
+
     /// Moves partitions to shards that they may run on. False where one is not there yet.
     async fn enforce(&self, image: &Arc<MetadataImage>, memory: &mut Memory) -> bool {
-        let (layout, node) = (Arc::clone(&memory.layout), self.state.node_id());
+        let layout = Arc::clone(&memory.layout);
         let exists = |key: &PartitionKey| image.topic_by_id(key.topic_id).is_some();
         memory.displaced.retain(|key, _| exists(key));
         memory.obstacles.retain(|key, _| exists(key));
@@ -168,15 +238,7 @@ impl Balancer {
         }
         let mut topics = Vec::with_capacity(image.topic_count());
         for topic in image.topics() {
-            let partitions = topic.keys().zip(&topic.partitions);
-            let own = partitions.filter(|(_, it)| it.replicas.contains(&node));
-            let placed = own.map(|(key, _)| Placed {
-                partition: (&**topic, key),
-                owner: memory.packer.origin_of(key, self.state.owner_of(key)),
-                allowed: self.allowed_shards(&layout, topic, key),
-                displaced: memory.displaced.get(&key).cloned(),
-            });
-            topics.push(placed.collect::<Vec<_>>());
+            topics.push(self.placed(topic, memory));
         }
         let mut chosen = place(&topics, self.state.metrics().shards().len());
         // A move that fails can take seconds.
@@ -320,7 +382,6 @@ fn load(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
     use crate::observability::ShardMetrics;
 
     #[test]

@@ -58,7 +58,8 @@ pub(crate) struct Displaced {
 }
 
 impl<Partition> Placed<Partition> {
-    fn is_settled(&self) -> bool {
+    /// Whether [`place`] leaves it alone.
+    pub fn is_settled(&self) -> bool {
         let is_current = |it: &Displaced| it.among == self.allowed;
         self.allowed.contains(&self.owner) && self.displaced.as_ref().is_none_or(is_current)
     }

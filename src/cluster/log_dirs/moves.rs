@@ -36,6 +36,7 @@ struct State {
     failures: BTreeMap<PartitionKey, String>,
     /// How often replicas have changed their directory in this run.
     completed: HashMap<PartitionKey, u64>,
+    completed_total: u64,
     preferences: BTreeMap<(Arc<str>, PartitionIndex), DirIndex>,
 }
 
@@ -135,6 +136,11 @@ impl DirMoves {
         lock(&self.state).completed.get(&key).copied().unwrap_or(0)
     }
 
+    /// Of all replicas, also deleted ones.
+    pub fn completed_total(&self) -> u64 {
+        lock(&self.state).completed_total
+    }
+
     pub(super) fn forget_topic(&self, topic: TopicId) {
         let state = &mut *lock(&self.state);
         state.failures.retain(|key, _| key.topic_id != topic);
@@ -200,10 +206,9 @@ impl Claim<'_> {
     /// The future folder has become the replica.
     pub fn complete(&self) {
         self.set_future_in(None);
-        *lock(&self.moves.state)
-            .completed
-            .entry(self.key)
-            .or_default() += 1;
+        let mut state = lock(&self.moves.state);
+        *state.completed.entry(self.key).or_default() += 1;
+        state.completed_total += 1;
     }
 
     /// Unless another target was asked for since. `reason` is for the operator.
