@@ -201,7 +201,8 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// True if it has closed the active segment.
     async fn roll_if_due(&self, tier: TierState) -> bool {
         let (replica, now) = (self.replica, H::Runtime::timestamp());
-        replica.time_to_roll(now) == Some(Duration::ZERO) && replica.log.close_segment(tier.end.offset, now).await
+        replica.time_to_roll(now) == Some(Duration::ZERO)
+            && replica.log.close_segment(tier.end.offset, now).await
     }
 
     /// Commits the first state, or one that gives up a tier which ends below the local log.

@@ -129,7 +129,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// file, which says where the log ends when nothing else is left of it.
     async fn roll(&self, now: TimestampMs) -> io::Result<()> {
         let base = self.begin_roll(now);
-        self.inner.wait_for(|state| state.flushed.segment_base >= base).await
+        self.inner
+            .wait_for(|state| state.flushed.segment_base >= base)
+            .await
     }
 
     /// Returns the new segment's base offset.

@@ -84,7 +84,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             return false;
         }
         self.begin_roll(now);
-true
+        true
     }
 
     fn segment_with(&self, offset: Offset) -> Rc<Segment<D::File>> {
