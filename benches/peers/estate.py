@@ -12,6 +12,7 @@ Needs pip, and 12 KiB of disk and three inodes per replica.
 """
 
 import argparse
+import os
 import signal
 import sys
 import tempfile
@@ -24,6 +25,7 @@ from clients import Python
 from clusters import RingmainCluster, librdkafka
 from measuring import TARGET, Broker, Server, build, progress, spread
 from systems import Tools
+from waiting import wait_for
 
 PARTITIONS_PER_TOPIC = 100
 TOPICS_PER_REQUEST = 20
@@ -48,7 +50,16 @@ def create(admin: Any, prefix: str, partitions: int) -> None:
             created.result()
 
 
-def fill(name: str, admin: Any, servers: list[Server], partitions: int) -> None:
+def replica_folders(directory: Path, prefix: str) -> int:
+    found = 0
+    for _, folders, _ in os.walk(directory):
+        others = [it for it in folders if not it.startswith(f"{prefix}-")]
+        found += len(folders) - len(others)
+        folders[:] = others
+    return found
+
+
+def fill(name: str, admin: Any, servers: list[Server], partitions: int, directory: Path) -> None:
     """Creates empty partitions, and reports what they cost each server."""
 
     def cpu_seconds() -> float:
@@ -60,6 +71,8 @@ def fill(name: str, admin: Any, servers: list[Server], partitions: int) -> None:
     progress(f"{name}: creating {partitions:,} partitions")
     empty_bytes, started = resident_bytes(), time.monotonic()
     create(admin, "idle", partitions)
+    # The response waits for only one of the nodes.
+    wait_for(lambda: replica_folders(directory, "idle") >= partitions * len(servers), "all replicas")
     row(f"{name}: creating {partitions:,} partitions", f"{time.monotonic() - started:.1f} s")
     # Periodic work sees each new replica once.
     time.sleep(2)
@@ -78,7 +91,7 @@ def measure_node(options: argparse.Namespace, tools: Tools, directory: Path) -> 
     broker = Broker(tools.ringmain, directory / "node", options.broker_core)
     try:
         admin = librdkafka(".admin").AdminClient({"bootstrap.servers": broker.address, "log_level": 0})
-        fill("One node", admin, [broker], options.partitions)
+        fill("One node", admin, [broker], options.partitions, directory)
     finally:
         broker.stop(signal.SIGKILL)
 
@@ -87,7 +100,7 @@ def measure_failover(options: argparse.Namespace, tools: Tools, directory: Path)
     cluster = RingmainCluster(tools, directory)
     try:
         cluster.create(WRITTEN_TOPIC, options.written)
-        fill("Three nodes", cluster.admin(), cluster.servers(), options.replicated_partitions)
+        fill("Three nodes", cluster.admin(), cluster.servers(), options.replicated_partitions, directory)
         seconds: dict[str, list[float]] = {"a broker": [], "the controller": []}
         for number in range(1, options.repeats + 1):
             for victim, results in seconds.items():
