@@ -147,4 +147,4 @@ def main(arguments: list[str]) -> None:
     with tempfile.TemporaryDirectory(dir=target, ignore_cleanup_errors=True) as directory:
         for name, measure in PARTS.items():
             if options.only in (None, name):
-                measure(options, tools, Path(directory))
+                measure(options, tools, Path(tempfile.mkdtemp(dir=directory)))
