@@ -1,5 +1,6 @@
 //! What the broker reads for librdkafka's consumers, against what they get.
 
+use std::collections::VecDeque;
 use std::fs::File;
 
 use rdkafka::consumer::BaseConsumer;
@@ -37,6 +38,15 @@ fn has_small_sectors(broker: &Broker) -> bool {
     status.is_ok_and(|it| it.stx_dio_offset_align == 512)
 }
 
+/// What the whole machine has read again because the kernel had reclaimed it. Pages dropped by `fadvise` do not count.
+fn refaulted_bytes() -> u64 {
+    let text = std::fs::read_to_string("/proc/vmstat").unwrap();
+    let pages = text
+        .lines()
+        .find_map(|it| it.strip_prefix("workingset_refault_file "));
+    pages.map_or(0, |it| it.parse::<u64>().unwrap() * 4096)
+}
+
 #[test]
 fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
     const PARTITIONS: i32 = 64;
@@ -53,12 +63,13 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
     }
     let delivered = (RECORDS * batch.len()) as u64;
     // The first size takes all partitions in one response.
-    for fetch_bytes in [50 << 20, 1 << 20] {
+    let (mut sizes, mut repeats_left) = (VecDeque::from([50 << 20, 1 << 20]), 4);
+    while let Some(fetch_bytes) = sizes.pop_front() {
         broker.restart();
         for partition in 0..PARTITIONS {
             fadvise(segment(&broker, partition), 0, None, Advice::DontNeed).unwrap();
         }
-        let before = broker.io_counter("read_bytes");
+        let (refaulted_before, before) = (refaulted_bytes(), broker.io_counter("read_bytes"));
         let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
         clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
         let read = broker.io_counter("read_bytes") - before;
@@ -72,6 +83,18 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
             PARTITIONS as u64 * 4096
         };
         let excess_max = delivered.div_ceil(fetch_bytes) * (256 << 10) + headers;
+        let over = read.saturating_sub(delivered + excess_max);
+        // The kernel adds up its per-CPU counts once a second.
+        if over > 0 && repeats_left > 0 {
+            std::thread::sleep(std::time::Duration::from_secs(2));
+            let refaulted = refaulted_bytes() - refaulted_before;
+            if refaulted >= over {
+                println!("measuring again: {refaulted} bytes were read after reclaim");
+                repeats_left -= 1;
+                sizes.push_back(fetch_bytes);
+                continue;
+            }
+        }
         assert!(read <= delivered + excess_max);
         assert!(read >= delivered / 10 * 9, "the page cache has served it");
     }
