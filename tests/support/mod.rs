@@ -679,3 +679,12 @@ impl Broker {
         std::iter::from_fn(|| self.process().stdout.recv_timeout(STOP_WAIT_MAX).ok()).collect()
     }
 }
+
+/// The requests of one API in a page of `/metrics`.
+pub fn request_count(page: &str, api: &str) -> u64 {
+    let label = format!("api=\"{api}\"");
+    page.lines()
+        .filter(|it| it.starts_with("ringmain_requests_total{") && it.contains(&label))
+        .map(|it| it.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+        .sum()
+}

@@ -3,13 +3,7 @@
 use super::*;
 
 pub(super) fn requests(broker: &Broker, api: &str) -> u64 {
-    let (page, label) = (broker.admin_get("/metrics").1, format!("api=\"{api}\""));
-    let lines = page
-        .lines()
-        .filter(|it| it.starts_with("ringmain_requests_total{") && it.contains(&label));
-    lines
-        .map(|it| it.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
-        .sum()
+    crate::support::request_count(&broker.admin_get("/metrics").1, api)
 }
 
 #[test]

@@ -13,14 +13,7 @@ use crate::support::groups::{Consumer, commit, find_coordinator};
 
 /// Each has the offsets of at most 128 groups.
 fn offset_fetches(node: &Http) -> u64 {
-    let body = node.get("/metrics").text;
-    let lines = body
-        .lines()
-        .filter(|it| it.starts_with("ringmain_requests_total{"));
-    let lines = lines.filter(|it| it.contains(r#"api="OffsetFetch""#));
-    lines
-        .map(|it| it.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
-        .sum()
+    crate::support::request_count(&node.get("/metrics").text, "OffsetFetch")
 }
 
 /// Waits until a page has this total, these ids and these lags, and takes one OffsetFetch on all `nodes` together.
