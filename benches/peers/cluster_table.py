@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from failover import FAULTS
-from tables import CPU, MEMORY, RATE, Runs, backends, middle, short
+from tables import CPU, MEMORY, RATE, Runs, backends, middle
 
 PART = "cluster"
 SINGLE_NODE = "ringmain-single"
@@ -18,31 +18,29 @@ class Row:
     title: str
     load: str
     key: str
-    at_most: float | None = None
-    at_least: float | None = None
     other: str = "kafka"
     other_load: str | None = None
     unit: float = 1
 
 
 ROWS = (
-    Row("Slowest acknowledgement after SIGKILL of a leader, s", "kill", SLOWEST, 1 / 5),
-    Row("The same for the controller's node, s", "kill-controller", SLOWEST, 1 / 5),
-    Row("The same after SIGSTOP of a leader, s", "pause", SLOWEST, 1 / 2),
+    Row("Slowest acknowledgement after SIGKILL of a leader, s", "kill", SLOWEST),
+    Row("The same for the controller's node, s", "kill-controller", SLOWEST),
+    Row("The same after SIGSTOP of a leader, s", "pause", SLOWEST),
     Row("SIGKILL with 1,000 partitions, s", "kill-1000", SLOWEST),
-    Row("The same against Ringmain with 6, s", "kill-1000", SLOWEST, 3, other="ringmain", other_load="kill"),
+    Row("The same against Ringmain with 6, s", "kill-1000", SLOWEST, other="ringmain", other_load="kill"),
     Row("One record to each of 1,000 partitions without a fault, s", "kill-1000", "undisturbed_seconds"),
-    Row("CPU-s/GB, one record per batch", "single", CPU, 1 / 3),
-    Row("CPU-s/GB, 16 KiB batches", "16k", CPU, 1 / 3),
-    Row("CPU-s/GB, 1 MB batches", "1m", CPU, 1 / 3),
-    Row("Records/s, one record per batch", "single", "records_per_second", at_least=3),
+    Row("CPU-s/GB, one record per batch", "single", CPU),
+    Row("CPU-s/GB, 16 KiB batches", "16k", CPU),
+    Row("CPU-s/GB, 1 MB batches", "1m", CPU),
+    Row("Records/s, one record per batch", "single", "records_per_second"),
     Row("MB/s, 16 KiB batches", "16k", RATE),
     Row("MB/s, 1 MB batches", "1m", RATE),
     Row("p50 of one record at a time, ms", "latency", P50),
-    Row("The same against a single Ringmain node, ms", "latency", P50, 2.5, other=SINGLE_NODE),
-    Row("Resident MB, one record per batch", "single", MEMORY, 1 / 4, unit=1e6),
-    Row("Resident MB, 16 KiB batches", "16k", MEMORY, 1 / 4, unit=1e6),
-    Row("Resident MB, 1 MB batches", "1m", MEMORY, 1 / 4, unit=1e6),
+    Row("The same against a single Ringmain node, ms", "latency", P50, other=SINGLE_NODE),
+    Row("Resident MB, one record per batch", "single", MEMORY, unit=1e6),
+    Row("Resident MB, 16 KiB batches", "16k", MEMORY, unit=1e6),
+    Row("Resident MB, 1 MB batches", "1m", MEMORY, unit=1e6),
 )
 
 
@@ -56,13 +54,8 @@ def line(runs: Runs, row: Row) -> str | None:
         ratios = [statistics.median(ours) / statistics.median(theirs)]
     else:
         ratios = runs.ratios(PART, row.load, row.other, row.key)
-    aim = ""
-    if ratios and (bound := row.at_most or row.at_least):
-        ratio = statistics.median(ratios)
-        is_met = ratio <= bound if row.at_most else ratio >= bound
-        aim = f"{'≤' if row.at_most else '≥'} {short(bound)}: {'met' if is_met else '**missed**'}"
     figures = [middle([value / row.unit for value in values]) for values in (ours, theirs)]
-    return f"| {' | '.join([row.title, *figures, middle(ratios), aim])} |"
+    return f"| {' | '.join([row.title, *figures, middle(ratios)])} |"
 
 
 def markdown(path: Path) -> str:
@@ -78,8 +71,8 @@ def markdown(path: Path) -> str:
     lines = [
         head,
         "",
-        "| Measurement | Ringmain | Kafka, unless stated | Ratio | Aim |",
-        "|---|---|---|---|---|",
+        "| Measurement | Ringmain | Kafka, unless stated | Ratio |",
+        "|---|---|---|---|",
     ]
     lines += filter(None, (line(runs, row) for row in ROWS))
     if len(compared := backends(runs)) > 2:

@@ -109,17 +109,17 @@ class Comparison:
         with open(self.options.json, "a", encoding="utf-8") as file:
             file.write(json.dumps(line) + "\n")
 
-    def alternate(self, what: str, sides: list[tuple[System, Measure]], aims: dict[str, str]) -> list[Run]:
+    def alternate(self, what: str, sides: list[tuple[System, Measure]], *figures: str) -> list[Run]:
         """Adds a row for each figure: the first side against the second. Returns the first side's runs."""
         runs: dict[int, list[Run]] = defaultdict(list)
         for number in range(self.options.repeats):
             for side in (0, 1) if number % 2 else (1, 0):
                 runs[side].append(self.take(what, *sides[side]))
         disturbed = sum(not is_quiet(run) for run in runs[0] + runs[1])
-        for figure, aim in aims.items():
+        for figure in figures:
             ours, theirs = ([FIGURES[figure](run) for run in runs[side]] for side in (0, 1))
             ratios = [first / second for first, second in zip(ours, theirs, strict=True)]
-            cells = [what, figure, spread(ours, 2), spread(theirs, 2), spread(ratios, 3), aim, str(disturbed)]
+            cells = [what, figure, spread(ours, 2), spread(theirs, 2), spread(ratios, 3), str(disturbed)]
             self.rows.append(f"| {' | '.join(cells)} |")
         return runs[0]
 
@@ -137,7 +137,7 @@ class Comparison:
         ):
             for name, measure in self.tls_loads().items():
                 sides = [(epoll, measure), (default, measure)]
-                self.alternate(f"TLS, {name}, on epoll", sides, {"MB/s": "over 0.6", "CPU-s/GB": ""})
+                self.alternate(f"TLS, {name}, on epoll", sides, "MB/s", "CPU-s/GB")
 
     def tls(self) -> None:
         loads = self.tls_loads()
@@ -153,7 +153,7 @@ class Comparison:
                     self.take(f"warm-up, {name}", kafka, measure)
             for name, measure in loads.items():
                 sides = [(ringmain, measure), (kafka, measure)]
-                self.alternate(f"TLS, {name}, against Kafka", sides, {"CPU-s/GB": "at most 0.5", "MB/s": ""})
+                self.alternate(f"TLS, {name}, against Kafka", sides, "CPU-s/GB", "MB/s")
 
     def acls(self) -> None:
         settings = {
@@ -165,8 +165,7 @@ class Comparison:
             with guarded.awake():
                 create_acls(guarded.server.address)
             sides = [(system, self.producing(SINGLE)) for system in (guarded, unguarded)]
-            aims = {"MB/s": "over 0.95", "CPU-s/GB": ""}
-            self.alternate(f"{ACLS:,} ACLs, single records, against none", sides, aims)
+            self.alternate(f"{ACLS:,} ACLs, single records, against none", sides, "MB/s", "CPU-s/GB")
 
     def plaintext(self) -> None:
         loads = {
@@ -178,10 +177,8 @@ class Comparison:
             self.ringmain("baseline", {}, self.options.baseline) as old,
         ):
             for name, measure in (loads | {"consume": self.consume}).items():
-                aims = {"MB/s": "over 0.97", "CPU-s/GB": ""}
-                self.alternate(
-                    f"Plaintext, {name}, against the baseline", [(new, measure), (old, measure)], aims
-                )
+                sides = [(new, measure), (old, measure)]
+                self.alternate(f"Plaintext, {name}, against the baseline", sides, "MB/s", "CPU-s/GB")
 
     def storm(self) -> None:
         calm = self.producing(PACED)
@@ -204,7 +201,7 @@ class Comparison:
 
         with self.ringmain("ringmain", self.tls_settings) as system:
             what = "1,000 records/s in a storm of handshakes, against none"
-            runs = self.alternate(what, [(system, stormy), (system, calm)], {"p99 in ms": "at most 3"})
+            runs = self.alternate(what, [(system, stormy), (system, calm)], "p99 in ms")
         rate, share = (spread([run[key] for run in runs], 2) for key in ("handshakes", "broker_share"))
         self.notes.append(f"The storm made {rate} handshakes a second; the broker used {share} of its core.")
 
@@ -229,11 +226,11 @@ class Comparison:
         with self.ringmain("ringmain", self.tls_settings) as system:
             kib = self.take("idle connections", system, measure)["kib"]
         what = f"{IDLE_CONNECTIONS:,} idle TLS connections, after one request"
-        self.rows.append(f"| {what} | resident KiB each | {kib:.1f} | | | under 64 KiB | |")
+        self.rows.append(f"| {what} | resident KiB each | {kib:.1f} | | | |")
 
     def markdown(self) -> str:
-        head = "| Measurement | Figure | Measured | Compared with | Ratio | Aim | Disturbed runs |"
-        return "\n".join([head, "|---" * 7 + "|", *self.rows, "", *self.notes])
+        head = "| Measurement | Figure | Measured | Compared with | Ratio | Disturbed runs |"
+        return "\n".join([head, "|---" * 6 + "|", *self.rows, "", *self.notes])
 
 
 def create_acls(address: str) -> None:

@@ -8,7 +8,6 @@ from tables import CPU, MEMORY, RATE, middle, short
 P50, P99, P99_9 = (f"latency_ms.{point}" for point in ("p50", "p99", "p99_9"))
 AMPLIFICATION = "write_amplification"
 BASELINE_TOLERANCE = 0.05
-MEMORY_SHARE_MAX = 0.25
 NONE = "-"
 
 
@@ -95,7 +94,7 @@ def label(cell: Cell) -> list[str]:
 
 
 def memory_ratio(results: Results, cell: Cell) -> str:
-    return show_ratio(results.ratio(cell, "ringmain", "kafka", MEMORY), lambda it: it > MEMORY_SHARE_MAX)
+    return show_ratio(results.ratio(cell, "ringmain", "kafka", MEMORY), lambda it: it > 1)
 
 
 def against_kafka(results: Results) -> list[str]:

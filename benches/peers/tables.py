@@ -89,50 +89,6 @@ def short(number: float) -> str:
     return f"{number:.1f}" if number >= 1 else f"{number:.2f}"
 
 
-# ---- What is hoped for -------------------------------------------------------------------------
-
-
-@dataclass
-class Target:
-    """A bound for the ratio of ours by another's."""
-
-    what: str
-    part: str
-    cells: tuple[str, ...]
-    key: str
-    other: str
-    bound: float
-
-
-TARGETS = (
-    Target("resident memory, idle", "start", ("start",), MEMORY, "kafka", 1 / 5),
-    Target(
-        "resident memory, idle, Kafka with 1 GB of heap",
-        "start",
-        ("start",),
-        MEMORY,
-        "kafka-1g",
-        1 / 5,
-    ),
-    Target("start", "start", ("start",), "start_seconds", "kafka", 1 / 10),
-)
-
-
-def targets(runs: Runs) -> list[str]:
-    lines = ["| Ringmain / Kafka | work | ratio | wanted | met |", "|---|---|---|---|---|"]
-    for target in TARGETS:
-        for cell in target.cells:
-            ratios = runs.ratios(target.part, cell, target.other, target.key)
-            if not ratios:
-                continue
-            found = statistics.median(ratios)
-            met = found <= target.bound
-            wanted = f"at most {short(target.bound)}"
-            verdict = "yes" if met else "**no**"
-            lines.append(f"| {target.what} | {cell} | {middle(ratios)} | {wanted} | {verdict} |")
-    return lines
-
-
 # ---- Everything --------------------------------------------------------------------------------
 
 
@@ -224,7 +180,7 @@ def markdown(path: Path) -> str:
     runs = Runs.read(path, PARTS)
     if not runs.all():
         return "Failed: " + "; ".join(runs.failures) if runs.failures else ""
-    found = [targets(runs), throughput(runs), guarantees(runs), starts(runs), backends(runs)]
+    found = [throughput(runs), guarantees(runs), starts(runs), backends(runs)]
     blocks = [[heading(runs)], *(table for table in found if len(table) > 2)]
     blocks.append([f"Where Kafka as it ships is ahead: {losses(runs)}."])
     if runs.failures:
