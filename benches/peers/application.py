@@ -1,12 +1,14 @@
 """The parts application and session: Java producers at a fixed rate, with consumers at the tail."""
 
 import contextlib
+import dataclasses
 import os
 
-from java_clients import TOPIC, JavaClients, Shape
+from java_clients import JavaClients, Shape, topic
 from lineup import SYSTEMS, Lineup, Variant, counted
 from read_tables import APPLICATION, RECORD_CPU, SESSION, session_cell
 from systems import System
+from testbed import TOPIC_SETTINGS
 from tls import Tls
 
 PARTITIONS = 96
@@ -56,8 +58,7 @@ def compare(
         for variant in variants:
             with lineup.attempt(part, f"{next(iter(cells))}; preparing {variant.name}"):
                 system = stack.enter_context(lineup.running(variant, replicas, clients.tls))
-                prepare(lineup, clients, system, list(cells.values()))
-                systems.append(system)
+                systems += prepare(lineup, clients, system, list(cells.values()))
         for cell, shape in cells.items():
             for system in lineup.turns(systems):
                 with lineup.attempt(part, f"{cell}; {system.name}"), system.awake():
@@ -68,18 +69,27 @@ def compare(
                 os.sync()
 
 
-def prepare(lineup: Lineup, clients: JavaClients, system: System, shapes: list[Shape]) -> None:
+def prepare(lineup: Lineup, clients: JavaClients, system: System, shapes: list[Shape]) -> list[System]:
+    """Returns the systems that this server stands for."""
+    systems = [system]
+    if system.name == "kafka" and "kafka-flush" in lineup.options.systems:
+        settings = TOPIC_SETTINGS["kafka-flush"]
+        systems.append(dataclasses.replace(system, name="kafka-flush", topic_settings=settings))
     heaviest = max(shapes, key=lambda it: (it.partitions, it.rate))
     with system.awake():
-        system.create_topic(TOPIC, heaviest.partitions)
-        system.write_to_each_partition(TOPIC, heaviest.partitions if heaviest.is_spread else 1)
+        for it in systems:
+            it.create_topic(topic(it), heaviest.partitions)
+            it.write_to_each_partition(topic(it), heaviest.partitions if heaviest.is_spread else 1)
         if system.name == "kafka":
             seconds = min(lineup.options.jvm_warm_up / 7, WARM_UP_RUN_SECONDS_MAX)
             # The JVM discards compiled code that meets a branch it has never seen taken.
             for shape in set(shapes) - {heaviest}:
                 clients.run(system, shape, seconds)
+            for it in systems[1:]:
+                clients.run(it, heaviest, seconds)
             lineup.warm_jvm(system, lambda: clients.run(system, heaviest, seconds), RECORD_CPU)
         else:
             has_shards = system.name.endswith(" shards")
             clients.run(system, heaviest, PACKING_SECONDS if has_shards else lineup.options.lead_in)
     os.sync()
+    return systems

@@ -7,6 +7,7 @@ brokers ran both ways.
 import importlib
 import sys
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import workloads
@@ -26,6 +27,12 @@ DEFAULTS = {"default durability": ("ringmain", "kafka", "floor-direct")}
 # On a transparent background, these have enough contrast against both white and near-black.
 INK = "#777f89"
 COLORS = ("#2b87d1", "#d9730d", INK)
+SUSTAINED_BARS = {
+    "ringmain": ("Ringmain (fsync)", COLORS[0]),
+    "kafka": ("Kafka (no fsync)", COLORS[1]),
+    "kafka-flush": ("Kafka with fsync", "#a8553a"),
+    "disk": ("fio with fsync", "#a9b0b8"),
+}
 MARKERS = "os^"
 STYLE = {
     "svg.fonttype": "none",
@@ -126,6 +133,27 @@ def latency(results: Results) -> Any:
     return figure
 
 
+def sustained(results: Results) -> Any:
+    cells = [cell for cell in results.cells if cell.part == "sustained"]
+    if not cells:
+        return None
+    figure, axes = pyplot.subplots(figsize=(9, 3.2), layout="constrained")
+    for index, (system, (name, color)) in enumerate(SUSTAINED_BARS.items()):
+        rates = ([run[RATE] for run in results.runs(cell, system).values()] for cell in cells)
+        if found := {at + 0.21 * (index - 1.5): it for at, it in enumerate(rates) if it}:
+            heights = [median(it) for it in found.values()]
+            ranges = [[abs(end(it) - median(it)) for it in found.values()] for end in (min, max)]
+            bars = axes.bar(list(found), heights, 0.2, yerr=ranges, ecolor=INK, color=color, label=name)
+            axes.bar_label(bars, [short(it) for it in heights], fontsize=8, padding=2)
+    axes.set_xticks(range(len(cells)), [cell.name.rpartition(", ")[0] for cell in cells])
+    axes.set_ylabel("MB/s")
+    axes.margins(y=0.3)
+    axes.grid(axis="y")
+    add_legend(axes, loc="upper left", ncols=len(SUSTAINED_BARS))
+    figure.suptitle(f"Sustained writes with retention, {core_count(cells[0].cores).lower()}")
+    return figure
+
+
 def core_count(cores: int) -> str:
     return "One core" if cores == 1 else "Two cores"
 
@@ -139,7 +167,7 @@ def main(raw: Path, directory: Path) -> None:
     matplotlib.use("svg")
     matplotlib.rcParams.update(STYLE)
     results = Results(raw)
-    for name, draw in (("throughput", throughput), ("latency", latency)):
+    for name, draw in (("throughput", throughput), ("latency", latency), ("sustained", sustained)):
         if figure := draw(results):
             directory.mkdir(parents=True, exist_ok=True)
             path = directory / f"{name}.svg"

@@ -59,7 +59,7 @@ def line(runs: Runs, row: Row) -> str | None:
 
 
 def markdown(path: Path) -> str:
-    runs = Runs.read(path)
+    runs = Runs.read(path, (PART,))
     machine = runs.environment
     head = (
         f"{machine['date'][:10]}, revision {machine['revision']} "

@@ -1,20 +1,17 @@
 """The disk under the brokers: its counters, and the most that it can write durably or read."""
 
-import mmap
 import os
-import tempfile
-import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from measuring import Machine, run_json
+from measuring import run_json
 
 SECTOR_BYTES = 512
 WRITERS = 8
-WRITE_BYTES = 4 << 20
-LONG_FILE_BYTES = 1 << 30
-SHORT_FILE_BYTES = 128 << 20
+WRITER_FILE_BYTES = 512 << 20
+# Transparent huge pages, which the broker's buffers have. Scattered pages make smaller disk requests.
+FIO = ("env", "GLIBC_TUNABLES=glibc.malloc.hugetlb=1", "fio", "--name=limit", "--output-format=json")
+DIRECT = ("--ioengine=io_uring", "--direct=1")
 # The start of a long run fills the caches, and does not count.
 LEAD_IN_SHARE = 0.25
 
@@ -31,8 +28,8 @@ def bytes_written(directory: Path) -> int | None:
 
 def read_limit(file: Path, file_bytes: int, cores: str) -> dict[str, Any]:
     """One pass of fio over `file`, which the first call writes: direct, with 16 reads of 1 MiB in flight."""
-    command = ["taskset", "-c", cores, "fio", "--name=limit", f"--filename={file}", f"--size={file_bytes}"]
-    command += ["--ioengine=io_uring", "--direct=1", "--bs=1m", "--iodepth=16", "--output-format=json"]
+    command = ["taskset", "-c", cores, *FIO, *DIRECT, f"--filename={file}", f"--size={file_bytes}"]
+    command += ["--bs=1m", "--iodepth=16"]
     if not file.exists():
         run_json([*command, "--rw=write", "--end_fsync=1"], "fio")
     run = run_json([*command, "--rw=read"], "fio")
@@ -40,49 +37,14 @@ def read_limit(file: Path, file_bytes: int, cores: str) -> dict[str, Any]:
     return run | {"megabytes_per_second": rate}
 
 
-class Probe:
-    """Direct writes to preallocated files, each followed by fdatasync, as for large batches.
+def write_limit(directory: Path, seconds: float) -> dict[str, Any]:
+    """fio's mean rate after the lead-in: direct writes of 4 MiB, each followed by fdatasync.
 
-    The files stay open between runs, since freeing their blocks may pause the disk.
+    The files stay for the next call, since freeing their blocks may pause the disk.
     """
-
-    def __init__(self, directory: Path, file_bytes: int):
-        self.file_bytes = file_bytes
-        self.files: list[int] = []
-        # A virtual disk may skip zeros.
-        self.aligned = mmap.mmap(-1, WRITE_BYTES)
-        self.aligned.write(os.urandom(WRITE_BYTES))
-        for _ in range(WRITERS):
-            handle, path = tempfile.mkstemp(dir=directory)
-            os.close(handle)
-            self.files.append(os.open(path, os.O_WRONLY | os.O_DIRECT))
-            os.unlink(path)
-            os.posix_fallocate(self.files[-1], 0, file_bytes)
-
-    def close(self) -> None:
-        while self.files:
-            os.close(self.files.pop())
-
-    def write_limit(self, seconds: float, lead_in: float) -> dict[str, Any]:
-        """The throughput of the `seconds` after `lead_in`."""
-        before, started = Machine.read(), time.monotonic()
-        spent = time.process_time()
-        with ThreadPoolExecutor(WRITERS) as pool:
-            writers = [pool.submit(self.write_until, it, started + lead_in + seconds) for it in self.files]
-        writes = [(began - started, end - started) for writer in writers for began, end in writer.result()]
-        # A write counts with the part of its time that is inside the window.
-        inside = sum(
-            max(min(end, lead_in + seconds) - max(began, lead_in), 0) / (end - began) for began, end in writes
-        )
-        run = {"megabytes_per_second": inside * WRITE_BYTES / 1e6 / seconds, "seconds": seconds}
-        return run | Machine.read().noise_since(before, time.process_time() - spent)
-
-    def write_until(self, file: int, deadline: float) -> list[tuple[float, float]]:
-        """When each write began, and when it was durable."""
-        writes: list[tuple[float, float]] = []
-        while (began := time.monotonic()) < deadline:
-            # A fast disk goes round the file, so that the test needs a bounded amount of space.
-            os.pwrite(file, self.aligned, len(writes) * WRITE_BYTES % self.file_bytes)
-            os.fdatasync(file)
-            writes.append((began, time.monotonic()))
-        return writes
+    lead_in_ms, rest_ms = (round(1000 * seconds * it) for it in (LEAD_IN_SHARE, 1 - LEAD_IN_SHARE))
+    command = [*FIO, *DIRECT, f"--directory={directory}", f"--size={WRITER_FILE_BYTES}", "--rw=write"]
+    command += ["--bs=4m", "--fdatasync=1", f"--numjobs={WRITERS}", "--group_reporting"]
+    run = run_json([*command, "--time_based", f"--ramp_time={lead_in_ms}ms", f"--runtime={rest_ms}ms"], "fio")
+    rate = run.pop("result")["jobs"][0]["write"]["bw_bytes"] / 1e6
+    return run | {"megabytes_per_second": rate, "seconds": rest_ms / 1000}

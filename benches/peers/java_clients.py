@@ -12,7 +12,6 @@ from results import Run
 from systems import System, Tools
 from tls import Tls
 
-TOPIC = "application"
 COUNTERS = {"fsyncs": "flushes_total", "messages": "cross_core_messages_total"}
 JVM = ("-Xms2g", "-Xmx2g", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
 
@@ -26,6 +25,11 @@ class Shape:
     rate: int
     # Otherwise all records go to partition 0.
     is_spread: bool
+
+
+def topic(system: System) -> str:
+    """Kafka with and without fsync is one server with two topics."""
+    return "application-flushed" if system.topic_settings else "application"
 
 
 class JavaClients:
@@ -43,7 +47,7 @@ class JavaClients:
     def run(self, system: System, shape: Shape, seconds: float) -> Run:
         self.load = self.load or Driven(self.command)
         try:
-            words = (system.server.address, TOPIC, *dataclasses.astuple(shape))
+            words = (system.server.address, topic(system), *dataclasses.astuple(shape))
             self.load.answer(f"open {' '.join(map(str, words))}\n")
             self.load.answer(f"send {self.lead_in}\n")
             run = measure(self.load, system, seconds)
@@ -91,7 +95,7 @@ def scraped(system: System) -> dict[str, float]:
 def process_counters(load: Driven, system: System) -> dict[str, float]:
     servers = system.servers()
     found = {"brokers": sum(it.cpu_seconds() for it in servers), "clients": load.cpu_seconds()}
-    if system.name == "kafka":
+    if system.name.startswith("kafka"):
         return found | {"compiler": sum(jvm.compiler_seconds(it.pid) for it in servers)}
     if system.name.startswith("epoll") or io_backend(system.tools.ringmain) == "epoll":
         return found | {"compiler": 0}

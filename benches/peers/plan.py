@@ -11,14 +11,15 @@ from producers import LEAD_IN_SECONDS, RUN_BYTES_MAX, Producers, Run
 from systems import System
 from workloads import Workload
 
-PARTS = ("produce", "latency", "perf-test", "disk", "sustained")
+PARTS = ("produce", "latency", "perf-test", "e2e-latency", "disk", "sustained")
 # The order within a round. Ringmain runs between the two systems that it is compared with most.
 BROKERS = ("kafka-flush", "kafka", "epoll", "ringmain", "baseline", "ringmain-relaxed")
 ORDER = (*BROKERS, "floor-direct", "floor")
 # 7 to 10 GB for 100 partitions: more than the dirty data that Linux allows on a small machine.
 RETENTION = (f"segment.bytes={32 << 20}", f"retention.bytes={64 << 20}")
 SUSTAINED_BYTES = 16 << 30
-DISK_TEST_BYTES = 8 << 30
+# Of a sustained run's length, for fio in each round.
+DISK_TEST_SHARE = 0.25
 MANY_PARTITIONS = 1000
 
 # Allowances for the estimate, in seconds.
@@ -43,13 +44,15 @@ class Step:
     setup_seconds: float
     round_seconds: float
     bytes_max: int
-    partitions: int = 0
-    measure: Callable[[Producers, System, str], Run] | None = None
+    partitions: int
+    measure: Callable[[Producers, System, str], Run]
     # Warms up without a slow client's start, or a long run's length.
-    warm_up: Workload | None = None
+    warm_up: Workload
     topic_settings: tuple[str, ...] = ()
     # Each round also measures the disk, whose speed depends on the moment and on the length of a run.
-    has_disk_limit: bool = False
+    disk_seconds: float = 0
+    # Unmeasured runs against Kafka, for a client whose requests differ from those of `warm_up`.
+    rehearsals: int = 0
 
     def seconds(self, rounds: int) -> float:
         return self.setup_seconds + rounds * self.round_seconds
@@ -67,7 +70,7 @@ class Plan:
             first, *others = (self.generated("produce", load, cores) for cores in options.core_counts)
             creating = load.partitions * KAFKA_SECONDS_PER_PARTITION * ("kafka" in first.systems)
             steps += [dataclasses.replace(first, setup_seconds=first.setup_seconds + creating), *others]
-        self.steps = [it for it in steps if it.part in options.only and (it.systems or it.part == "disk")]
+        self.steps = [it for it in steps if it.part in options.only and it.systems]
 
     def seconds(self, steps: list[Step], rounds_max: int, is_kafka_warm: bool) -> float:
         total = sum(step.seconds(min(step.rounds, rounds_max)) for step in steps)
@@ -79,13 +82,11 @@ class Plan:
         """The most important first. All but the standard loads run only on the first core count."""
         is_first = cores == self.options.core_counts[0]
         yield from (self.generated("produce", it, cores) for it in loads)
-        rates = workloads.RATES if is_first and not self.options.quick else workloads.RATES[:1]
+        rates = self.options.latency_rates if is_first else self.options.latency_rates[:1]
         yield from (self.generated("latency", workloads.paced(rate), cores) for rate in rates)
         if is_first:
-            yield self.perf_test(cores)
+            yield from self.kafka_tools(cores)
             yield from self.librdkafka(cores)
-            seconds = self.options.sustained_seconds / 6
-            yield Step("disk", "write limit", cores, (), 1, 2 * CLEANUP_SECONDS, seconds, DISK_TEST_BYTES)
             yield from self.sustained(cores)
 
     def systems(self, *default: str) -> tuple[str, ...]:
@@ -117,10 +118,9 @@ class Plan:
         runs = len(systems) * (rounds + 1) + self.options.warm_up / seconds
         run_bytes = min(RUN_BYTES_MAX, seconds * (warm_up.rate * 8192 if warm_up.rate else 400e6))
         space = int(runs * run_bytes)
-        has_disk_limit = "disk" in self.options.only and not warm_up.rate
-        each += has_disk_limit * (seconds + LEAD_IN_SECONDS)
-        shape = (warm_up.partitions, measure, warm_up, (), has_disk_limit)
-        return Step(part, name, cores, systems, rounds, setup, each, space, *shape)
+        disk_seconds = seconds if "disk" in self.options.only and not warm_up.rate else 0
+        shape = (warm_up.partitions, measure, warm_up, (), disk_seconds)
+        return Step(part, name, cores, systems, rounds, setup, each + disk_seconds, space, *shape)
 
     def generated(self, part: str, workload: Workload, cores: int) -> Step:
         # Ringmain copies to segments only when a partition has 128 KiB, which takes longer with many.
@@ -130,14 +130,20 @@ class Plan:
         length = seconds + LEAD_IN_SECONDS
         return self.step(part, workload.name, cores, systems, workload, measure, length, self.rounds(cores))
 
-    def perf_test(self, cores: int) -> Step:
-        seconds, load = self.options.seconds, workloads.TYPICAL
-        name = workloads.with_partitions("kafka-producer-perf-test", load.partitions)
+    def kafka_tools(self, cores: int) -> Iterator[Step]:
+        seconds = self.options.seconds
         # The floor has no idempotent producers.
         systems = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
-        measure = functools.partial(Producers.perf_test, seconds=seconds)
-        length = JAVA_CLIENT_START_SECONDS + 6 * seconds
-        return self.step("perf-test", name, cores, systems, load, measure, length, self.rounds(2))
+        length = JAVA_CLIENT_START_SECONDS + 3 * seconds
+        for part, tool, load, run, rehearsals in (
+            ("e2e-latency", "kafka-e2e-latency", workloads.paced(1000), Producers.e2e_latency, 4),
+            ("perf-test", "kafka-producer-perf-test", workloads.TYPICAL, Producers.perf_test, 2),
+        ):
+            name = workloads.with_partitions(tool, load.partitions)
+            measure = functools.partial(run, seconds=seconds)
+            step = self.step(part, name, cores, systems, load, measure, length, self.rounds(2))
+            setup = step.setup_seconds + rehearsals * length
+            yield dataclasses.replace(step, setup_seconds=setup, rehearsals=rehearsals)
 
     def librdkafka(self, cores: int) -> Iterator[Step]:
         seconds, systems = self.options.seconds, self.systems(*ORDER)
@@ -160,14 +166,11 @@ class Plan:
             yield self.step("clients", name, cores, systems, load, measure, seconds + 2, self.rounds(cores))
 
     def sustained(self, cores: int) -> Iterator[Step]:
-        """A step for each system, so that each starts on an empty disk."""
-        seconds, load = self.options.sustained_seconds, workloads.TYPICAL
-        measure = functools.partial(Producers.sustain, workload=load, seconds=seconds)
-        for name in self.systems("ringmain", "kafka"):
-            if name in BROKERS:
-                is_kafka = name.startswith("kafka")
-                setup = 3 * CLEANUP_SECONDS + (self.options.warm_up if is_kafka else self.options.seconds)
-                shape = (load.partitions, measure, load, RETENTION)
-                yield Step(
-                    "sustained", load.name, cores, (name,), 1, setup, seconds + 3, SUSTAINED_BYTES, *shape
-                )
+        seconds, rounds = self.options.sustained_seconds, self.options.sustained_repeats
+        systems = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
+        setup = CLEANUP_SECONDS + self.options.warm_up + len(systems) * self.options.seconds
+        each = len(systems) * (seconds + 2 * CLEANUP_SECONDS) + DISK_TEST_SHARE * seconds
+        for load in workloads.SUSTAINED:
+            measure = functools.partial(Producers.sustain, workload=load, seconds=seconds)
+            shape = (load.partitions, measure, load, RETENTION, DISK_TEST_SHARE * seconds)
+            yield Step("sustained", load.name, cores, systems, rounds, setup, each, SUSTAINED_BYTES, *shape)

@@ -26,6 +26,7 @@ GRACE_SECONDS = 20
 # Not measured: a suspended process has overdue timers, and an idle virtual disk allows a burst.
 LEAD_IN_SECONDS = 0.25
 PERF_TEST_RECORDS_PER_SECOND = 100_000
+ROUND_TRIPS_PER_SECOND = 1250
 
 
 class Producers:
@@ -85,6 +86,25 @@ class Producers:
 
         run = self.load.watched(system, measure)
         return run | {"bytes": records * RECORD_BYTES, "load": f"kafka-producer-perf-test {words}"}
+
+    def e2e_latency(self, system: System, topic: str, seconds: float) -> Run:
+        """kafka-e2e-latency: one record at a time. Only its mean is finer than a millisecond."""
+        records = max(int(ROUND_TRIPS_PER_SECOND * seconds), 1000)
+        words = f"--num-records {records} --producer-acks all --record-size {RECORD_BYTES}"
+        # The optimizing compiler would share the client's core for the whole run.
+        command = [*system.tools.java, "-XX:TieredStopAtLevel=1", "org.apache.kafka.tools.EndToEndLatency"]
+        command += ["--bootstrap-server", system.server.address, "--topic", topic, *words.split()]
+
+        def measure() -> Run:
+            text = self.output(system, command, 10 * seconds)
+            found = re.search(r"Avg latency: ([\d.]+) ms\s.* 99th = (\d+)", text)
+            if not found:
+                raise Failed(f"kafka-e2e-latency printed no result: {text.strip()[-200:]}")
+            mean, p99 = map(float, found.groups())
+            return rates(records, 1000 / mean) | {"latency_ms": {"mean": mean, "p99": p99}}
+
+        run = self.load.watched(system, measure)
+        return run | {"bytes": records * RECORD_BYTES, "load": f"kafka-e2e-latency {words}"}
 
     def librdkafka(
         self, system: System, topic: str, partitions: int, rate: int, seconds: float, *settings: str

@@ -128,5 +128,5 @@ def markdown(path: Path) -> str:
     runs = Runs.read(path, tuple(TABLES))
     blocks = [text for part in TABLES if (text := table(runs, part))]
     if blocks:
-        blocks.insert(0, f"{heading(runs)} Ringmain fsyncs before it acknowledges, and Kafka does not.")
+        blocks.insert(0, f"{heading(runs)} Ringmain fsyncs before it acknowledges, and so does kafka-flush.")
     return "\n\n".join(blocks + [f"Failed: {it}" for it in runs.failures])

@@ -55,6 +55,8 @@ class Comparison:
         self.has_failed = False
 
     def run(self) -> None:
+        with contextlib.redirect_stdout(sys.stderr):
+            sys.path.append(Python(str(self.tools.target.parent)).packages)
         versions = {"kafka": self.tools.kafka_version(), "librdkafka": librdkafka().libversion()[0]}
         self.write({"environment": environment(self.tools.ringmain) | versions})
         with contextlib.ExitStack() as stack:
@@ -182,7 +184,6 @@ def main(arguments: list[str]) -> None:
     options.json = options.json or target / time.strftime("cluster-%Y%m%dT%H%M%S.jsonl", time.gmtime())
     tools = Tools((options.binary or build()).resolve(), target)
     tools.install(with_client=False)
-    sys.path.append(Python(str(target.parent)).packages)
     progress(f"raw data: {options.json}")
     with tempfile.TemporaryDirectory(dir=target, ignore_cleanup_errors=True) as directory:
         comparison = Comparison(options, tools, Path(directory))

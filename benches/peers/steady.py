@@ -16,7 +16,7 @@ import jvm
 import workloads
 from measuring import Server, is_quiet, progress
 from plan import FIRST_WARM_UP, Plan, Step
-from producers import FREE_BYTES_MIN, LEAD_IN_SECONDS, Producers, Run, with_disk_writes, without_compiler
+from producers import FREE_BYTES_MIN, Producers, Run, with_disk_writes, without_compiler
 from systems import Kafka, System, Tools
 from testbed import Testbed
 from workloads import Workload
@@ -42,14 +42,13 @@ class SteadyState:
         self.has_gaps = False
         self.testbed = Testbed(tools, self.options.baseline, directory)
         self.producers = Producers(self.options.load_core)
-        self.probe = device.Probe(directory, device.SHORT_FILE_BYTES)
 
     def run(self) -> None:
         steps, rounds = self.plan.steps, max(self.options.repeats, self.options.two_core_repeats)
         whole, least = (clock(self.plan.seconds(steps, it, False) + CLOSING_SECONDS) for it in (rounds, 1))
         limit = f"; limit {clock(self.options.time_limit)}" if self.options.time_limit else ""
         progress(f"{len(steps)} steps, estimated at {whole}, or {least} with one round of each{limit}")
-        with contextlib.closing(self.testbed), contextlib.closing(self.probe):
+        with contextlib.closing(self.testbed):
             for index, step in enumerate(steps):
                 self.take_in_time(step, steps[index + 1 :])
         self.say("done")
@@ -70,42 +69,41 @@ class SteadyState:
         both = f"{self.options.broker_core},{self.options.load_core}"
         self.testbed.use_cores(self.options.broker_core if step.cores == 1 else both)
         self.producers = Producers(self.options.load_core if step.cores == 1 else both)
-        # Deleting files may pause the disk, so it stays out of the rounds.
-        is_long = step.part in ("disk", "sustained")
+        # Deleting files may pause the disk, so only long runs have it between them: each needs the space.
+        is_long = step.part == "sustained"
         if self.testbed.topics and (
             is_long or self.testbed.free_bytes() < step.bytes_max + 2 * FREE_BYTES_MIN
         ):
-            with self.attempt(step, "cleanup"):
-                self.testbed.clear()
-        if step.part == "disk":
-            with self.attempt(step, "disk"):
-                os.sync()
-                lead_in = step.round_seconds * device.LEAD_IN_SHARE
-                with contextlib.closing(device.Probe(self.directory, device.LONG_FILE_BYTES)) as probe:
-                    self.record(step, "disk", 1, probe.write_limit(step.round_seconds - lead_in, lead_in))
-            return
+            self.clear(step)
         ready = []
         for name in sorted(step.systems, key=lambda it: it != "kafka"):
             with self.attempt(step, name):
                 ready.append(self.prepare(step, name))
-        ready.sort(key=lambda it: step.systems.index(it[0].name))
+        if is_long:
+            self.clear(step)
+        ready.sort(key=lambda it: step.systems.index(it.name))
         for number in range(1, step.rounds + 1):
             began = time.monotonic()
-            for system, topic in ready if number % 2 else reversed(ready):
+            for system in ready if number % 2 else reversed(ready):
                 with self.attempt(step, system.name):
-                    self.record(step, system.name, number, self.measure(step, system, topic))
-            if step.has_disk_limit:
+                    self.record(step, system.name, number, self.measure(step, system))
+                if is_long:
+                    self.clear(step)
+            if step.disk_seconds:
                 with self.attempt(step, "disk"):
-                    limit = self.probe.write_limit(self.options.seconds, LEAD_IN_SECONDS)
+                    limit = device.write_limit(self.directory, step.disk_seconds)
                     self.record(step, "disk", number, limit)
             now = time.monotonic()
             if number < step.rounds and now + (now - began) + reserved > self.deadline:
                 self.say(f"  only {number} of {step.rounds} rounds, to keep to the time limit")
                 return
 
-    def prepare(self, step: Step, name: str) -> tuple[System, str]:
+    def clear(self, step: Step) -> None:
+        with self.attempt(step, "cleanup"):
+            self.testbed.clear()
+
+    def prepare(self, step: Step, name: str) -> System:
         """Writes to the step's topic with the step's load."""
-        assert step.warm_up
         system = self.testbed.system(name)
         with system.awake():
             if isinstance(system.server, Kafka) and system.server not in self.warm:
@@ -116,8 +114,12 @@ class SteadyState:
                 self.warm_jvm(step, system, topic, step.warm_up, self.options.warm_up)
             else:
                 self.producers.warm(system, topic, step.warm_up, self.options.seconds / 2)
+            if name == "kafka":
+                with jvm.compiler_first(system.server.pid, os.sched_getaffinity(0)):
+                    for _ in range(step.rehearsals):
+                        step.measure(self.producers, system, topic)
             os.sync()
-        return system, topic
+        return system
 
     def warm_new_jvm(self, step: Step, system: System) -> None:
         topic = self.testbed.topic(system, workloads.SINGLE.partitions)
@@ -144,10 +146,10 @@ class SteadyState:
         warm_up = {"load": load.name, "costs": costs, "compiler_shares": shares, "settled": has_settled}
         self.write(step, system.name, {"warm_up": warm_up})
 
-    def measure(self, step: Step, system: System, topic: str) -> Run:
-        assert step.measure
-        run = functools.partial(step.measure, self.producers, system, topic)
+    def measure(self, step: Step, system: System) -> Run:
         with system.awake():
+            topic = self.testbed.topic(system, step.partitions, step.topic_settings)
+            run = functools.partial(step.measure, self.producers, system, topic)
             return with_disk_writes(system, lambda: without_compiler(system, run))
 
     @contextlib.contextmanager

@@ -121,19 +121,9 @@ def like_for_like(results: Results) -> list[str]:
     return table(head, rows)
 
 
-def disk_limit(results: Results) -> Figure | None:
-    return next((results.figure(cell, "disk", RATE) for cell in results.cells if cell.part == "disk"), None)
-
-
 def disk_share(results: Results, cell: Cell, system: str) -> str:
     """What the device wrote, duplicates and padding included, as a share of its limit."""
-    if cell.part == "sustained":
-        limit, rate = disk_limit(results), results.figure(cell, system, RATE)
-        share = (
-            limit and rate and Figure([rate.median / limit.median], limit.is_disturbed or rate.is_disturbed)
-        )
-    else:
-        share = results.ratio(cell, system, "disk", RATE)
+    share = results.ratio(cell, system, "disk", RATE)
     amplification = results.figure(cell, system, AMPLIFICATION)
     if not (share and amplification):
         return NONE
@@ -162,14 +152,11 @@ def sustained(results: Results) -> list[str]:
             show(results.figure(cell, system, key)) for key in ("seconds", RATE, CPU, P99, AMPLIFICATION)
         ]
         memory = show(results.figure(cell, system, MEMORY), 1e6)
-        return [NAMES[system], str(cell.cores), *figures, disk_share(results, cell, system), memory]
+        return [cell.name, NAMES[system], *figures, disk_share(results, cell, system), memory]
 
-    head = ["System", "Cores", "Measured, s", "MB/s", "CPU-s/GB", "p99, ms", "Write amplification"]
+    head = ["Load", "System", "Measured, s", "MB/s", "CPU-s/GB", "p99, ms", "Write amplification"]
     rows = (row(cell, system) for cell in results.cells if cell.part == "sustained" for system in NAMES)
-    lines = table([*head, "Disk use", "Memory, MB"], rows)
-    if limit := disk_limit(results):
-        lines = [f"The disk's sustained limit was {show(limit)} MB/s.", *([""] if lines else []), *lines]
-    return lines
+    return table([*head, "Disk use", "Memory, MB"], rows)
 
 
 def latencies(results: Results) -> list[str]:

@@ -27,7 +27,7 @@ class Runs:
         for line in path.read_text(encoding="utf-8").splitlines():
             run = json.loads(line)
             if "environment" in run:
-                runs.environment = run["environment"]
+                runs.environment |= run["environment"]
             elif "cores" in run:
                 continue  # of the steady state, which results.py reads
             elif parts and run["part"] not in parts:

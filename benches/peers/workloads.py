@@ -52,6 +52,8 @@ THROUGHPUT = (
     dataclasses.replace(SINGLE, partitions=1000),
 )
 BY_BATCH_SIZE = (SINGLE, SMALL, MEDIUM, TYPICAL, LARGE)
+# With fewer partitions, retention would delete Kafka's records before the kernel writes them.
+SUSTAINED = (SINGLE, TYPICAL, dataclasses.replace(LARGE, partitions=TYPICAL.partitions))
 RATES = (5_000, 1_000, 20_000)
 
 
