@@ -182,6 +182,29 @@ fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
 }
 
 #[test]
+fn later_objects_have_the_producers_of_a_denied_one() {
+    let script = start(3, false);
+    script.power_off(3);
+    script.wait_for(1, &[1, 2]);
+    let producer = script.ledger.new_producer();
+    script.commit(Batch {
+        producer,
+        sequence: 0,
+        ..script.record()
+    });
+    script.write_into_the_tier();
+    script.run_for(5_000);
+    let keys = script.objects.contents.borrow().clone().into_keys();
+    *script.objects.denied.borrow_mut() = keys.filter(|it| it.ends_with(".meta")).collect();
+    script.write_into_the_tier();
+    assert!(script.trace.count_of("denied read") > 0);
+    script.objects.denied.borrow_mut().clear();
+    script.start_node(NodeId(3));
+    script.finish_tiered();
+    assert!(script.replica(3).knows_producer(producer.id));
+}
+
+#[test]
 fn a_follower_that_begins_at_an_object_joins_a_leader_that_lost_its_epochs() {
     let script = start(2, true);
     script.power_off(2);

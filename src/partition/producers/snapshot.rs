@@ -107,6 +107,21 @@ impl ProducerStates {
         Ok(())
     }
 
+    /// Stands in for a lost snapshot at `offset`, without transactions. It lacks the producers of which only later writes
+    /// are remembered; a replay from `offset` finds those.
+    pub(crate) fn remembered_below(&self, offset: Offset) -> Self {
+        let mut earlier = Self::new();
+        for (id, producer) in &self.producers {
+            let mut producer = producer.clone();
+            producer.batches.retain(|it| it.last_offset < offset);
+            producer.transaction_first_offset = None;
+            if !producer.batches.is_empty() || producer.written_below <= offset {
+                earlier.producers.insert(*id, producer);
+            }
+        }
+        earlier
+    }
+
     fn restore_entry(&mut self, entry: SnapshotEntry, now: TimestampMs) {
         // The file does not say where a producer's last marker is.
         let last_offset = match entry.coordinator_epoch < 0 && entry.batch.last_offset.0 >= 0 {

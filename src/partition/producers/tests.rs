@@ -532,3 +532,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn what_is_remembered_below_an_offset_is_the_snapshot_there() {
+    let (mut host, mut snapshots) = (Host::new(), Vec::new());
+    for (id, sequence) in [(1, 0), (2, 0), (2, 2), (3, 0), (2, 4)] {
+        snapshots.push((Offset(host.log_end), host.states.encode_snapshot()));
+        host.produce(ProducerId(id), epoch(0), sequence, 2).unwrap();
+    }
+    for (offset, snapshot) in snapshots {
+        let earlier = host.states.remembered_below(offset);
+        assert_eq!(earlier.encode_snapshot(), snapshot, "{offset}");
+    }
+}

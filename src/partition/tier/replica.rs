@@ -469,7 +469,7 @@ pub(super) async fn producers_after(
         Ok(meta) => Ok(Some(meta.producers)),
         Err(error @ StoreError::Unavailable(_)) => Err(error),
         Err(error) => {
-            error!(target: LOGGER, %error, "going on without the idempotent producers that wrote last below offset {}", object.end);
+            error!(target: LOGGER, %error, "going on without the stored snapshot of the idempotent producers at offset {}", object.end);
             Ok(None)
         }
     }

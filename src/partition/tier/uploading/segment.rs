@@ -47,10 +47,15 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             ..Object::empty_at(stamp, base)
         };
         let mut scan = self.begin_scan(&object, std::mem::take(epochs));
-        if let Some(last) = last
-            && let Some(snapshot) = producers_after(store, &self.place, last).await?
-        {
-            scan.producers.restore(&snapshot)?;
+        if let Some(last) = last {
+            match producers_after(store, &self.place, last).await? {
+                Some(snapshot) => scan.producers.restore(&snapshot)?,
+                // Each snapshot builds on the one before, so all later ones would lack these producers too.
+                None => {
+                    scan.producers.producers =
+                        replica.replayed.borrow().producers.remembered_below(base);
+                }
+            }
         }
         let mut upload = store.upload(self.place.log_key(&object));
         while scan.next < end {
