@@ -2,6 +2,10 @@
 //!
 //! If it leads soon after, the producer's later batches may still arrive. They must wait for the retry of the first, as
 //! if that had been refused.
+//!
+//! A replica's high watermark can lag. So after an unclean election it may await a batch that was acknowledged, and that
+//! never comes again. It cannot tell the two cases apart, and keeps the order: that producer is refused until it raises
+//! its epoch or the refusal expires.
 
 use std::collections::HashMap;
 
