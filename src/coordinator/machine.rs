@@ -210,7 +210,14 @@ impl GroupCoordinator {
             }
             Record::Consumer { group, .. } => (group, Some(TimestampMs::NONE)),
         };
-        if !self.groups.contains_key(id) {
+        let known = self.groups.get(id);
+        let stays_indexed = match (record, known) {
+            (Record::Offset { topic, value, .. }, Some(group)) => {
+                value.is_some() && group.offsets.has_topic(topic)
+            }
+            _ => false,
+        };
+        if known.is_none() {
             // What forgets something of a group that is not there forgets nothing.
             let Some(time) = time else { return };
             self.groups
@@ -244,7 +251,9 @@ impl GroupCoordinator {
             }
             Record::Consumer { record, .. } => group.replay_consumer(record),
         });
-        if let Record::Offset { topic, .. } = record {
+        if let Record::Offset { topic, .. } = record
+            && !stays_indexed
+        {
             self.index_offsets(id, topic);
         }
     }
