@@ -223,8 +223,10 @@ impl GroupCoordinator {
             self.groups
                 .insert(id.clone(), Group::new(&self.budget, time));
         }
-        if let Some(producer) = record.transaction() {
-            self.transactions.began(producer);
+        if let Some(producer) = record.transaction()
+            && let Some((id, _)) = self.groups.get_key_value(id)
+        {
+            self.transactions.began(producer, id);
         }
         let age = self.age;
         self.on_group(id, |group| match record {
@@ -265,6 +267,7 @@ impl GroupCoordinator {
         group.recharge(id);
         if group.is_void() {
             self.groups.remove(id);
+            self.transactions.forget_group(id);
         }
         Some(outcome)
     }

@@ -7,11 +7,12 @@
 //! ```
 //! So no offset is written behind the end of its transaction, where it would stay pending (KIP-890).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::GroupCoordinator;
 use crate::base::limits::TRANSACTIONS_VERIFYING_MAX;
 use crate::base::{ProducerEpoch, ProducerId, ProducerSession};
+use crate::coordinator::Text;
 use crate::coordinator::messages::{Caller, Transaction, Verification};
 use crate::protocol::marker::TransactionResult;
 
@@ -19,18 +20,31 @@ use crate::protocol::marker::TransactionResult;
 pub(super) struct Transactions {
     /// Those that have records in the log, and no end there.
     open: BTreeMap<ProducerId, ProducerEpoch>,
+    /// The groups that each open one has written offsets of.
+    groups: BTreeMap<ProducerId, BTreeSet<Text>>,
     /// Those whose coordinator is being asked. Who is forgotten here is asked once more.
     verifying: VecDeque<(ProducerId, Verification)>,
 }
 
 impl Transactions {
-    pub fn began(&mut self, producer: ProducerSession) {
+    pub fn began(&mut self, producer: ProducerSession, group: &Text) {
         self.open.insert(producer.id, producer.epoch);
+        let groups = self.groups.entry(producer.id).or_default();
+        groups.insert(group.clone());
     }
 
-    fn ended(&mut self, producer: ProducerId) {
+    /// The budget no longer covers the id of a group that is gone.
+    pub fn forget_group(&mut self, group: &Text) {
+        for groups in self.groups.values_mut() {
+            groups.remove(group);
+        }
+    }
+
+    /// Returns the transaction's groups.
+    fn ended(&mut self, producer: ProducerId) -> BTreeSet<Text> {
         self.open.remove(&producer);
         self.verifying.retain(|(id, _)| *id != producer);
+        self.groups.remove(&producer).unwrap_or_default()
     }
 }
 
@@ -45,7 +59,9 @@ impl GroupCoordinator {
             producer,
             verification,
         } = transaction?;
-        let Transactions { open, verifying } = &mut self.transactions;
+        let Transactions {
+            open, verifying, ..
+        } = &mut self.transactions;
         if open.get(&producer.id) == Some(&producer.epoch) {
             return None;
         }
@@ -65,11 +81,7 @@ impl GroupCoordinator {
 
     /// Applies the marker that ends a producer's transaction: one just appended, or one that is loaded.
     pub fn end_transaction(&mut self, producer: ProducerId, result: TransactionResult) {
-        self.transactions.ended(producer);
-        let groups = self.groups.iter();
-        let concerned = groups.filter(|(_, group)| group.offsets.has_pending());
-        let concerned: Vec<_> = concerned.map(|(id, _)| id.clone()).collect();
-        for id in concerned {
+        for id in self.transactions.ended(producer) {
             let emptied = self.on_group(&id, |group| {
                 let mut topics: Vec<_> = match result {
                     TransactionResult::Abort => group.offsets.topics().cloned().collect(),

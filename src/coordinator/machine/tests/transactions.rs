@@ -97,6 +97,23 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
 }
 
 #[test]
+fn a_marker_reaches_all_groups_of_its_transaction() {
+    let mut scene = Scene::new();
+    scene.commit_in(1, at(1));
+    for mut record in all_records(&scene.machine) {
+        if let Record::Offset { group, .. } = &mut record {
+            *group = "other".into();
+            scene.machine.replay(&record);
+        }
+    }
+    scene.machine.end_transaction(ProducerId(1), COMMIT);
+    for id in [GROUP, "other"] {
+        let offsets = &scene.machine.groups[id].offsets;
+        assert_eq!(offsets.get("t", 0).map(|it| it.offset), Some(Offset(1)));
+    }
+}
+
+#[test]
 fn what_was_written_last_counts_not_what_was_committed_last() {
     let mut scene = Scene::new();
     scene.commit_in(1, at(1));
