@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueHint};
 use serde_json::json;
 
 use super::Failure;
-use super::output::{Consent, confirm, print_json, print_line};
+use super::output::{Consent, confirm, print_json, print_result};
 use crate::base::text::counted;
 use crate::base::units::parse_bytes;
 use crate::client::Cluster;
@@ -242,10 +242,9 @@ pub fn run(args: LinkArgs) -> Result<(), Failure> {
         LinkCommand::Delete(args) => {
             let name = args.name.clone();
             api::change::<Vec<String>>(&mut args.connect.connect()?, &Request::Delete { name })?;
-            if args.json {
-                return print_json(&json!({"link": args.name}));
-            }
-            print_line(&format!("deleted link {}", args.name))
+            print_result(args.json, &json!({"link": args.name}), || {
+                format!("deleted link {}", args.name)
+            })
         }
     }
 }
@@ -308,10 +307,9 @@ fn alter(args: AlterArgs) -> Result<(), Failure> {
             copies_quotas,
         },
     )?;
-    if args.json {
-        return print_json(&json!({"link": args.name}));
-    }
-    print_line(&format!("altered link {}", args.name))
+    print_result(args.json, &json!({"link": args.name}), || {
+        format!("altered link {}", args.name)
+    })
 }
 
 fn resume(args: &ResumeArgs) -> Result<(), Failure> {
@@ -322,10 +320,8 @@ fn resume(args: &ResumeArgs) -> Result<(), Failure> {
         skips: args.skip,
     };
     let resumed: Vec<String> = api::change(&mut args.selection.connect.connect()?, &request)?;
-    if args.selection.json {
-        return print_json(&json!({"link": name, "resumed": resumed}));
-    }
-    print_line(&match resumed.is_empty() {
+    let result = json!({"link": name, "resumed": resumed});
+    print_result(args.selection.json, &result, || match resumed.is_empty() {
         true => format!(
             "nothing waits for a resume; `ringmain link status {name}` has the cause of any other stop"
         ),
@@ -362,18 +358,18 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
         topics: topics.clone(),
     };
     let deleted: Vec<String> = api::change(&mut cluster, &request)?;
-    if args.selection.json {
-        return print_json(&json!({"link": name, "deleted": deleted}));
-    }
+    let result = json!({"link": name, "deleted": deleted});
     let link = if topics.is_empty() {
         format!("link {name} and ")
     } else {
         String::new()
     };
-    print_line(&format!(
-        "deleted {link}{}; the source is unchanged",
-        counted(deleted.len() as u64, "mirror")
-    ))
+    print_result(args.selection.json, &result, || {
+        format!(
+            "deleted {link}{}; the source is unchanged",
+            counted(deleted.len() as u64, "mirror")
+        )
+    })
 }
 
 impl Selection {
