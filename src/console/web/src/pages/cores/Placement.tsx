@@ -130,7 +130,7 @@ export function Placement({ node, cores, ofTopic = false }: { node: Node; cores:
       {inUse && inUse.cores.length < node.cores.length && (
         <Notice tone="neutral">
           <Prose
-            value={`Cores in use: ${numbers(node.cores.filter(({ core }) => inUse.cores.includes(core)))}, since ${inUse.reason}. The others take their partitions back when the load rises.`}
+            value={`This node uses only ${inUse.cores.length === 1 ? "core" : "cores"} ${numbers(node.cores.filter(({ core }) => inUse.cores.includes(core)))}, since ${inUse.reason}. The others take their partitions back when the load rises.`}
           />
         </Notice>
       )}
