@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tiered storage against its speed aims, with a MinIO on loopback. Each figure is a ratio within one run.
+"""The speed of tiered storage, with a MinIO on loopback. Each figure is a ratio within one run.
 
 Needs `minio`, which .ci/packages installs, curl 7.75 or later, and four times --mebibytes of disk.
 A real store has its own disks and CPUs. So while produces are timed, MinIO writes to memory and has idle
@@ -187,9 +187,9 @@ def reads(args: argparse.Namespace, home: Path, store: int) -> dict[str, float]:
             raise Failed("the readers failed; see above")
     progress(f"MB/s: download {plain / 1e6:.0f}, consumer {direct / 1e6:.0f}, delayed {delayed / 1e6:.0f}")
     return {
-        "One consumer over a plain download (aim: 0.8 or more)": direct / plain,
-        "The same with 50 ms for each request (aim: 0.4 or more)": delayed / plain,
-        f"The cache with {READERS} readers over its budget (aim: 1 or less)": peak / budget,
+        "One consumer over a plain download": direct / plain,
+        "The same with 50 ms for each request": delayed / plain,
+        f"The cache with {READERS} readers over its budget": peak / budget,
     }
 
 
@@ -205,8 +205,8 @@ def produces(args: argparse.Namespace, home: Path, store: int) -> dict[str, floa
                 raise Failed("nothing was uploaded; raise --rate or --seconds")
     progress(f"p99 in ms: {p99}")
     return {
-        "Produce p99 with uploads over that without (aim: below 1.25)": p99["tiered"] / p99["plain"],
-        "Produce p99 of a plain topic with a store over that without (aim: 1)": p99["plain"] / p99["none"],
+        "Produce p99 with uploads over that without": p99["tiered"] / p99["plain"],
+        "Produce p99 of a plain topic with a store over that without": p99["plain"] / p99["none"],
     }
 
 
@@ -222,9 +222,7 @@ def joins(args: argparse.Namespace, home: Path, store: int) -> dict[str, float]:
                 node.run(f"topic alter {topic} --replication-factor 2")
                 seconds[topic] = time.monotonic() - begun
     progress(f"seconds: {seconds}")
-    return {
-        "A full copy's time over that of a 95 % remote replica (aim: 10)": seconds["full"] / seconds["tiered"]
-    }
+    return {"A full copy's time over that of a 95 % remote replica": seconds["full"] / seconds["tiered"]}
 
 
 PARTS = {it.__name__: it for it in (reads, produces, joins)}
