@@ -6,6 +6,7 @@ use futures_lite::future::{poll_once, yield_now, zip};
 
 use super::compaction::{self, keyed_batch};
 use super::node::{Held, Node, Promise, folder, key};
+use super::seeds::number_from;
 use super::simulated::DATA_DIR;
 use super::*;
 use crate::io::sim_disk::{SimDisk, SimRandom};
@@ -348,8 +349,9 @@ fn a_move_there_and_back_survives_a_crash_at_each_operation() {
 
 #[test]
 fn crash_seeds_of_moves_between_disks_lose_nothing_acknowledged() {
-    let seeds = std::env::var("RINGMAIN_CRASH_SEEDS").map_or(300, |it| it.parse().unwrap());
-    let reached = (1..=(seeds / 20).max(15)).map(|seed| crash_at_operations(seed, 23));
+    let first = number_from("RINGMAIN_CRASH_FIRST_SEED").unwrap_or(0) / 20;
+    let count = (number_from("RINGMAIN_CRASH_SEEDS").unwrap_or(300) / 20).max(15);
+    let reached = (1..=count).map(|seed| crash_at_operations(first + seed, 23));
     let reached: Vec<_> = reached.collect();
     assert!(
         reached.iter().any(|it| it.had_runs),

@@ -320,7 +320,7 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
     Ok(())
 }
 
-fn number_from(variable: &str) -> Option<u64> {
+pub(super) fn number_from(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok()?;
     Some(text.parse().expect("a number"))
 }
