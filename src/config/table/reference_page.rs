@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Setting, Support, UpdateMode, broker_settings, topic_settings};
+use super::{Setting, Support, UpdateMode, broker_settings, topic_settings, topic_synonyms};
 use crate::config::validator::Validator;
 use crate::config::{BrokerConfig, Overrides};
 
@@ -17,9 +17,9 @@ fn the_page_matches_the_settings_table() {
     let expected = [
         introduction,
         MARKER,
-        &sections("broker", broker_settings()),
-        &sections("topic", topic_settings()),
-        &sections("group", super::group::ROWS.iter()),
+        &sections("broker", broker_settings(), broker_row),
+        &sections("topic", topic_settings(), topic_row),
+        &sections("group", super::group::ROWS.iter(), |it| row(it, "")),
     ]
     .concat();
     if std::env::var_os("RINGMAIN_UPDATE_DOCS").is_some() {
@@ -41,42 +41,90 @@ fn check_example(introduction: &str) {
     assert!(warnings.is_empty(), "{warnings:?}");
 }
 
-fn sections(resource: &str, settings: impl Iterator<Item = &'static Setting>) -> String {
+/// A table of the effective settings, then the others grouped by their reason.
+fn sections(
+    resource: &str,
+    settings: impl Iterator<Item = &'static Setting>,
+    effective_row: fn(&Setting) -> String,
+) -> String {
     let mut text = format!(
         "\n## Effective {resource} settings\n\n\
-         | Key | Default | Values | Dynamic | Description |\n|---|---|---|---|---|\n"
+         | Key | Default | Values | Description |\n|---|---|---|---|\n"
     );
-    let mut others = BTreeMap::<_, Vec<_>>::new();
+    let mut others = BTreeMap::<&str, BTreeMap<String, Vec<String>>>::new();
     for setting in settings {
+        let mut key = format!("`{}`", setting.name);
         let (status, reason) = match setting.support {
             Support::Effective => {
                 text += &effective_row(setting);
                 continue;
             }
             Support::Inert(reason) => ("Inert", reason),
-            Support::Refused(reason) => ("Refused", reason.trim_end_matches("; remove the key")),
+            Support::Refused(reason) => {
+                if setting.default.is_some() {
+                    key += &format!(" (default {})", default(setting));
+                }
+                ("Refused", reason.trim_end_matches("; remove the key"))
+            }
         };
-        let row = format!("| `{}` | {} | {reason} |\n", setting.name, default(setting));
-        others.entry(status).or_default().push(row);
+        let mut reason = reason.to_owned();
+        reason[..1].make_ascii_uppercase();
+        let reasons = others.entry(status).or_default();
+        reasons.entry(reason).or_default().push(key);
     }
-    for (status, rows) in others {
-        text += &format!(
-            "\n## {status} {resource} settings\n\n| Key | Default | Reason |\n|---|---|---|\n"
-        );
-        text += &rows.concat();
+    for (status, reasons) in others {
+        text += &format!("\n## {status} {resource} settings\n\n");
+        for (reason, keys) in reasons {
+            text += &format!("- **{reason}:** {}\n", keys.join(", "));
+        }
     }
     text
 }
 
-fn effective_row(setting: &Setting) -> String {
-    let dynamic = match setting.update {
-        UpdateMode::ReadOnly => "no",
-        UpdateMode::PerBroker => "per broker",
-        UpdateMode::ClusterWide => "yes",
-    };
-    let Setting { name, summary, .. } = setting;
+/// Empty if the row of a topic setting says it all.
+fn broker_row(setting: &Setting) -> String {
+    match setting.update {
+        UpdateMode::ReadOnly => row(setting, ""),
+        UpdateMode::PerBroker => row(setting, " (per-broker)"),
+        UpdateMode::ClusterWide if repeats_topic_setting(setting) => String::new(),
+        UpdateMode::ClusterWide => row(setting, " (dynamic)"),
+    }
+}
+
+fn repeats_topic_setting(broker: &Setting) -> bool {
+    topic_settings().any(|topic| {
+        broker_key(topic) == Some(broker.name)
+            && topic.support == broker.support
+            && topic.default == broker.default
+            && values(topic) == values(broker)
+            && broker.summary == format!("Default of the topic setting `{}`.", topic.name)
+    })
+}
+
+fn topic_row(setting: &Setting) -> String {
+    match broker_key(setting) {
+        Some(name) => row(setting, &format!(" (broker: `{name}`)")),
+        None => row(setting, ""),
+    }
+}
+
+fn broker_key(topic: &Setting) -> Option<&'static str> {
+    topic_synonyms(topic.name).first().map(|it| it.name)
+}
+
+fn row(setting: &Setting, note: &str) -> String {
+    let (name, description) = (setting.name, description(setting));
     let (default, values) = (default(setting), values(setting));
-    format!("| `{name}` | {default} | {values} | {dynamic} | {summary} |\n")
+    format!("| `{name}`{note} | {default} | {values} | {description} |\n")
+}
+
+/// The summary, without a unit that the key already names.
+fn description(setting: &Setting) -> String {
+    match setting.name.rsplit_once('.') {
+        Some((_, "ms")) => setting.summary.replace(", in milliseconds", ""),
+        Some((_, "bytes")) => setting.summary.replace(", in bytes", ""),
+        _ => setting.summary.to_owned(),
+    }
 }
 
 fn default(setting: &Setting) -> String {
@@ -90,7 +138,7 @@ fn default(setting: &Setting) -> String {
 fn values(setting: &Setting) -> String {
     let kind = format!("{:?}", setting.kind).to_lowercase();
     match setting.validator {
-        Validator::AtLeast(min) => format!("{kind}, at least {min}"),
+        Validator::AtLeast(min) => format!("{kind} ≥ {min}"),
         Validator::Between(min, max) => format!("{kind}, {min} to {max}"),
         Validator::OneOf(names) => format!("`{}`", names.join("`, `")),
         Validator::OneOfIgnoringCase(names) => format!("`{}`", names.join("`, `").to_lowercase()),
