@@ -70,7 +70,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       ClusterWide, Effective,
       "The most that throttled replicas may take from this broker as leader, in bytes a second."],
     ["metadata.log.dir", String, null, Any, High, ReadOnly, Effective,
-      "Where a new node with several `log.dirs` keeps its metadata, instead of in the first of them."],
+      "Where a new node keeps its metadata, instead of in the first of `log.dirs`. It applies \
+       only to a dedicated controller or a node with several `log.dirs`."],
     ["metadata.log.max.record.bytes.between.snapshots", Long, "20971520", AtLeast(1), High,
       ReadOnly, Effective,
       "Metadata log size that triggers a snapshot, in bytes; capped at 4 MiB, but never less \
