@@ -20,11 +20,12 @@ use crate::cluster::directory_check::check_directory;
 use crate::cluster::quorum::is_single_node;
 use crate::command::{Failure, one_line, tell};
 use crate::config::{BrokerConfig, Overrides};
-use crate::io::bench_disk::sweep::{Sweep, SweepPlan, TRIALS};
+use crate::io::bench_disk::sweep::{Sweep, SweepPlan};
 use crate::io::bench_disk::{
     DEPTH_MAX, DiskFigures, DiskPlan, FILE_BYTES_MIN, FLUSHED_WRITE_BYTES, PIECE_BYTES_MAX, Pieces,
     Scratch, WHOLE_FILE, open_unnamed,
 };
+use crate::io::blocks::allow_advised_huge_pages;
 use crate::io::disk::Space;
 use crate::io::mounts;
 
@@ -42,10 +43,10 @@ const FOREIGN_CPU_SHARE: f64 = 0.5;
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-Sweeps I/O size, queue depth and number of writers for the best read, write and durable write rate,
-then writes without a pause to tell a burst from the sustained rate. It takes about 45 seconds for
-each directory. A cloud volume's burst credits or an SSD's write cache can last for minutes: raise
---sustain-seconds to outlast them.
+Finds the best I/O size, queue depth and number of writers for reads, writes and durable writes.
+Each limit is then the mean rate of one long run after a lead-in, with buffers in huge pages like the
+broker's. It takes about a minute for each directory. A cloud volume's burst credits or an SSD's
+write cache can last for minutes: raise --sustain-seconds to outlast them.
 
 Uses a temporary file, which disappears however the command ends. The fsync test overwrites existing
 blocks; appending would be slower, because the file size must be synced too.
@@ -90,13 +91,14 @@ pub struct DiskArgs {
     /// takes a third of it.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = parse_seconds)]
     seconds: f64,
-    /// Duration of the long write that finds the sustained rate [default: 6 times --seconds].
+    /// Duration of the long durable write. The long read and the long write without fsync each take
+    /// half of it, and at most 10 seconds [default: 6 times --seconds].
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     sustain_seconds: Option<f64>,
     /// CPU core to run on [default: the first available core, and all of them for the sweep].
     #[arg(long)]
     core: Option<usize>,
-    /// Save each disk's write limit in its directory, where the node's console finds it.
+    /// Save each disk's sustained durable write rate in its directory, where the node's console finds it.
     #[arg(long)]
     save: bool,
     #[command(flatten)]
@@ -218,20 +220,22 @@ pub(super) fn find_limit(
     on_progress: &(dyn Fn(f64) + Sync),
 ) -> Result<(DiskLimit, Report), Failure> {
     const PASS_TRIALS: u32 = 6;
-    const SUSTAIN_TRIALS: u32 = 14;
+    const SUSTAIN_TRIALS: u32 = 24;
+    let sweep = |trial_time: Duration| SweepPlan {
+        trial_time,
+        sustain_time: trial_time * SUSTAIN_TRIALS,
+        core: None,
+    };
+    let sweep_trials = sweep(Duration::from_millis(1)).total_time().as_millis() as u32;
     let tests = FLUSHED_WRITE_BYTES.len() as u32 + 2;
-    let trial_time = budget.min(TIME_MAX) / (TRIALS + tests + 2 * PASS_TRIALS + SUSTAIN_TRIALS);
+    let trial_time = budget.min(TIME_MAX) / (sweep_trials + tests + 2 * PASS_TRIALS);
     let plan = Plan {
         file_bytes,
         may_shrink: true,
         pieces: vec![WHOLE_FILE],
         test_time: trial_time,
         pass_time: Some(trial_time * PASS_TRIALS),
-        sweep: SweepPlan {
-            trial_time,
-            sustain_time: trial_time * SUSTAIN_TRIALS,
-            core: None,
-        },
+        sweep: sweep(trial_time),
     };
     measure(dir, &plan, on_progress)
 }
@@ -301,6 +305,7 @@ fn measure(
     plan: &Plan,
     on_progress: &(dyn Fn(f64) + Sync),
 ) -> Result<(DiskLimit, Report), Failure> {
+    allow_advised_huge_pages();
     let (mut scratch, file_bytes) = prepare(dir, plan)?;
     let steps = DiskPlan {
         dir: dir.to_owned(),
@@ -314,7 +319,7 @@ fn measure(
     };
     let tests = (FLUSHED_WRITE_BYTES.len() + 2 * plan.pieces.len() + 4) as u32;
     let steps_time = plan.test_time * tests;
-    let sweep_time = plan.sweep.trial_time * TRIALS + plan.sweep.sustain_time;
+    let sweep_time = plan.sweep.total_time();
     let steps_share = steps_time.div_duration_f64(steps_time + sweep_time);
     let (meter, bytes_before) = (Meter::start(None), device_bytes(dir));
     let figures = scratch

@@ -40,13 +40,13 @@ fn add_limit(report: &mut Report, sweep: &Sweep, limit: &DiskLimit) {
         false => &sweep.write,
     };
     for (label, rate, trial) in [
-        ("best write without fsync, MB/s", limit.write, write),
+        ("write without fsync, MB/s", limit.write, write),
         (
-            "best durable write, MB/s",
+            "durable write, MB/s",
             limit.durable_write,
             &sweep.durable_write,
         ),
-        ("best read, MB/s", limit.read, &sweep.read),
+        ("read, MB/s", limit.read, &sweep.read),
         ("fsyncs per second", limit.fsyncs_per_second, &sweep.fsyncs),
         ("write IOPS", limit.write_iops, &sweep.small_writes),
     ] {
@@ -60,11 +60,6 @@ fn add_limit(report: &mut Report, sweep: &Sweep, limit: &DiskLimit) {
     let (burst, sustained) = (limit.burst_write, limit.sustained_write);
     let shown = format!("{burst:.0} / {sustained:.0} ({verdict})");
     report.show("burst / sustained write, MB/s", shown);
-    let shown = format!(
-        "{:.0} / {:.0}",
-        limit.huge_page_durable_write, limit.huge_page_read
-    );
-    report.show("from huge pages, durable write / read, MB/s", shown);
     for reason in &limit.unsure {
         report.show("warning: the limit is unsure", reason.clone());
     }
@@ -84,7 +79,7 @@ fn show_shape(trial: &Trial) -> String {
 }
 
 fn add_trials(report: &mut Report, sweep: &Sweep) {
-    let trials = sweep.trials.iter().map(|trial| {
+    let describe = |trial: &Trial| {
         let access = match trial.access {
             Access::Read => "read",
             Access::Write => "write",
@@ -95,12 +90,20 @@ fn add_trials(report: &mut Report, sweep: &Sweep) {
             "block_bytes": trial.shape.block_bytes,
             "depth": trial.shape.depth,
             "writers": trial.shape.writers,
-            "huge_pages": trial.has_huge_pages,
+            "huge_pages": true,
+            "lead_in_seconds": trial.lead_in.as_secs_f64(),
             "seconds": trial.transfer.took.as_secs_f64(),
             "megabytes_per_second": megabytes_per_second(&trial.transfer),
         })
-    });
+    };
+    let trials = sweep.trials.iter().map(describe);
     report.set("sweep", trials.collect::<Vec<_>>());
+    let long_runs = json!({
+        "read": describe(&sweep.read),
+        "durable_write": describe(&sweep.durable_write),
+        "write": describe(&sweep.write),
+    });
+    report.set("long_runs", long_runs);
     let windows = sweep.windows.iter().map(|window| {
         json!({
             "seconds": window.took.as_secs_f64(),

@@ -24,6 +24,7 @@ pub(super) fn share_warning(share: f64) -> Option<String> {
     })
 }
 
+/// All rates but the burst are means of long runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct DiskLimit {
     #[serde(rename = "read_megabytes_per_second")]
@@ -41,12 +42,12 @@ pub(super) struct DiskLimit {
     /// The fastest short write.
     #[serde(rename = "burst_write_megabytes_per_second")]
     pub burst_write: f64,
-    /// The last third of a long durable write.
+    /// What a node can write all day: `durable_write`, or the last third of its run if a burst ended in it.
     #[serde(rename = "sustained_write_megabytes_per_second")]
     pub sustained_write: f64,
     /// Whether the rate fell well below the burst and stayed there.
     pub has_burst: bool,
-    /// From huge pages, as the broker has them for large batches.
+    /// These two repeat `durable_write` and `read`, for programs that read the JSON of earlier releases.
     #[serde(rename = "huge_page_durable_write_megabytes_per_second")]
     pub huge_page_durable_write: f64,
     #[serde(rename = "huge_page_read_megabytes_per_second")]
@@ -59,64 +60,42 @@ impl DiskLimit {
     /// `first_write` filled the file, and so met the device while it was rested.
     pub fn new(first_write: Transfer, sweep: &Sweep) -> Self {
         let rate = |transfer: &Transfer| transfer.bytes_per_second() / 1e6;
-        let thirds = sweep.windows.chunks(WINDOWS / 3).map(|windows| {
-            rate(&Transfer {
-                bytes: windows.iter().map(|it| it.bytes).sum(),
-                took: windows.iter().map(|it| it.took).sum(),
-            })
-        });
-        let thirds: Vec<f64> = thirds.collect();
-        let (middle, sustained_write) = (thirds[1], thirds[2]);
-        let swept = rate(&sweep.durable_write.transfer);
-        let long_write = thirds.iter().sum::<f64>() / 3.0;
-        let durable_write = swept.max(long_write);
+        let thirds = sweep.windows.chunks(WINDOWS / 3);
+        let thirds: Vec<f64> = thirds.map(|it| rate(&Transfer::sum(it))).collect();
+        let (middle, end) = (thirds[1], thirds[2]);
+        let read = rate(&sweep.read.transfer);
+        let durable_write = rate(&sweep.durable_write.transfer);
         let write = rate(&sweep.write.transfer).max(durable_write);
-        let short_writes = sweep.windows.iter().chain([&first_write]);
+        let short_writes = sweep
+            .windows
+            .iter()
+            .chain([&first_write, &sweep.early_write]);
         let burst_write = short_writes.map(rate).fold(write, f64::max);
         let mut last = sweep.windows[WINDOWS * 2 / 3..].iter();
         // Fsyncs alone may cost as much as the end of a burst, so plain writes must have slowed too.
         let has_burst = last.all(|it| rate(it) < burst_write * BURST_SHARE)
-            && rate(&sweep.late_write.transfer) < burst_write * BURST_SHARE;
-        let (low, high) = (middle.min(sustained_write), middle.max(sustained_write));
+            && rate(&sweep.write.transfer) < burst_write * BURST_SHARE;
+        let (low, high) = (middle.min(end), middle.max(end));
         let unsteady = (low < high * STEADY_SHARE).then(|| {
             format!(
-                "a steady write went from {middle:.0} to {sustained_write:.0} MB/s; measure for longer with `ringmain bench disk --sustain-seconds 60`"
-            )
-        });
-        let peak_only = (!has_burst && long_write < durable_write * STEADY_SHARE).then(|| {
-            format!(
-                "durable writes reached {durable_write:.0} MB/s in the best short trials, but {long_write:.0} MB/s in a long one"
-            )
-        });
-        let huge = rate(&sweep.huge_page_durable_write.transfer);
-        let memory_bound = (durable_write < huge * STEADY_SHARE).then(|| {
-            format!(
-                "from huge pages, which the broker has for large batches, durable writes reached {huge:.0} MB/s"
+                "a steady write went from {middle:.0} to {end:.0} MB/s; measure for longer with `ringmain bench disk --sustain-seconds 60`"
             )
         });
         Self {
-            read: rate(&sweep.read.transfer),
+            read,
             write,
             durable_write,
             fsyncs_per_second: sweep.fsyncs.operations_per_second(),
             write_iops: sweep.small_writes.operations_per_second(),
             burst_write,
-            sustained_write,
+            sustained_write: match has_burst {
+                true => end.min(durable_write),
+                false => durable_write,
+            },
             has_burst,
-            huge_page_durable_write: huge,
-            huge_page_read: rate(&sweep.huge_page_read.transfer),
-            unsure: [unsteady, peak_only, memory_bound]
-                .into_iter()
-                .flatten()
-                .collect(),
-        }
-    }
-
-    /// What a node can write all day.
-    pub fn lasting_write(&self) -> f64 {
-        match self.has_burst {
-            true => self.sustained_write,
-            false => self.durable_write,
+            huge_page_durable_write: durable_write,
+            huge_page_read: read,
+            unsure: unsteady.into_iter().collect(),
         }
     }
 }
@@ -201,41 +180,39 @@ mod tests {
                 depth: 1,
                 writers: 1,
             },
-            has_huge_pages: false,
+            lead_in: Duration::ZERO,
             transfer: transfer(megabytes),
         };
         let credits_end = [900, 900, 900, 300, 300, 300, 300, 300, 300];
         let still_falling = [900, 900, 900, 900, 900, 900, 300, 300, 300];
         let one_stall = [900, 900, 900, 900, 900, 900, 900, 450, 900];
-        // The first write; the sweep's plain, durable and late writes; and the long write. Then best, burst, lasting,
-        // and unsure.
+        // The first, the early and the long plain write; and the long durable write. Then the limits of plain writes,
+        // the burst and sustained writes, and whether they are unsure.
         #[rustfmt::skip]
         let rows = [
-            (500, [850, 850, 850], [840; WINDOWS], (850.0, 850.0, 850.0, false)),
-            (900, [900, 900, 300], credits_end, (900.0, 900.0, 300.0, false)),
-            (900, [300, 300, 300], [300; WINDOWS], (300.0, 900.0, 300.0, false)),
-            (900, [900, 900, 300], still_falling, (900.0, 900.0, 300.0, true)),
-            (900, [900, 900, 900], one_stall, (900.0, 900.0, 900.0, false)),
-            (900, [900, 500, 900], [480; WINDOWS], (900.0, 900.0, 500.0, false)),
-            (900, [900, 900, 900], [600; WINDOWS], (900.0, 900.0, 900.0, true)),
+            ([500, 850, 850], [840; WINDOWS], (850.0, 850.0, 840.0, false)),
+            ([900, 900, 300], credits_end, (500.0, 900.0, 300.0, false)),
+            ([900, 300, 300], [300; WINDOWS], (300.0, 900.0, 300.0, false)),
+            ([900, 900, 300], still_falling, (700.0, 900.0, 300.0, true)),
+            ([900, 900, 900], one_stall, (900.0, 900.0, 850.0, false)),
+            ([900, 900, 900], [480; WINDOWS], (900.0, 900.0, 480.0, false)),
+            ([500, 900, 700], [600; WINDOWS], (700.0, 900.0, 600.0, false)),
         ];
-        for (first, [plain, durable, late], windows, expected) in rows {
+        for ([first, early, plain], windows, expected) in rows {
             let sweep = Sweep {
                 trials: Vec::new(),
                 total_bytes: 0,
                 read: trial(1000),
                 write: trial(plain),
-                late_write: trial(late),
-                durable_write: trial(durable),
-                huge_page_durable_write: trial(durable),
-                huge_page_read: trial(2000),
+                early_write: transfer(early),
+                durable_write: trial(windows.iter().sum::<u64>() / WINDOWS as u64),
                 fsyncs: trial(4),
                 small_writes: trial(40),
                 windows: windows.map(transfer),
             };
             let it = DiskLimit::new(transfer(first), &sweep);
             let is_unsure = !it.unsure.is_empty();
-            let found = (it.write, it.burst_write, it.lasting_write(), is_unsure);
+            let found = (it.write, it.burst_write, it.sustained_write, is_unsure);
             assert_eq!(found, expected, "{windows:?}");
         }
     }

@@ -62,7 +62,7 @@ pub(super) struct Node {
     pub data_dirs: Vec<String>,
 }
 
-/// A disk's limits. They are the best of a sweep over size, depth and writers.
+/// A disk's limits: what it sustains at the best size, depth and number of writers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Disk {
@@ -77,7 +77,7 @@ pub(super) struct Disk {
     pub sustained_write_megabytes_per_second: Option<f64>,
     pub durable_write_megabytes_per_second: Option<f64>,
     pub read_megabytes_per_second: Option<f64>,
-    /// Into huge pages, as Ringmain reads large batches.
+    /// Repeats the read limit, for programs that read the JSON of earlier releases.
     pub huge_page_read_megabytes_per_second: Option<f64>,
     pub fsyncs_per_second: Option<f64>,
     /// Of small writes.

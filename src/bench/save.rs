@@ -21,7 +21,7 @@ pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {
 
 /// Saves the write rate that lasts.
 pub(super) fn disk(limit: &DiskLimit, dir: &Path) -> Result<(), Failure> {
-    save(Resource::Disk, limit.lasting_write(), Source::Sweep, dir)
+    save(Resource::Disk, limit.sustained_write, Source::Sweep, dir)
 }
 
 /// Saves a measurement against a second host, and returns whether it was one. A node finds its link

@@ -1,6 +1,6 @@
 //! What a device does with the calls that the storage makes: direct sequential writes and reads of
 //! several sizes and depths, a write and a flush one at a time. For `ringmain bench disk`.
-//! [`sweep`] searches for the best rates.
+//! [`sweep`] finds the highest rates that it sustains.
 //!
 //! A bare ring, or without io_uring a thread for each call in flight: what is found are the device's limits, not ours.
 #![allow(unsafe_code)]
@@ -84,6 +84,14 @@ pub struct Transfer {
 }
 
 impl Transfer {
+    /// Of transfers that ran one after the other.
+    pub(crate) fn sum(parts: &[Self]) -> Self {
+        Self {
+            bytes: parts.iter().map(|it| it.bytes).sum(),
+            took: parts.iter().map(|it| it.took).sum(),
+        }
+    }
+
     pub fn bytes_per_second(&self) -> f64 {
         self.bytes as f64 / self.took.as_secs_f64().max(1e-9)
     }
@@ -163,7 +171,7 @@ fn run_steps(
     }
     let all_pieces = plan.pieces.iter().chain([&WHOLE_FILE]);
     let memory_bytes = all_pieces.map(|it| it.piece_bytes * it.depth).max();
-    let mut memory = Memory::new(memory_bytes.unwrap_or_default(), false)?;
+    let mut memory = Memory::new(memory_bytes.unwrap_or_default())?;
     let memory = memory.blocks();
     let pass = |access, file_bytes| Span {
         access,

@@ -151,6 +151,13 @@ impl HugeBlocks {
         READ_POOL.with(|pool| pool.take(count)).map(Self)
     }
 
+    /// As [`Self::new`], in a region that holds nothing else. `None` if that cannot be mapped.
+    pub fn in_own_region(len: usize) -> Option<Self> {
+        // The allocator rounds a request up to its size class, and every power of two is one.
+        let region = Region::new(len.checked_next_power_of_two()?)?;
+        region.take(len / DISK_BLOCK_BYTES).map(Self)
+    }
+
     /// `len` is whole blocks. `None` where the thread's pool has no room.
     pub fn new(len: usize) -> Option<Self> {
         /// The commit groups of both lanes.

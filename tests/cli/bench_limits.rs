@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -358,6 +358,15 @@ fn each_directory_is_swept_and_keeps_its_own_limit() {
             let is_tried = |it: &Value| it["access"] == access && it["depth"] != it["writers"];
             assert!(trials.iter().any(is_tried), "{access}");
         }
+        let windows = disk["long_write"].as_array().expect("windows").iter();
+        let (megabytes, seconds) = windows.fold((0.0_f64, 0.0_f64), |sum, window| {
+            let seconds = number(&window["seconds"]);
+            let megabytes = seconds * number(&window["megabytes_per_second"]);
+            (sum.0 + megabytes, sum.1 + seconds)
+        });
+        let mean = megabytes / seconds;
+        assert!((rate("durable_write") / mean - 1.0).abs() < 1e-6, "{disk}");
+        assert!(rate("sustained_write") <= rate("durable_write"), "{limit}");
         let lasting = match limit["has_burst"] == true {
             true => rate("sustained_write"),
             false => rate("durable_write"),
@@ -434,89 +443,96 @@ fn an_interrupted_measurement_leaves_no_file() {
     assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
 }
 
-/// The block size in bytes, the depth and the number of jobs.
-type Shape = [u64; 3];
+/// Of the files that `bench disk` and fio are compared on.
+const FILE_MEBIBYTES: u64 = 512;
 
-/// MB/s. With a depth of 1, fio ends a write before its fsync, as `bench disk` does at any depth.
-fn fio(file: &Path, direction: &str, options: &str, shape: Shape, runtime_ms: u32) -> f64 {
-    let [size, depth, jobs] = shape;
-    let (options, part) = (options.replace("DEPTH", &depth.to_string()), 2048 / jobs);
-    let found = json_of(&run(&format!(
-        "fio --name=limit --filename={} --size={part}m --offset_increment={part}m --numjobs={jobs} \
-         --ioengine=io_uring --direct=1 --rw={direction} --bs={size} --iodepth={depth} {options} \
-         --time_based --runtime={runtime_ms}ms --group_reporting --output-format=json",
+/// The totals of fio's jobs. Its buffers come from the main heap, for which glibc 2.35 and later can request huge pages.
+fn fio(file: &Path, options: &str) -> Value {
+    const TUNABLES: &str =
+        "glibc.malloc.hugetlb=1:glibc.malloc.mmap_max=0:glibc.malloc.arena_max=1";
+    let mut found = json_of(&run(&format!(
+        "env GLIBC_TUNABLES={TUNABLES} fio --name=limit --filename={} --thread --iomem_align=2m \
+         --ioengine=io_uring --direct=1 --group_reporting --output-format=json {options}",
         file.display()
     )));
-    number(&found["jobs"][0][direction]["bw_bytes"]) / 1e6
+    found["jobs"][0].take()
 }
 
-/// The best of seven long jobs, and of the sweep's method with its `finalists`: the fastest two of five short trials. On a
-/// shared disk, those are well above the mean of a long job, in either tool.
-fn best_of_fio(file: &Path, direction: &str, options: &str, finalists: &[Shape]) -> f64 {
-    let shapes = [
-        [128 << 10, 32, 1],
-        [1 << 20, 16, 1],
-        [4 << 20, 8, 1],
-        [1 << 20, 16, 4],
-        [4 << 20, 4, 4],
-        [4 << 20, 1, 4],
-        [16 << 20, 1, 4],
-    ];
-    let long = shapes.map(|shape| fio(file, direction, options, shape, 2000));
-    let short = finalists.iter().map(|shape| {
-        let mut rates = [(); 5].map(|()| fio(file, direction, options, *shape, 333));
-        rates.sort_by(f64::total_cmp);
-        rates[3].midpoint(rates[4])
-    });
-    short.chain(long).fold(0.0, f64::max)
+/// fio's MB/s with the shape, lead-in and duration of one of the `long_runs` of `bench disk`.
+fn repeat_with_fio(file: &Path, long_run: &Value) -> f64 {
+    let [size, depth, jobs] =
+        ["block_bytes", "depth", "writers"].map(|it| long_run[it].as_u64().expect("a count"));
+    let [lead_in_ms, runtime_ms] =
+        ["lead_in_seconds", "seconds"].map(|it| (number(&long_run[it]) * 1e3) as u64);
+    let (direction, size, depth, fsync) = match long_run["access"].as_str().expect("a name") {
+        // We fsync once, when a whole queue is written. With a queue, fio's fsync does not wait for the writes, and fio
+        // 3.33 issues one for every slot. So it gets the queue's bytes as one write, which the kernel splits.
+        "durable_write" => ("write", size * depth, 1, "--fdatasync=1"),
+        direction => (direction, size, depth, ""),
+    };
+    let part = FILE_MEBIBYTES / jobs;
+    let options = format!(
+        "--rw={direction} --bs={size} {fsync} --numjobs={jobs} --size={part}m --offset_increment={part}m \
+         --iodepth={depth} --iodepth_batch_submit={depth} --iodepth_batch_complete_max={depth} \
+         --time_based --ramp_time={lead_in_ms}ms --runtime={runtime_ms}ms"
+    );
+    let found = &fio(file, &options)[direction];
+    // The I/O in flight at the end of the lead-in is among the completed bytes, and not among the issued. It counts half.
+    let issued_bytes = number(&found["total_ios"]) * size as f64;
+    issued_bytes.midpoint(number(&found["io_bytes"])) / 1e3 / number(&found["runtime"])
 }
 
-/// The two fastest shapes of this kind.
-fn finalists(report: &Value, access: &str) -> Vec<Shape> {
-    let trials = report["sweep"].as_array().unwrap().iter();
-    let mut trials: Vec<_> = trials
-        .filter(|it| it["access"] == access && it["huge_pages"] == false)
-        .collect();
-    let rate = |trial: &Value| number(&trial["megabytes_per_second"]);
-    trials.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
-    let shape =
-        |it: &&Value| ["block_bytes", "depth", "writers"].map(|key| it[key].as_u64().unwrap());
-    let mut shapes: Vec<Shape> = trials.iter().map(shape).collect();
-    shapes.dedup();
-    shapes.truncate(2);
-    shapes
+/// In the order in which `bench disk` measures them.
+const LIMITS: [&str; 3] = ["read", "durable_write", "write"];
+
+/// Runs `bench disk` and then fio, each on a new file, and returns our [`LIMITS`] over fio's.
+fn ratios_to_fio(dir: &Path) -> [f64; 3] {
+    let found = ringmain(&format!(
+        "bench disk --bytes {FILE_MEBIBYTES}MiB --seconds 0.15 --sustain-seconds 3 --block-bytes 1MiB --depth 16 \
+         --data-dir {}",
+        dir.display()
+    ));
+    // Our file too has been written, read and overwritten before the long runs.
+    let file = dir.join("fio");
+    for pass in [
+        "--rw=write --end_fsync=1",
+        "--rw=read",
+        "--rw=write --end_fsync=1 --time_based --runtime=2s",
+    ] {
+        fio(
+            &file,
+            &format!("--size={FILE_MEBIBYTES}m --bs=1m --iodepth=16 {pass}"),
+        );
+    }
+    let [read, durable, plain] = LIMITS.map(|it| repeat_with_fio(&file, &found["long_runs"][it]));
+    fs::File::open(&file).unwrap().sync_data().unwrap();
+    fs::remove_file(&file).unwrap();
+    // The write limit is that of the faster kind of write.
+    let theirs = [read, durable, plain.max(durable)];
+    let ours = LIMITS.map(|it| number(&found["limit"][format!("{it}_megabytes_per_second")]));
+    println!("{LIMITS:?}: {ours:.0?} MB/s, fio {theirs:.0?} MB/s");
+    std::array::from_fn(|at| ours[at] / theirs[at])
 }
 
+/// A shared disk's speed changes from one minute to the next, so only the two runs of a pair are compared. The number of
+/// pairs depends on the clock alone, never on their results.
 #[test]
 #[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
-fn the_disk_limit_is_within_15_percent_of_the_best_of_fio() {
-    let dir = temp_dir();
-    let file = dir.path().join("fio");
-    let fill = "fio --name=fill --size=2g --direct=1 --rw=write --bs=4m --end_fsync=1";
-    assert!(
-        run(&format!("{fill} --filename={}", file.display()))
-            .status
-            .success()
-    );
-    let kinds = [
-        ("write", "write", ""),
-        ("durable_write", "write", "--fdatasync=DEPTH --end_fsync=1"),
-        ("read", "read", ""),
-    ];
-    // The best of each side so far: a shared disk's speed changes from one minute to the next.
-    let mut best = [(0.0, 0.0); 3];
-    for _ in 0..4 {
-        let words = "bench disk --block-bytes 1MiB --depth 16 --data-dir";
-        let found = ringmain(&format!("{words} {}", dir.path().display()));
-        for ((name, direction, options), (ours, theirs)) in kinds.iter().zip(&mut best) {
-            *ours = number(&found["limit"][format!("{name}_megabytes_per_second")]).max(*ours);
-            *theirs = best_of_fio(&file, direction, options, &finalists(&found, name)).max(*theirs);
-            println!("{name}: {ours:.0} MB/s, fio {theirs:.0} MB/s");
-        }
-        let agrees = |(ours, theirs): &(f64, f64)| (0.85..=1.15).contains(&(ours / theirs));
-        if best.iter().all(agrees) {
-            return;
-        }
+fn the_disk_limits_are_within_15_percent_of_fio() {
+    let (dir, began) = (temp_dir(), Instant::now());
+    let mut pairs: Vec<[f64; 3]> = Vec::new();
+    while pairs.len() < 5 || began.elapsed() < Duration::from_secs(170) {
+        pairs.push(ratios_to_fio(dir.path()));
     }
-    panic!("ours and fio's, in MB/s, for {kinds:?}: {best:.0?}");
+    let medians: [f64; 3] = std::array::from_fn(|at| {
+        let mut ratios: Vec<f64> = pairs.iter().map(|it| it[at]).collect();
+        ratios.sort_by(f64::total_cmp);
+        let median = ratios[(ratios.len() - 1) / 2].midpoint(ratios[ratios.len() / 2]);
+        println!("{}: {median:.2} of fio, from {ratios:.2?}", LIMITS[at]);
+        median
+    });
+    assert!(
+        medians.iter().all(|it| (0.85..=1.15).contains(it)),
+        "{LIMITS:?}: {medians:.2?} of fio"
+    );
 }

@@ -39,7 +39,7 @@ pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage, best: &Usage) -
     };
     for ((disk, used), best) in setup.disks.iter().zip(&usage.disks).zip(&best.disks) {
         let limit = match kind {
-            Kind::CatchUp => read_limit(disk, best),
+            Kind::CatchUp => disk.read_megabytes_per_second,
             _ => best_step.write_limit(disk, best),
         };
         found.extend(step.disk(disk, used, limit));
@@ -52,17 +52,6 @@ pub(super) fn findings(setup: &Setup, kind: Kind, usage: &Usage, best: &Usage) -
     found.extend(step.generator_cores());
     found.extend(step.generator_quota());
     found
-}
-
-/// That of ordinary pages, unless the broker has exceeded it and huge pages are faster.
-fn read_limit(disk: &Disk, used: &DiskUse) -> Option<f64> {
-    let ordinary = disk.read_megabytes_per_second?;
-    let is_exceeded = (used.read_megabytes).is_some_and(|it| it > ordinary * SHARE_MAX);
-    let huge = disk.huge_page_read_megabytes_per_second;
-    Some(
-        huge.filter(|_| is_exceeded)
-            .map_or(ordinary, |it| it.max(ordinary)),
-    )
 }
 
 pub(super) fn verdict(bound: Bound, label: &str, text: String, next_step: &str) -> Verdict {

@@ -103,11 +103,6 @@ fn disk_limits(disk: &Disk, has_owners: bool) -> String {
             "MB/s",
         ),
         ("reads", disk.read_megabytes_per_second, "MB/s"),
-        (
-            "reads into huge pages",
-            disk.huge_page_read_megabytes_per_second,
-            "MB/s",
-        ),
         ("fsyncs", disk.fsyncs_per_second, "a second"),
     ];
     let limits =

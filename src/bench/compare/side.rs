@@ -91,18 +91,12 @@ const METRICS: [(&str, Metric); 17] = [
     ("/broker_cpu_seconds_per_million_records", CPU),
     ("/round_trip_ms/p50", cost("round trip p50", "ms")),
     ("/round_trip_ms/p99", cost("round trip p99", "ms")),
-    (
-        "/limit/write_megabytes_per_second",
-        rate("best write", "MB/s"),
-    ),
+    ("/limit/write_megabytes_per_second", rate("write", "MB/s")),
     (
         "/limit/durable_write_megabytes_per_second",
-        rate("best durable write", "MB/s"),
+        rate("durable write", "MB/s"),
     ),
-    (
-        "/limit/read_megabytes_per_second",
-        rate("best read", "MB/s"),
-    ),
+    ("/limit/read_megabytes_per_second", rate("read", "MB/s")),
     ("/limit/fsyncs_per_second", rate("fsyncs", "per s")),
     (
         "/sequential_write_megabytes_per_second",
@@ -243,6 +237,9 @@ impl Side {
         }
         for doubt in json.as_object().map(doubts).unwrap_or_default() {
             self.warn(doubt);
+        }
+        if json.get("sweep").is_some() && json.get("long_runs").is_none() {
+            self.warn("Its release measured a disk's peaks with ordinary pages, not its sustained rates with huge pages.".to_owned());
         }
         if json["disks"].as_array().is_some_and(|it| it.len() > 1) {
             self.warn("Only the first of its disks is compared.".to_owned());

@@ -135,10 +135,6 @@ fn disk_limits(disk: &Disk) -> String {
         (disk.sustained_write_megabytes_per_second, "MB/s sustained"),
         (disk.durable_write_megabytes_per_second, "MB/s with fsync"),
         (disk.read_megabytes_per_second, "MB/s reads"),
-        (
-            disk.huge_page_read_megabytes_per_second,
-            "MB/s reads into huge pages",
-        ),
         (disk.fsyncs_per_second, "fsyncs/s"),
         (disk.write_iops, "write IOPS"),
     ];

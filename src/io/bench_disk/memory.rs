@@ -1,18 +1,17 @@
-//! The buffers of a measurement.
+//! The buffers of a measurement: huge pages, from the allocator of the broker's own I/O buffers.
 //!
 //! A device is faster with pages that are physically adjacent, since it gets fewer segments. Whether ordinary pages
 //! are is chance, and a virtual disk's rate can double with it.
 
 use std::io;
-use std::ptr::NonNull;
 use std::sync::LazyLock;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
-use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 use super::PIECE_BYTES_MAX;
 use crate::base::limits::DISK_BLOCK_BYTES;
+use crate::io::blocks::HugeBlocks;
 
 /// Aligned as direct I/O wants it.
 #[derive(Clone, Copy)]
@@ -29,26 +28,15 @@ static RANDOM: LazyLock<Vec<Block>> = LazyLock::new(|| {
     blocks
 });
 
-/// A new mapping, filled with random bytes.
-pub(super) struct Memory {
-    start: NonNull<Block>,
-    len_bytes: usize,
-}
+/// Filled with random bytes, so no transfer pays for a page fault.
+pub(super) struct Memory(HugeBlocks);
 
 impl Memory {
-    pub fn new(len_bytes: usize, has_huge_pages: bool) -> io::Result<Self> {
-        let access = ProtFlags::READ | ProtFlags::WRITE;
-        // SAFETY: a new mapping at a place of the kernel's choice.
-        let start =
-            unsafe { mmap_anonymous(std::ptr::null_mut(), len_bytes, access, MapFlags::PRIVATE)? };
-        if has_huge_pages {
-            // Without huge pages it works too.
-            // SAFETY: the advice leaves what the memory holds as it is.
-            let _ = unsafe { madvise(start, len_bytes, Advice::LinuxHugepage) };
-        }
-        let start = NonNull::new(start.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
-        let mut memory = Self { start, len_bytes };
-        // Pages are adjacent only if they are first touched in ascending order, and one large copy may run backwards.
+    pub fn new(len_bytes: usize) -> io::Result<Self> {
+        let blocks = HugeBlocks::in_own_region(len_bytes).ok_or(io::ErrorKind::OutOfMemory)?;
+        let mut memory = Self(blocks);
+        // On a host without huge pages, pages are adjacent only if they are first touched in ascending order, and one
+        // large copy may run backwards.
         for (block, random) in memory.blocks().iter_mut().zip(RANDOM.iter().cycle()) {
             *std::hint::black_box(block) = *random;
         }
@@ -56,15 +44,25 @@ impl Memory {
     }
 
     pub fn blocks(&mut self) -> &mut [Block] {
-        let len = self.len_bytes / DISK_BLOCK_BYTES;
-        // SAFETY: the mapping is page-aligned, initialised and this long, and `self` is borrowed exclusively.
-        unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), len) }
+        // SAFETY: any bytes are a valid block.
+        let (_, blocks, _) = unsafe { self.0.bytes_mut().align_to_mut::<Block>() };
+        blocks
     }
 }
 
-impl Drop for Memory {
-    fn drop(&mut self) {
-        // SAFETY: no borrow outlives `self`, and a transfer returns only after all its completions.
-        let _ = unsafe { munmap(self.start.as_ptr().cast(), self.len_bytes) };
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_of_any_length_starts_at_a_huge_page() {
+        for count in [1, 512, 513, 17 * 512] {
+            let mut memory = Memory::new(count * DISK_BLOCK_BYTES).unwrap();
+            let blocks = memory.blocks();
+            assert_eq!(
+                (blocks.len(), blocks.as_ptr().addr() % (2 << 20)),
+                (count, 0)
+            );
+        }
     }
 }

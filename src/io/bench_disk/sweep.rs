@@ -1,12 +1,8 @@
-//! The search for a device's best rates, over I/O size, queue depth and number of writers.
+//! The rates that a device sustains at its best I/O size, queue depth and number of writers.
 //!
-//! Each shape gets a short trial. Other users of the device can only slow a trial, and so can scattered memory. So the
-//! two fastest shapes run again in turn, each time from new memory, and the mean of a shape's fastest trials counts.
-//! The best shape for durable writes then runs without a pause, and the best for plain writes once more after it. They
-//! show whether the rate was a burst.
-//!
-//! The memory is of ordinary pages, as in other tools. On some virtual machines huge pages are much faster,
-//! and the broker has them for large batches, so the best shapes are also tried with those.
+//! Each shape gets a short trial, and the two fastest run again in turn. These trials only choose the shape, because
+//! the fastest of many is a peak. The limit comes from one long run of that shape: all its bytes over all its time,
+//! after a lead-in that fills caches.
 
 use std::io;
 use std::sync::Barrier;
@@ -61,22 +57,23 @@ const SMALL: [Shape; 1] = [shape(4, 1, 32)];
 
 /// So many shapes run again, for so many trials each.
 const FINALISTS: usize = 2;
-const FINAL_TRIALS: u32 = 5;
-/// So many of these count. One alone may have been a cache's burst.
-const COUNTED_TRIALS: usize = 2;
-/// The length of a trial that is not repeated, such as one with huge pages, in trials.
-const SINGLE_TRIALS: u32 = 2;
-/// The length of a sweep without its long write, in trials.
-pub(crate) const TRIALS: u32 =
-    SHAPES as u32 + 3 * FINALISTS as u32 * FINAL_TRIALS + 3 * SINGLE_TRIALS;
+const FINAL_TRIALS: u32 = 2;
+/// The length of each long run of 4 KiB writes, in trials.
+const SMALL_RUN_TRIALS: u32 = 2;
+/// A long run is so many times as long as its lead-in.
+const LEAD_IN_DIVISOR: u32 = 4;
+/// Of the long read and the long plain write. Only the durable write has to outlast a burst.
+const STREAMING_TIME_MAX: Duration = Duration::from_secs(10);
+/// Of any shape.
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 const SHAPES: usize = 2 * STREAMING.len() + DURABLE.len() + FSYNCS.len() + SMALL.len();
-/// The long write is timed in so many parts.
+/// The long durable write is timed in so many parts.
 pub(crate) const WINDOWS: usize = 9;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SweepPlan {
     pub trial_time: Duration,
-    /// The length of the long write.
+    /// The length of the long durable write.
     pub sustain_time: Duration,
     /// The core of all writers; any if `None`.
     pub core: Option<usize>,
@@ -86,30 +83,46 @@ pub(crate) struct SweepPlan {
 pub(crate) struct Trial {
     pub access: Access,
     pub shape: Shape,
-    pub has_huge_pages: bool,
+    /// How long the same load ran before, without counting.
+    pub lead_in: Duration,
     pub transfer: Transfer,
 }
 
+/// Each [`Trial`] outside `trials` is a long run.
 #[derive(Debug)]
 pub(crate) struct Sweep {
-    /// All but the long write, in the order in which they ran.
+    /// The short trials, in the order in which they ran.
     pub trials: Vec<Trial>,
-    /// All that it has read and written, also in trials that do not count.
+    /// All that it has read and written, lead-ins included.
     pub total_bytes: u64,
     pub read: Trial,
-    /// Without any fsync, so a volatile cache may have taken it.
+    /// Without any fsync, so a volatile cache may have taken it. It follows the durable write.
     pub write: Trial,
-    /// The same shape again, after the long write.
-    pub late_write: Trial,
+    /// The short trials that chose the shape of `write`, before any burst was used up by a long run.
+    pub early_write: Transfer,
     pub durable_write: Trial,
     /// Of 4 KiB writes with an fsync each.
     pub fsyncs: Trial,
     /// Of 4 KiB, without fsyncs between them.
     pub small_writes: Trial,
-    pub huge_page_read: Trial,
-    pub huge_page_durable_write: Trial,
-    /// The parts of the long durable write, in order.
+    /// The parts of `durable_write`, in order.
     pub windows: [Transfer; WINDOWS],
+}
+
+impl SweepPlan {
+    pub(crate) fn total_time(&self) -> Duration {
+        let trials = SHAPES as u32 + 3 * FINALISTS as u32 * FINAL_TRIALS;
+        let long = self.sustain_time + (self.streaming_time() + self.small_time()) * 2;
+        self.trial_time * trials + long + long / LEAD_IN_DIVISOR
+    }
+
+    fn streaming_time(&self) -> Duration {
+        STREAMING_TIME_MAX.min(self.sustain_time / 2)
+    }
+
+    fn small_time(&self) -> Duration {
+        self.trial_time * SMALL_RUN_TRIALS
+    }
 }
 
 impl Shape {
@@ -136,39 +149,36 @@ impl Scratch {
             scratch: self,
             plan,
             on_progress,
+            memory: Memory::new(IN_FLIGHT_BYTES_MAX)?,
             position: 0,
             began: Instant::now(),
             trials: Vec::new(),
             total_bytes: 0,
         };
         let read = runner.best(Access::Read, &STREAMING, FINALISTS)?;
-        let huge_page_read = runner.again(read, true)?;
         let fsyncs = runner.best(Access::DurableWrite, &FSYNCS, 0)?;
+        let (fsyncs, _) = runner.sustain::<1>(fsyncs, plan.small_time())?;
         let small_writes = runner.best(Access::Write, &SMALL, 0)?;
-        let write = runner.best(Access::Write, &STREAMING, FINALISTS)?;
+        let (small_writes, _) = runner.sustain::<1>(small_writes, plan.small_time())?;
+        let early_write = runner.best(Access::Write, &STREAMING, FINALISTS)?;
         // Else the next trial would pay for what those left in the device's cache.
         self.file.sync_data()?;
         let durable_write = runner.best(Access::DurableWrite, &DURABLE, FINALISTS)?;
-        let huge_page_durable_write = runner.again(durable_write, true)?;
-        let mut windows = [durable_write.transfer; WINDOWS];
-        for window in &mut windows {
-            let time = plan.sustain_time / WINDOWS as u32;
-            *window = runner
-                .run(Access::DurableWrite, durable_write.shape, time, false)?
-                .transfer;
-        }
-        let late_write = runner.again(write, false)?;
+        let (read, _) = runner.sustain::<1>(read, plan.streaming_time())?;
+        let (durable_write, windows) =
+            runner.sustain::<WINDOWS>(durable_write, plan.sustain_time)?;
+        let (write, _) = runner.sustain::<1>(early_write, plan.streaming_time())?;
+        // Likewise for whatever is measured next.
+        self.file.sync_data()?;
         Ok(Sweep {
             trials: runner.trials,
             total_bytes: runner.total_bytes,
             read,
             write,
-            late_write,
+            early_write: early_write.transfer,
             durable_write,
             fsyncs,
             small_writes,
-            huge_page_read,
-            huge_page_durable_write,
             windows,
         })
     }
@@ -178,6 +188,7 @@ struct Runner<'a> {
     scratch: &'a Scratch,
     plan: SweepPlan,
     on_progress: &'a dyn Fn(f64),
+    memory: Memory,
     /// Each trial continues where the last ended, so that a cache sees the whole file.
     position: u64,
     began: Instant,
@@ -194,7 +205,7 @@ impl Runner<'_> {
             let bytes_max = round.iter().map(|it| it.transfer.bytes).max();
             let is_too_deep = |max| shape.bytes_in_flight() as u64 > u64::max(4 * max, 4 << 20);
             if !bytes_max.is_some_and(is_too_deep) {
-                round.push(self.run(access, *shape, time, false)?);
+                round.push(self.run(access, *shape, time)?);
             }
         }
         self.rank(&mut round);
@@ -203,22 +214,36 @@ impl Runner<'_> {
             let mut repeats = vec![Vec::new(); round.len()];
             for _ in 0..FINAL_TRIALS {
                 for (trial, repeats) in round.iter().zip(&mut repeats) {
-                    repeats.push(self.run(access, trial.shape, time, false)?.transfer);
+                    repeats.push(self.run(access, trial.shape, time)?.transfer);
                 }
             }
             for (trial, repeats) in round.iter_mut().zip(repeats) {
-                trial.transfer = sum_of_fastest(repeats);
+                trial.transfer = Transfer::sum(&repeats);
             }
             self.rank(&mut round);
         }
         Ok(round[0])
     }
 
-    fn again(&mut self, best: Trial, has_huge_pages: bool) -> io::Result<Trial> {
-        let time = self.plan.trial_time * SINGLE_TRIALS;
-        let trial = self.run(best.access, best.shape, time, has_huge_pages)?;
-        self.trials.push(trial);
-        Ok(trial)
+    /// Runs the shape of `chosen` for `time` after a lead-in. Returns the whole, and its parts.
+    fn sustain<const PARTS: usize>(
+        &mut self,
+        chosen: Trial,
+        time: Duration,
+    ) -> io::Result<(Trial, [Transfer; PARTS])> {
+        let Trial { access, shape, .. } = chosen;
+        let lead_in = self.run(access, shape, time / LEAD_IN_DIVISOR)?.transfer;
+        let mut parts = [lead_in; PARTS];
+        for part in &mut parts {
+            *part = self.run(access, shape, time / PARTS as u32)?.transfer;
+        }
+        let whole = Trial {
+            access,
+            shape,
+            lead_in: lead_in.took,
+            transfer: Transfer::sum(&parts),
+        };
+        Ok((whole, parts))
     }
 
     /// Records the trials, and puts the fastest first.
@@ -227,23 +252,18 @@ impl Runner<'_> {
         round.sort_compact_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
     }
 
-    fn run(
-        &mut self,
-        access: Access,
-        shape: Shape,
-        time: Duration,
-        has_huge_pages: bool,
-    ) -> io::Result<Trial> {
+    fn run(&mut self, access: Access, shape: Shape, time: Duration) -> io::Result<Trial> {
         let pieces = Pieces {
             piece_bytes: shape.block_bytes,
             depth: shape.depth,
         };
         let (file_bytes, core) = (self.scratch.written_bytes, self.plan.core);
-        let mut memory = Memory::new(shape.bytes_in_flight(), has_huge_pages)?;
         let blocks = shape.block_bytes * shape.depth / DISK_BLOCK_BYTES;
-        let buffers = memory.blocks().chunks_exact_mut(blocks);
+        let buffers = self.memory.blocks().chunks_exact_mut(blocks);
         let file = &self.scratch.file;
-        let writers = buffers.map(|it| Ok((Device::new(file)?, it)));
+        let writers = buffers
+            .take(shape.writers)
+            .map(|it| Ok((Device::new(file)?, it)));
         let writers = writers.collect::<io::Result<Vec<_>>>()?;
         let ready = Barrier::new(shape.writers);
         let (ready, position) = (&ready, self.position);
@@ -281,23 +301,14 @@ impl Runner<'_> {
         };
         self.total_bytes += transfer.bytes;
         self.position = (position + transfer.bytes / shape.writers as u64) % file_bytes;
-        let total = self.plan.trial_time * TRIALS + self.plan.sustain_time;
+        let total = self.plan.total_time();
         (self.on_progress)(self.began.elapsed().div_duration_f64(total).min(1.0));
         Ok(Trial {
             access,
             shape,
-            has_huge_pages,
+            lead_in: Duration::ZERO,
             transfer,
         })
-    }
-}
-
-fn sum_of_fastest(mut transfers: Vec<Transfer>) -> Transfer {
-    transfers.sort_compact_by(|a, b| b.bytes_per_second().total_cmp(&a.bytes_per_second()));
-    transfers.truncate(COUNTED_TRIALS);
-    Transfer {
-        bytes: transfers.iter().map(|it| it.bytes).sum(),
-        took: transfers.iter().map(|it| it.took).sum(),
     }
 }
 
@@ -306,16 +317,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disturbed_trials_do_not_count_and_one_burst_counts_half() {
-        let took = Duration::from_secs(1);
-        let transfers = [20, 100, 140, 90, 5].map(|bytes| Transfer { bytes, took });
-        assert_eq!(sum_of_fastest(transfers.into()).bytes_per_second(), 120.0);
+    fn a_stall_counts_with_all_its_time() {
+        let parts = [(100, 1), (20, 3), (130, 1)].map(|(bytes, seconds)| Transfer {
+            bytes,
+            took: Duration::from_secs(seconds),
+        });
+        assert_eq!(Transfer::sum(&parts).bytes_per_second(), 50.0);
     }
 
     #[test]
-    fn every_shape_fits_64_mebibytes_and_the_ring() {
-        for shape in STREAMING.iter().chain(&DURABLE).chain(&FSYNCS) {
-            assert!(shape.bytes_in_flight() <= 64 << 20, "{shape:?}");
+    fn every_shape_fits_the_memory_and_the_ring() {
+        for shape in STREAMING
+            .iter()
+            .chain(&DURABLE)
+            .chain(&FSYNCS)
+            .chain(&SMALL)
+        {
+            assert!(shape.bytes_in_flight() <= IN_FLIGHT_BYTES_MAX, "{shape:?}");
             assert!(shape.depth <= super::super::DEPTH_MAX, "{shape:?}");
         }
     }

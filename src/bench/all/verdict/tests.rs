@@ -212,7 +212,7 @@ fn a_disk_is_full_in_bytes_fsyncs_iops_or_time() {
             }),
             ("95 % of its limit of 4,000 MB/s", |it| {
                 it.kind = Kind::CatchUp;
-                it.setup.disks[0].huge_page_read_megabytes_per_second = Some(4000.0);
+                it.setup.disks[0].read_megabytes_per_second = Some(4000.0);
                 it.disk().read_megabytes = Some(3800.0);
             }),
             ("Also near its limit: core 0", |it| {
