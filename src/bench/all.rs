@@ -45,6 +45,8 @@ use survey::Survey;
 
 const SECONDS_MAX: f64 = 86_400.0;
 const PARTITIONS_MIN: usize = 8;
+/// Far more than a broker and its kernel read ahead.
+const CATCH_UP_BYTES_AMPLE: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Args)]
 #[command(
@@ -96,7 +98,7 @@ pub struct AllArgs {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Bytes to write and read in the disk test, and for catch-up reads [default: 2GiB, and what the
-    /// broker takes in four steps' time].
+    /// broker takes in four steps' time, or more if that is less than its tail cache].
     #[arg(long, value_parser = parse_bytes)]
     bytes: Option<u64>,
     /// Records per second in the latency test.
@@ -166,7 +168,7 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
         setup: &survey.setup,
         probes: &survey.probes,
         topic: &mut topic,
-        dirs: &hardware.dirs,
+        given_dirs: &args.data_dir,
         step_time: time / 10,
         results: Vec::new(),
     };
@@ -245,13 +247,23 @@ fn measure(
         false => 0,
     };
     bench.topic.empty()?;
-    let wanted_bytes = args.bytes.unwrap_or(1 << 30).saturating_add(eviction_bytes);
+    let wanted_bytes = args
+        .bytes
+        .unwrap_or(CATCH_UP_BYTES_AMPLE)
+        .saturating_add(eviction_bytes);
     let room = bench.topic.make_room(setup, wanted_bytes, &bar)?;
     drop(bar);
     let eviction_bytes = eviction_bytes.min(room / 4 * 3);
     let bytes = args.bytes.unwrap_or(u64::MAX).min(room - eviction_bytes);
     let time = args.bytes.is_none().then_some(step_time * 4);
-    let (old, produced) = bench.fill(&args.target, bytes, time)?;
+    let (mut old, produced) = bench.fill(&args.target, bytes, time)?;
+    // The disk may have spent that time on freeing the topic's former files. Of too few records, a step's warm-up and its
+    // read-ahead leave nothing for the disk to do.
+    let bytes_min = bytes.min(eviction_bytes).min(CATCH_UP_BYTES_AMPLE);
+    if old.bytes < bytes_min {
+        let (more, _) = bench.fill(&args.target, bytes_min - old.bytes, None)?;
+        old.append(more);
+    }
     let scratch = bench.topic.args.clone();
     let newer = (eviction_bytes > 0).then(|| bench.fill(&scratch, eviction_bytes, None));
     let newer = newer.transpose()?;
@@ -261,7 +273,7 @@ fn measure(
         bench.read_tail(newest, &progress.begin(Kind::Tail.title()))?;
     }
     if args.wants(Kind::CatchUp) {
-        bench.catch_up(&old, &progress.begin(Kind::CatchUp.title()))?;
+        bench.catch_up(&old, eviction_bytes, &progress.begin(Kind::CatchUp.title()))?;
     }
 
     progress.begin(&format!("latency at {} records/s", args.rate));
@@ -296,7 +308,7 @@ fn describe(survey: &Survey, topic: &TopicInfo, loads: Vec<LoadResult>) -> Run {
     let node = |it: &NodeSetup| Node {
         id: it.id,
         address: it.address.clone(),
-        is_local: it.pid.is_some() || it.remote_host.is_none(),
+        is_local: it.is_local(),
         cores: it.cores().to_vec(),
         data_dirs: it.data_dirs.clone(),
     };

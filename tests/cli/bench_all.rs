@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::runner::{Ended, PATIENCE, command, run};
 use crate::support::waiting::wait_until;
-use crate::support::{Broker, Settings, wait};
+use crate::support::{Broker, Settings, temp_dir, wait};
 
 fn start() -> Broker {
     let config = "ringmain.tail.cache.bytes = 4194304\n";
@@ -79,6 +79,26 @@ fn each_load_has_its_steps_shares_and_verdict() {
     }
     assert!(found["produce"]["bytes"].as_u64().unwrap() >= 64 << 20);
     assert!(!topics(&broker).contains("ringmain-bench-all"));
+}
+
+/// All steps read the same records, within the time for which the broker keeps their pages for other readers.
+#[test]
+fn every_catch_up_step_reads_from_the_disk_whichever_directory_is_measured() {
+    let (broker, elsewhere) = (start(), temp_dir());
+    let line = format!(
+        "bench all --loads catch-up --bytes 64MiB --seconds 0.2 --json --data-dir {}",
+        elsewhere.path().display()
+    );
+    let before = broker.io_counter("read_bytes");
+    let found = ringmain(&broker, &line).ok().json();
+    let read = (broker.io_counter("read_bytes") - before) as f64 / 1e6;
+    let load = &found["run"]["loads"][0];
+    let megabytes = |step: &Value| {
+        step["megabytes_per_second"].as_f64().unwrap() * step["seconds"].as_f64().unwrap()
+    };
+    let steps = list(&load["steps"]).iter().chain(list(&load["samples"]));
+    let measured: f64 = steps.map(megabytes).sum();
+    assert!(read > 0.8 * measured, "{read} of {measured} MB: {load}");
 }
 
 #[test]

@@ -121,6 +121,18 @@ fn a_disk_with_few_operations() {
     }
 }
 
+#[test]
+#[ignore = "takes a minute"]
+fn catch_up_reads_come_from_the_disk_with_the_default_tail_cache() {
+    let broker = Settings::default().start();
+    let run = bench(&[], &broker, "--loads large,catch-up");
+    let reads = &loads(&run)[1];
+    let delivered = number(&reads["best"]["megabytes_per_second"]);
+    let read = number(&share(reads, "disk reads")["used"]);
+    println!("the disk read {read:.0} of {delivered:.0} MB/s");
+    assert!(read > 0.8 * delivered, "{reads}");
+}
+
 struct Server(Child);
 
 impl Drop for Server {

@@ -99,6 +99,11 @@ pub(super) struct NodeSetup {
 }
 
 impl NodeSetup {
+    /// Whether it runs on this host, as far as that can be told.
+    pub fn is_local(&self) -> bool {
+        self.pid.is_some() || self.remote_host.is_none()
+    }
+
     /// Its shards' cores, or else those that it may run on.
     pub fn cores(&self) -> &[usize] {
         match self.shard_cores.is_empty() {

@@ -25,12 +25,11 @@ pub(super) struct Volume {
     nodes: Vec<i32>,
 }
 
-/// The reports of `bench disk` and `bench net`, and the brokers' directories that this host has.
+/// The reports of `bench disk` and `bench net`.
 #[derive(Default)]
 pub(super) struct Hardware {
     pub disks: Vec<Report>,
     pub net: Option<Report>,
-    pub dirs: Vec<PathBuf>,
 }
 
 /// Those of `--data-dir`, or else those of the brokers on this host.
@@ -121,7 +120,6 @@ pub(super) fn measure(
         let bar = progress.begin(&format!("measuring the disk of {}", dir.display()));
         let on_progress = |share: f64| bar.set_message(format!("{:.0} %", share * 100.0));
         let file_bytes = args.bytes.unwrap_or(FILE_BYTES_DEFAULT);
-        hardware.dirs.extend_from_slice(&volume.dirs);
         let (limit, report) =
             match disk::find_limit(dir, file_bytes, time.mul_f64(1.5), &on_progress) {
                 Err(Failure::Told { message, .. }) if args.data_dir.is_empty() && !args.save => {

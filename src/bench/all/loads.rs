@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use indicatif::ProgressBar;
@@ -49,12 +49,20 @@ pub(super) struct Stock {
     pub bytes: u64,
 }
 
+impl Stock {
+    /// `next` was written to the same topic, directly after these.
+    pub fn append(&mut self, next: Self) {
+        self.end = next.end;
+        self.bytes += next.bytes;
+    }
+}
+
 pub(super) struct Bench<'a> {
     pub setup: &'a Setup,
     pub probes: &'a Probes,
     pub topic: &'a mut ScratchTopic,
-    /// The brokers' data directories on this host.
-    pub dirs: &'a [PathBuf],
+    /// Those of `--data-dir`. One may be the data directory of a broker in a container, or just on the same disk.
+    pub given_dirs: &'a [PathBuf],
     pub step_time: Duration,
     pub results: Vec<LoadResult>,
 }
@@ -166,26 +174,51 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// No step reads a record twice, and each starts with none of them in the page cache.
-    pub fn catch_up(&mut self, stock: &Stock, bar: &ProgressBar) -> Result<(), Failure> {
+    /// No step reads a record twice, and each starts with none of them in the page cache. `newer_bytes` were
+    /// written after `stock`.
+    pub fn catch_up(
+        &mut self,
+        stock: &Stock,
+        newer_bytes: u64,
+        bar: &ProgressBar,
+    ) -> Result<(), Failure> {
         let cursor = |partition, first, end| Cursor::new(partition, first, end, 1);
         let ramp = search::consumer_ramp(self.setup.broker_cores(), stock.end.len());
-        let is_out_of_reach = self
-            .setup
-            .nodes
-            .iter()
-            .any(|it| it.is_ringmain && it.pid.is_none());
         // Beyond this, some consumers have finished.
         let bytes_max = (stock.bytes / 5 * 4).max(1);
         let found = find(&ramp, bar, |offered| {
-            drop_pages(self.dirs, &stock.target.topic);
-            if is_out_of_reach {
-                std::thread::sleep(PAGE_CACHE_GRACE);
-            }
+            self.empty_page_caches(&stock.target.topic);
             self.read(stock, offered, CATCH_UP_FETCH_BYTES, bytes_max, &cursor)
         })?;
         self.conclude(Kind::CatchUp, &found);
+        let needed_bytes = self.eviction_bytes();
+        if newer_bytes < needed_bytes
+            && let Some(result) = self.results.last_mut()
+        {
+            result.warnings.push(format!(
+                "The disk is too small for this load: it takes {} of newer records to push these out of the tail cache, and \
+                 there was space for {}. Free more disk space, or lower ringmain.tail.cache.bytes.",
+                show_bytes(needed_bytes),
+                show_bytes(newer_bytes)
+            ));
+        }
         Ok(())
+    }
+
+    /// Drops the topic's pages, or waits until a Ringmain node whose files we cannot open has done so itself.
+    fn empty_page_caches(&self, topic: &str) {
+        for dir in self.given_dirs {
+            drop_pages(dir, topic);
+        }
+        let mut must_wait = false;
+        for node in &self.setup.nodes {
+            let dirs = node.data_dirs.iter().filter(|_| node.is_local());
+            let files: usize = dirs.map(|it| drop_pages(Path::new(it), topic)).sum();
+            must_wait |= node.is_ringmain && files == 0;
+        }
+        if must_wait {
+            std::thread::sleep(PAGE_CACHE_GRACE);
+        }
     }
 
     fn read(
@@ -321,17 +354,15 @@ fn find(
     })
 }
 
-/// Drops a topic's files from the page cache, as far as we may. The verdict checks the result.
-fn drop_pages(dirs: &[PathBuf], topic: &str) {
-    let list = |dir: &PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+/// Drops a topic's files from the page cache, and returns how many we could open. The verdict checks the result.
+fn drop_pages(dir: &Path, topic: &str) -> usize {
+    let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let is_partition = |name: &str| {
         name.rsplit_once('-')
             .is_some_and(|(of, index)| of == topic && index.parse::<u32>().is_ok())
     };
-    let partitions = dirs
-        .iter()
-        .flat_map(list)
-        .filter(|it| it.file_name().to_str().is_some_and(is_partition));
+    let partitions = list(dir).filter(|it| it.file_name().to_str().is_some_and(is_partition));
+    let mut files = 0;
     for entry in partitions.flat_map(|it| list(&it.path())) {
         if entry.file_type().is_ok_and(|it| it.is_file())
             && let Ok(file) = File::open(entry.path())
@@ -339,6 +370,8 @@ fn drop_pages(dirs: &[PathBuf], topic: &str) {
             // Dirty pages cannot be dropped, and Apache Kafka leaves them to the kernel.
             let _ = file.sync_data();
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
+            files += 1;
         }
     }
+    files
 }

@@ -309,26 +309,38 @@ impl Case<'_> {
             self.setup.nodes.iter().partition(|it| has_disk(&it.id));
         let expected = self.best.megabytes * measured.iter().map(|it| it.leader_share).sum::<f64>();
         let read: Option<f64> = self.best.disks.iter().map(|it| it.read_megabytes).sum();
-        let part = [
-            read.map(|read| read / expected),
-            Some(files / (files + memory)),
-        ]
-        .into_iter()
-        .flatten()
-        .find(|part| *part < FROM_DISK_MIN);
-        if let Some(part) = part {
-            return Some(format!(
-                "Only {} of these reads came from the disk, and the rest from a cache. Give more --bytes, and run as root or the \
-                 broker's user, who can drop the topic from the page cache.",
-                percent(part)
-            ));
+        let caches = [
+            (
+                Some(files / (files + memory)),
+                "the broker's tail cache. Give more --bytes, or lower ringmain.tail.cache.bytes.",
+            ),
+            (
+                read.map(|read| read / expected),
+                "the page cache. Give more --bytes, so that less is read ahead of the measurement. To drop the topic's \
+                 pages, this command must be able to read the broker's data directories.",
+            ),
+        ];
+        for (part, cache) in caches {
+            if let Some(part) = part.filter(|it| *it < FROM_DISK_MIN) {
+                return Some(format!(
+                    "Only {} of these reads came from the disk, and the rest from {cache}",
+                    percent(part)
+                ));
+            }
         }
-        // Ringmain keeps no pages behind a reader.
-        (read.is_none() || others.iter().any(|it| !it.is_ringmain)).then(|| {
+        let warning = if read.is_none() || others.iter().any(|it| !it.is_ringmain) {
             "These reads may have come from the broker's page cache, which cannot be dropped or checked from here. \
              Run this on the broker's host, or give --bytes beyond its memory."
-                .to_owned()
-        })
+        } else if others.is_empty() {
+            return None;
+        } else if reports().count() < self.setup.nodes.len() {
+            "These reads may have come from the broker's tail cache, whose size and use cannot be seen from here. \
+             Give each node's admin address with --admin."
+        } else {
+            "These reads came from the broker's files, after a pause in which it drops their pages. To confirm that the \
+             disk delivered them, run this on the broker's host as root or the broker's user."
+        };
+        Some(warning.to_owned())
     }
 
     fn disk_warnings(&self) -> Vec<String> {

@@ -398,7 +398,7 @@ fn doubtful_figures_get_a_warning() {
         judged(|it| it.disk().write_megabytes = Some(1050.0)).warnings,
         [""; 0]
     );
-    let table: [(&str, Change); 7] = [
+    let table: [(&str, Change); 9] = [
         ("unsure: the broker reached 118 %", |it| {
             it.disk().write_megabytes = Some(1180.0)
         }),
@@ -423,6 +423,16 @@ fn doubtful_figures_get_a_warning() {
                 .reported
                 .get_or_insert_default()
                 .fetched_memory_megabytes = 100.0;
+        }),
+        ("may have come from the broker's tail cache", |it| {
+            it.remote();
+            it.kind = Kind::CatchUp;
+        }),
+        ("To confirm that the disk delivered them", |it| {
+            it.remote();
+            it.kind = Kind::CatchUp;
+            let reported = it.usage.nodes[0].reported.get_or_insert_default();
+            reported.fetched_file_megabytes = 100.0;
         }),
         ("page cache", |it| {
             it.remote();
