@@ -59,9 +59,10 @@ const CATCH_UP_BYTES_AMPLE: u64 = 1 << 30;
                the records written for reading, and the search uses a temporary topic like it")),
     after_help = "\
 Measures the disk and the network, then raises the load until throughput stops rising: produce with
-1 KiB, 16 KiB and 1 MiB batches, tail reads from memory, and catch-up reads from the disk. For each
-it names what was full (disk, link, a core or the generator) and the next step. It takes about two
-minutes, loads the cluster fully, and uses at most half of the free disk space.
+1 KiB, 16 KiB and 1 MiB batches, tail reads from memory, catch-up reads from the disk, and producers
+and consumers together. For each it names what was full (disk, link, a core or the generator) and the
+next step. It takes about two minutes, loads the cluster fully, and uses at most half of the free
+disk space.
 
 It works with any Kafka-compatible broker and sees the most on the broker's host, as root or the
 broker's user. From another host it needs Ringmain's admin HTTP server to see cores, and
@@ -173,7 +174,11 @@ pub fn run(args: &AllArgs) -> Result<Report, Failure> {
         results: Vec::new(),
     };
     let single_runs = measure(args, &mut bench, &mut progress)?;
-    let results = bench.results;
+    let mut results = bench.results;
+    // Last, so that the other loads keep the positions that they have in the JSON of earlier releases.
+    if let Some(at) = results.iter().position(|it| it.name == Kind::Mixed.name()) {
+        results[at..].rotate_left(1);
+    }
     if topic.is_kept {
         let warning = "This user may not create or may not delete topics, so the steps were kept short, and their records remain.";
         survey.warnings.push(warning.to_owned());
@@ -234,7 +239,7 @@ fn measure(
     bench: &mut Bench<'_>,
     progress: &mut Progress,
 ) -> Result<SingleRuns, Failure> {
-    for kind in [Kind::Small, Kind::Default, Kind::Large] {
+    for kind in [Kind::Small, Kind::Default, Kind::Mixed, Kind::Large] {
         if args.wants(kind) {
             bench.produce(kind, &progress.begin(kind.title()))?;
         }

@@ -13,7 +13,7 @@ use super::fetcher::FetchShape;
 use super::fetching::Cursor;
 use super::flights::Flights;
 use super::load::{Load, drive};
-use super::produce::{ProduceArgs, prepare, share_disjointly};
+use super::produce::{Prepared, ProduceArgs, prepare, share_disjointly};
 use super::receiver::Receiver;
 use super::report::Report;
 use super::sender::{Sender, Timing};
@@ -79,25 +79,13 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
         produce.seconds.get_or_insert(10.0);
     }
     let mut prepared = prepare(&produce)?;
-    let consumers = connect_consumers(&prepared.target, &prepared.topic, args.consumers.into())
-        .map_err(Failure::run)?;
-    let consumer_count = consumers.len();
-    let flights = Arc::new(Flights::new(
-        prepared.topic.partitions.len(),
-        prepared.senders.len(),
-    ));
-    for sender in &mut prepared.senders {
-        sender.flights = Some(flights.clone());
-    }
+    let producer_count = prepared.senders.len();
+    let workers = add_consumers(&mut prepared, args.consumers.into()).map_err(Failure::run)?;
+    let consumer_count = workers.len() - producer_count;
     let expected = prepared.bytes_expected();
-    let consumers = consumers.into_iter().map(Worker::Consumer);
-    let producers = prepared.senders.into_iter().map(Worker::Producer);
-    let workers = consumers.chain(producers).collect();
     let broker = produce.target.find_broker();
-    let outcome = drive(workers, &prepared.goal, broker, expected, |worker, load| {
-        worker.run(load, &flights)
-    })
-    .map_err(Failure::run)?;
+    let outcome =
+        drive(workers, &prepared.goal, broker, expected, Worker::run).map_err(Failure::run)?;
 
     let title = format!(
         "end-to-end: {} {}, {} partitions, {consumer_count} consumers",
@@ -117,6 +105,26 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
     report.set("partitions", prepared.topic.partitions.len());
     report.set("consumers", consumer_count);
     Ok(report)
+}
+
+/// Takes the producers of `prepared`, and adds up to `consumers` that together read all that those write.
+pub(super) fn add_consumers(
+    prepared: &mut Prepared,
+    consumers: usize,
+) -> Result<Vec<Worker>, String> {
+    let consumers = connect_consumers(&prepared.target, &prepared.topic, consumers)?;
+    let mut senders = std::mem::take(&mut prepared.senders);
+    let flights = Arc::new(Flights::new(prepared.topic.partitions.len(), senders.len()));
+    for sender in &mut senders {
+        sender.flights = Some(Arc::clone(&flights));
+    }
+    let consumers = consumers.into_iter().map(Role::Consumer);
+    let producers = senders.into_iter().map(Role::Producer);
+    let worker = |role| Worker {
+        role,
+        flights: Arc::clone(&flights),
+    };
+    Ok(consumers.chain(producers).map(worker).collect())
 }
 
 /// A connection for each consumer, which begins behind what is there now.
@@ -146,20 +154,26 @@ fn connect_consumers(
         .collect()
 }
 
-enum Worker {
+pub(super) struct Worker {
+    role: Role,
+    flights: Arc<Flights>,
+}
+
+enum Role {
     Producer(Sender),
     Consumer(Consumer),
 }
 
 impl Worker {
-    fn run(self, load: &Load, flights: &Flights) -> Result<Timing, String> {
-        let result = match self {
-            Self::Producer(sender) => {
+    pub fn run(self, load: &Load) -> Result<Timing, String> {
+        let Self { role, flights } = self;
+        let result = match role {
+            Role::Producer(sender) => {
                 let result = sender.send_until_over(load);
                 flights.producer_ended();
                 result
             }
-            Self::Consumer(consumer) => consumer.receive_until_over(load, flights),
+            Role::Consumer(consumer) => consumer.receive_until_over(load, &flights),
         };
         if result.is_err() {
             flights.abandon();
@@ -187,7 +201,8 @@ impl Consumer {
                     timing.delivery.saturating_record(nanoseconds(took));
                 }
             };
-            self.receiver.receive(load, Some(LOOK_INTERVAL), on_batch)?;
+            let response = self.receiver.receive(load, Some(LOOK_INTERVAL), on_batch)?;
+            load.add_delivered(response.map_or(0, |it| it.fetched.bytes));
             if flights.producers_ended()
                 && idle_since.get_or_insert_with(Instant::now).elapsed() > self.delivery_wait_max
             {

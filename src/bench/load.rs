@@ -32,6 +32,8 @@ pub struct Load {
     bytes_wanted: u64,
     records: AtomicU64,
     bytes: AtomicU64,
+    /// Of a run whose `bytes` are produced: those that its consumers have received, warm-up included.
+    delivered_bytes: AtomicU64,
     retries: AtomicU64,
     lost_connections: AtomicU64,
     failed: AtomicBool,
@@ -47,6 +49,7 @@ impl Load {
             bytes_wanted: goal.bytes.unwrap_or(u64::MAX),
             records: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
+            delivered_bytes: AtomicU64::new(0),
             retries: AtomicU64::new(0),
             lost_connections: AtomicU64::new(0),
             failed: AtomicBool::new(false),
@@ -94,6 +97,14 @@ impl Load {
     pub fn add(&self, records: u64, bytes: u64) {
         self.records.fetch_add(records, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn add_delivered(&self, bytes: u64) {
+        self.delivered_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn delivered_bytes(&self) -> u64 {
+        self.delivered_bytes.load(Ordering::Relaxed)
     }
 
     /// Counts batches or partition fetches that have to be repeated, except during the warm-up.

@@ -102,7 +102,7 @@ pub(super) struct Link {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LoadResult {
-    /// `produce_small`, `produce_default`, `produce_large`, `tail_read` or `catch_up_read`.
+    /// `produce_small`, `produce_default`, `produce_large`, `tail_read`, `catch_up_read` or `produce_and_consume`.
     pub name: String,
     /// The same for people: `produce, 16 KiB batches`.
     pub title: String,
@@ -133,7 +133,7 @@ pub(super) struct Offered {
 pub(super) struct Step {
     pub offered: Offered,
     pub seconds: f64,
-    /// Of record batches, as clients send or receive them: without replication.
+    /// Of record batches, as clients send or receive them: without replication. With `delivery`, the lower of its rates.
     pub megabytes_per_second: f64,
     pub records_per_second: f64,
     /// Of a produce or fetch request.
@@ -143,6 +143,18 @@ pub(super) struct Step {
     /// CPU seconds a second.
     pub generator_cpu_cores: f64,
     pub nodes: Vec<NodeLoad>,
+    /// Only of producers and consumers together. `offered` and `latency_ms` are then the producers'.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<Delivery>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Delivery {
+    pub produced_megabytes_per_second: f64,
+    pub consumed_megabytes_per_second: f64,
+    /// From the sending of a batch until its consumer has it.
+    pub end_to_end_ms: Latency,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]

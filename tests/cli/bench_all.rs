@@ -1,6 +1,7 @@
 //! `ringmain bench all`: the form of its results, and what it leaves behind. The verdicts are tested on
 //! set-ups made for them, in the cluster suite's `bottlenecks`.
 
+use std::fs;
 use std::os::unix::process::ExitStatusExt;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -31,7 +32,11 @@ fn list(value: &Value) -> &[Value] {
 fn each_load_has_its_steps_shares_and_verdict() {
     let broker = start();
     let admin = &broker.ready().admin;
-    let line = format!("bench all --admin {admin} --bytes 64MiB --seconds 0.3 --json");
+    let dir = temp_dir();
+    let [page, saved] =
+        ["run.html", "run.json"].map(|it| dir.path().join(it).display().to_string());
+    let line =
+        format!("bench all --admin {admin} --bytes 64MiB --seconds 0.3 --json --report {page}");
     let found = ringmain(&broker, &line).ok().json();
     let loads = list(&found["run"]["loads"]);
     let names: Vec<_> = loads
@@ -40,7 +45,7 @@ fn each_load_has_its_steps_shares_and_verdict() {
         .collect();
     assert_eq!(
         names.join(" "),
-        "produce_small produce_default produce_large tail_read catch_up_read"
+        "produce_small produce_default produce_large tail_read catch_up_read produce_and_consume"
     );
     for load in loads {
         assert!(list(&load["steps"]).len() >= 2, "{load}");
@@ -62,6 +67,27 @@ fn each_load_has_its_steps_shares_and_verdict() {
     }
     assert_eq!(found["run"]["link"]["is_loopback"], true);
     assert_eq!(list(&found["run"]["disks"]).len(), 1);
+
+    for step in list(&loads[5]["steps"]) {
+        let rate = |side: &str| {
+            let rate = &step["delivery"][format!("{side}_megabytes_per_second")];
+            rate.as_f64().unwrap()
+        };
+        let slower = rate("produced").min(rate("consumed"));
+        let counted = step["megabytes_per_second"].as_f64().unwrap();
+        assert!((counted - slower).abs() < 1e-6, "{step}");
+    }
+    let has_delivered =
+        |step: &Value| step["delivery"]["end_to_end_ms"]["p50"].as_f64().unwrap() > 0.0;
+    assert!(list(&loads[5]["steps"]).iter().any(has_delivered));
+    assert!(fs::read_to_string(&page).unwrap().contains("MB/s consumed"));
+    fs::write(&saved, found.to_string()).unwrap();
+    let compare = format!("bench compare {saved} {saved} --json");
+    let compared = ringmain(&broker, &compare).ok().json();
+    let mixed = compared["loads"][5].to_string();
+    for words in ["produce and consume", "end to end p99"] {
+        assert!(mixed.contains(words), "{words}: {mixed}");
+    }
 
     // The fields of the first release.
     let rows = list(&found["results"]);

@@ -100,10 +100,20 @@ fn on_slow_disk(bytes: u64, writes: u64, options: &str) -> Option<Value> {
 #[test]
 #[ignore = "takes a minute"]
 fn a_disk_with_little_bandwidth() {
-    let Some(run) = on_slow_disk(20_000_000, 1_000_000, "--loads default,large,catch-up") else {
+    let Some(run) = on_slow_disk(
+        20_000_000,
+        1_000_000,
+        "--loads default,large,catch-up,mixed",
+    ) else {
         return;
     };
     assert_bound(&run, "disk");
+    let mixed = &loads(&run)[3]["best"]["delivery"];
+    let produced = number(&mixed["produced_megabytes_per_second"]);
+    assert!(
+        number(&mixed["consumed_megabytes_per_second"]) > 0.7 * produced,
+        "{mixed}"
+    );
     let reads = &loads(&run)[2];
     let delivered = number(&reads["best"]["megabytes_per_second"]);
     assert!(delivered < 30.0, "from a cache: {reads}");

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use crate::bench::results::{CoreLoad, Disk, Link};
 use crate::io::cgroup::CpuQuota;
 
-/// The kinds of load, in the order in which they run.
+/// The kinds of load, in the order in which they are reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Kind {
     /// Produce batches of one 1 KiB record
@@ -20,6 +20,8 @@ pub(super) enum Kind {
     Tail,
     /// Read old records, from the disk
     CatchUp,
+    /// Produce batches of 16 KiB while consumers read them
+    Mixed,
 }
 
 impl Kind {
@@ -30,6 +32,7 @@ impl Kind {
             Self::Large => "produce_large",
             Self::Tail => "tail_read",
             Self::CatchUp => "catch_up_read",
+            Self::Mixed => "produce_and_consume",
         }
     }
 
@@ -40,19 +43,23 @@ impl Kind {
             Self::Large => "produce, 1 MiB batches",
             Self::Tail => "tail reads",
             Self::CatchUp => "catch-up reads",
+            Self::Mixed => "produce and consume",
         }
     }
 
     pub fn batch_bytes(self) -> u64 {
         match self {
             Self::Small => 1 << 10,
-            Self::Default => 16 << 10,
+            Self::Default | Self::Mixed => 16 << 10,
             Self::Large | Self::Tail | Self::CatchUp => 1 << 20,
         }
     }
 
     pub fn is_produce(self) -> bool {
-        matches!(self, Self::Small | Self::Default | Self::Large)
+        matches!(
+            self,
+            Self::Small | Self::Default | Self::Large | Self::Mixed
+        )
     }
 }
 
@@ -152,6 +159,8 @@ impl Setup {
 pub(super) struct Usage {
     /// Of the generator's batches.
     pub megabytes: f64,
+    /// What consumers received beside producers, whose rate is `megabytes`.
+    pub consumed_megabytes: Option<f64>,
     pub mean_latency_ms: f64,
     /// A response had a throttle time.
     pub is_throttled: bool,

@@ -17,6 +17,7 @@ use super::words::{figure, offered};
 use super::{search, typed};
 use crate::base::units::show_bytes;
 use crate::bench::TargetArgs;
+use crate::bench::end_to_end::add_consumers;
 use crate::bench::fetcher::FetchShape;
 use crate::bench::fetching::Cursor;
 use crate::bench::produce::{self, ProduceArgs, share_partitions};
@@ -68,6 +69,7 @@ pub(super) struct Bench<'a> {
 }
 
 impl Bench<'_> {
+    /// The mixed load has a consumer for each producer, and at most one for each partition.
     pub fn produce(&mut self, kind: Kind, bar: &ProgressBar) -> Result<(), Failure> {
         let (setup, probes, time) = (self.setup, self.probes, self.step_time);
         let topic = &mut *self.topic;
@@ -94,17 +96,21 @@ impl Bench<'_> {
                 connections: offered.connections,
                 ..topic.args.clone()
             };
-            let senders = topic
-                .while_it_exists(|| produce::prepare(&args))?
-                .senders
-                .into_iter();
+            let mut prepared = topic.while_it_exists(|| produce::prepare(&args))?;
+            let workers: Vec<Worker> = if kind == Kind::Mixed {
+                let both = add_consumers(&mut prepared, offered.connections.into());
+                let both = both.map_err(Failure::run)?;
+                both.into_iter().map(Worker::Mixed).collect()
+            } else {
+                prepared.senders.into_iter().map(Worker::Producer).collect()
+            };
             let plan = Plan {
                 offered,
                 time,
                 outstanding_bytes,
                 bytes_max: room.min(step_bytes_max) - outstanding_bytes,
             };
-            let measured = step::run(senders.map(Worker::Producer).collect(), plan, setup, probes)?;
+            let measured = step::run(workers, plan, setup, probes)?;
             last_bytes = measured.bytes;
             topic.note_written(measured.bytes);
             Ok(measured)

@@ -29,7 +29,7 @@ const SPACE_PER_BYTE: f64 = 1.5;
 /// Apache Kafka frees a deleted topic's space after a minute.
 const FREEING_TIME_MAX: Duration = Duration::from_secs(90);
 /// A topic that cannot be emptied has to last for so many steps, of at most so many bytes.
-const KEPT_STEPS: u64 = 40;
+const KEPT_STEPS: u64 = 50;
 const KEPT_STEP_BYTES_MAX: u64 = 512 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -260,19 +260,30 @@ impl Step<'_> {
         let crossing = (elsewhere * factor / (factor - 1.0).max(1.0)).min(1.0);
         let from_leaders = (stores - leads) * crossing;
         let to_followers = leads * (factor - 1.0) * crossing;
-        let part = match (self.kind.is_produce(), host) {
-            (false, _) => clients,
-            (true, None) => from_leaders.max(clients + to_followers),
-            (true, Some(_)) => to_followers.max(clients + from_leaders),
+        let (produced, consumed) = match self.kind.is_produce() {
+            true => (
+                self.usage.megabytes,
+                self.usage.consumed_megabytes.unwrap_or(0.0),
+            ),
+            false => (0.0, self.usage.megabytes),
         };
-        part * self.usage.megabytes
+        let (sent, received) = match host {
+            None => (produced, consumed),
+            Some(_) => (consumed, produced),
+        };
+        f64::max(
+            clients * sent + to_followers * produced,
+            clients * received + from_leaders * produced,
+        )
     }
 
     fn link(&self) -> Option<Finding> {
         let link = self.setup.link.as_ref().filter(|it| !it.is_loopback)?;
-        let limit = match self.kind.is_produce() {
-            true => link.megabytes_per_second?,
-            false => self.setup.link_receive_megabytes?,
+        let (send, receive) = (link.megabytes_per_second, self.setup.link_receive_megabytes);
+        let limit = match self.kind {
+            Kind::Small | Kind::Default | Kind::Large => send?,
+            Kind::Tail | Kind::CatchUp => receive?,
+            Kind::Mixed => send?.min(receive?),
         };
         let own = self.traffic(None);
         let hosts = self

@@ -8,12 +8,12 @@ use indicatif::ProgressBar;
 use super::evidence::{NodeSetup, NodeUse, Setup, Usage};
 use super::probes::{Local, Probes, Scrapes};
 use crate::bench::consume::read_until_over;
+use crate::bench::end_to_end;
 use crate::bench::load::{Goal, Load, drive_with};
 use crate::bench::receiver::Receiver;
-use crate::bench::results::{CoreLoad, Latency, NodeLoad, Offered, Step};
-use crate::bench::sender::Sender;
+use crate::bench::results::{CoreLoad, Delivery, Latency, NodeLoad, Offered, Step};
+use crate::bench::sender::{Sender, Timing};
 use crate::command::Failure;
-use crate::io::bench_disk::new_histogram;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -25,6 +25,8 @@ const STRETCH_MAX: u32 = 3;
 pub(super) enum Worker {
     Producer(Sender),
     Consumer(Receiver),
+    /// A producer or a consumer of a load that has both.
+    Mixed(end_to_end::Worker),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -47,7 +49,7 @@ pub(super) struct Measured {
 }
 
 enum Output {
-    Latencies(Histogram<u64>),
+    Latencies(Box<Timing>),
     Window(Box<(Step, Usage)>),
 }
 
@@ -58,16 +60,23 @@ pub(super) fn run(
     probes: &Probes,
 ) -> Result<Measured, Failure> {
     let start = (probes.scrape(), probes.read(setup));
+    let is_mixed = matches!(workers.first(), Some(Worker::Mixed(_)));
     // The one without a worker watches the others, and ends the run.
     let workers = workers.into_iter().map(Some).chain([None]).collect();
-    let work = |worker, load: &Load| match worker {
-        Some(Worker::Producer(sender)) => {
-            Ok(Output::Latencies(sender.send_until_over(load)?.latency))
-        }
-        Some(Worker::Consumer(receiver)) => read_until_over(receiver, load).map(Output::Latencies),
-        None => Ok(Output::Window(Box::new(watch(
-            load, plan, setup, probes, &start,
-        )))),
+    let work = |worker: Option<Worker>, load: &Load| -> Result<Output, String> {
+        let timing = match worker {
+            Some(Worker::Producer(sender)) => sender.send_until_over(load)?,
+            Some(Worker::Consumer(receiver)) => Timing {
+                latency: read_until_over(receiver, load)?,
+                ..Timing::new()
+            },
+            Some(Worker::Mixed(worker)) => worker.run(load)?,
+            None => {
+                let window = watch(load, plan, is_mixed, setup, probes, &start);
+                return Ok(Output::Window(Box::new(window)));
+            }
+        };
+        Ok(Output::Latencies(Box::new(timing)))
     };
     let goal = Goal {
         bytes: Some(plan.bytes_max),
@@ -75,24 +84,22 @@ pub(super) fn run(
     };
     let outcome =
         drive_with(&ProgressBar::hidden(), workers, &goal, None, work).map_err(Failure::run)?;
-    let (mut latencies, mut window) = (new_histogram(), Box::default());
+    let (mut timings, mut window) = (Vec::new(), Box::default());
     for output in outcome.results {
         match output {
-            // The bounds are the same, so that nothing is out of range.
-            Output::Latencies(part) => drop(latencies.add(part)),
+            Output::Latencies(timing) => timings.push(*timing),
             Output::Window(found) => window = found,
         }
     }
     let (mut step, mut usage) = *window;
-    let at = |quantile| latencies.value_at_quantile(quantile) as f64 / 1e6;
-    step.latency_ms = Latency {
-        p50: at(0.5),
-        p90: at(0.9),
-        p99: at(0.99),
-        p99_9: at(0.999),
-        max: at(1.0),
-    };
-    usage.mean_latency_ms = latencies.mean() / 1e6;
+    let timing = Timing::sum(&timings);
+    step.latency_ms = percentiles_ms(&timing.latency);
+    step.delivery = usage.consumed_megabytes.map(|consumed| Delivery {
+        produced_megabytes_per_second: usage.megabytes,
+        consumed_megabytes_per_second: consumed,
+        end_to_end_ms: percentiles_ms(&timing.delivery),
+    });
+    usage.mean_latency_ms = timing.latency.mean() / 1e6;
     Ok(Measured {
         step,
         usage,
@@ -101,10 +108,22 @@ pub(super) fn run(
     })
 }
 
+fn percentiles_ms(nanoseconds: &Histogram<u64>) -> Latency {
+    let at = |quantile| nanoseconds.value_at_quantile(quantile) as f64 / 1e6;
+    Latency {
+        p50: at(0.5),
+        p90: at(0.9),
+        p99: at(0.99),
+        p99_9: at(0.999),
+        max: at(1.0),
+    }
+}
+
 /// `start` has the counters from before the first request.
 fn watch(
     load: &Load,
     plan: Plan,
+    is_mixed: bool,
     setup: &Setup,
     probes: &Probes,
     start: &(Scrapes, Local),
@@ -120,15 +139,17 @@ fn watch(
         load.bytes() >= plan.bytes_max / 10
     });
     let warm = (probes.scrape(), probes.read(setup));
-    let (bytes, records) = (load.bytes(), load.records());
+    let (bytes, records, delivered) = (load.bytes(), load.records(), load.delivered_bytes());
     wait(plan.time, &|| false);
     let has_lumps = || load.bytes() - bytes >= LUMPS_MIN * plan.outstanding_bytes;
     wait(plan.time * (STRETCH_MAX - 1), &has_lumps);
     // A step that has used up its bytes early is measured whole.
-    let ((first_scrapes, before), bytes, records) = match bytes > plan.bytes_max / 2 {
-        true => (start, load.bytes(), load.records()),
-        false => (&warm, load.bytes() - bytes, load.records() - records),
+    let ((first_scrapes, before), bytes, records, delivered) = match bytes > plan.bytes_max / 2 {
+        true => (start, 0, 0, 0),
+        false => (&warm, bytes, records, delivered),
     };
+    let (bytes, records) = (load.bytes() - bytes, load.records() - records);
+    let delivered = load.delivered_bytes() - delivered;
     let after = probes.read(setup);
     let last_scrapes = probes.scrape();
     load.stop();
@@ -142,18 +163,25 @@ fn watch(
         megabytes,
     );
     usage.is_throttled = load.was_throttled();
+    usage.consumed_megabytes = is_mixed.then_some(delivered as f64 / 1e6 / seconds);
+    // Else the search would prefer a load whose producers starve the consumers.
+    let counted_share = match is_mixed && delivered < bytes {
+        true => delivered as f64 / bytes as f64,
+        false => 1.0,
+    };
     let nodes = setup.nodes.iter().zip(&usage.nodes);
     let step = Step {
         offered: plan.offered,
         seconds,
-        megabytes_per_second: megabytes,
-        records_per_second: records as f64 / seconds,
+        megabytes_per_second: megabytes * counted_share,
+        records_per_second: records as f64 / seconds * counted_share,
         latency_ms: Latency::default(),
         broker_cpu_cores: usage.nodes.iter().map(NodeUse::cpu).sum(),
         generator_cpu_cores: usage.generator.cpu,
         nodes: nodes
             .map(|(node, used)| node_load(node, used, &usage))
             .collect(),
+        delivery: None,
     };
     (step, usage)
 }

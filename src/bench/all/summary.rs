@@ -26,6 +26,16 @@ pub(super) fn lines(run: &Run, latency: &str) -> Vec<String> {
         let Some(best) = &load.best else { continue };
         lines.push(String::new());
         lines.push(format!("{} ({})", load.title, offered(best.offered)));
+        if let Some(delivery) = &best.delivery {
+            let text = format!(
+                "{} MB/s produced, {} MB/s consumed; end to end p50 {} ms, p99 {} ms.",
+                figure(delivery.produced_megabytes_per_second),
+                figure(delivery.consumed_megabytes_per_second),
+                figure(delivery.end_to_end_ms.p50),
+                figure(delivery.end_to_end_ms.p99)
+            );
+            wrap("  Rates: ", &text, &mut lines);
+        }
         wrap("  Why:   ", &load.verdict.text, &mut lines);
         let is_same = |it: &&LoadResult| it.verdict.next_step == load.verdict.next_step;
         let next_step = match run.loads[..at].last().filter(is_same) {

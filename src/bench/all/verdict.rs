@@ -28,6 +28,9 @@ const NEAREST_MIN: f64 = 0.6;
 /// A catch-up read counts as one from the disk if this much of it was.
 const FROM_DISK_MIN: f64 = 0.8;
 
+/// Consumers keep up if they read this much of what is produced meanwhile.
+const CONSUMED_MIN: f64 = 0.9;
+
 /// One load after its search.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Case<'a> {
@@ -72,6 +75,7 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
     let unsure = |it: &Share| Some(format!("For {}, {}.", it.label, share_warning(it.share)?));
     let mut warnings: Vec<String> = shares.iter().filter_map(unsure).collect();
     warnings.extend(case.cache_warning());
+    warnings.extend(case.lag_warning());
     warnings.extend(case.disk_warnings());
     Judgement {
         shares,
@@ -341,6 +345,16 @@ impl Case<'_> {
              disk delivered them, run this on the broker's host as root or the broker's user."
         };
         Some(warning.to_owned())
+    }
+
+    fn lag_warning(&self) -> Option<String> {
+        let part = self.best.consumed_megabytes? / self.best.megabytes;
+        (part < CONSUMED_MIN).then(|| {
+            format!(
+                "The consumers fell behind: they read {} of what was produced, and only that counts as throughput.",
+                percent(part)
+            )
+        })
     }
 
     fn disk_warnings(&self) -> Vec<String> {

@@ -79,13 +79,15 @@ const fn cost(name: &'static str, unit: &'static str) -> Metric {
 const THROUGHPUT: Metric = rate("throughput", "MB/s");
 const P50: Metric = cost("latency p50", "ms");
 const P99: Metric = cost("latency p99", "ms");
+const END_TO_END_P50: Metric = cost("end to end p50", "ms");
+const END_TO_END_P99: Metric = cost("end to end p99", "ms");
 const CPU: Metric = cost("broker CPU", "µs/record");
 
 /// By JSON pointer, in the output of the single benchmarks.
 const METRICS: [(&str, Metric); 17] = [
     ("/megabytes_per_second", THROUGHPUT),
-    ("/end_to_end_ms/p50", cost("end to end p50", "ms")),
-    ("/end_to_end_ms/p99", cost("end to end p99", "ms")),
+    ("/end_to_end_ms/p50", END_TO_END_P50),
+    ("/end_to_end_ms/p99", END_TO_END_P99),
     ("/latency_ms/p50", P50),
     ("/latency_ms/p99", P99),
     ("/broker_cpu_seconds_per_million_records", CPU),
@@ -317,6 +319,10 @@ impl Side {
             load.add(THROUGHPUT, sample.megabytes_per_second)?;
             load.add(P50, sample.latency_ms.p50)?;
             load.add(P99, sample.latency_ms.p99)?;
+            if let Some(delivery) = &sample.delivery {
+                load.add(END_TO_END_P50, delivery.end_to_end_ms.p50)?;
+                load.add(END_TO_END_P99, delivery.end_to_end_ms.p99)?;
+            }
             if let Some(cores) = sample
                 .broker_cpu_cores
                 .filter(|_| sample.records_per_second > 0.0)

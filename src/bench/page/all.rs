@@ -232,14 +232,24 @@ fn summary(load: &LoadResult, best: &Step) -> Html {
             load.samples.len()
         )
     });
+    let delivery = best.delivery.as_ref().map(|it| {
+        html!(
+            "<br>{} MB/s produced · {} MB/s consumed · end to end p50 <b>{} ms</b> · p99 <b>{} ms</b>",
+            number(it.produced_megabytes_per_second),
+            number(it.consumed_megabytes_per_second),
+            number(it.end_to_end_ms.p50),
+            number(it.end_to_end_ms.p99)
+        )
+    });
     html!(
-        "<b>{} MB/s</b>{} · <b>{}</b> records/s of {} · p50 <b>{} ms</b> · p99 <b>{} ms</b>",
+        "<b>{} MB/s</b>{} · <b>{}</b> records/s of {} · p50 <b>{} ms</b> · p99 <b>{} ms</b>{}",
         number(best.megabytes_per_second),
         spread,
         number(best.records_per_second),
         show_bytes(load.record_bytes),
         number(best.latency_ms.p50),
-        number(best.latency_ms.p99)
+        number(best.latency_ms.p99),
+        delivery
     )
 }
 

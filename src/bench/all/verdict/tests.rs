@@ -257,6 +257,12 @@ fn a_link_is_full_with_replication_counted() {
                 it.over_link(Some(110.0));
                 it.disk().busy = Some(1.0);
             }),
+            // Producers and consumers use opposite directions, so the slower one is the limit.
+            ("100 MB/s, 91 % of its limit of 110 MB/s", |it| {
+                it.over_link(Some(500.0));
+                it.setup.link_receive_megabytes = Some(110.0);
+                (it.kind, it.usage.consumed_megabytes) = (Kind::Mixed, Some(100.0));
+            }),
             // Two thirds go to the other leaders, and a third to each of two followers.
             ("carried 133 MB/s", |it| {
                 it.over_link(Some(140.0));
@@ -398,7 +404,10 @@ fn doubtful_figures_get_a_warning() {
         judged(|it| it.disk().write_megabytes = Some(1050.0)).warnings,
         [""; 0]
     );
-    let table: [(&str, Change); 9] = [
+    let table: [(&str, Change); 10] = [
+        ("fell behind: they read 60 %", |it| {
+            (it.kind, it.usage.consumed_megabytes) = (Kind::Mixed, Some(60.0));
+        }),
         ("unsure: the broker reached 118 %", |it| {
             it.disk().write_megabytes = Some(1180.0)
         }),
