@@ -50,6 +50,13 @@ pub use source::SpliceSource;
 /// More than a socket's buffers hold. A peer that has taken so much is reading, and may have more pipes for one range.
 const PROVEN_PEER_BYTES: u64 = 8 << 20;
 
+/// The kernel reads ahead in a range of this size, even if it continues no earlier one. Only readahead gets large folios,
+/// which cost much less CPU time than single pages.
+const SEQUENTIAL_RANGE_BYTES_MIN: u64 = 8 << 20;
+
+/// Readahead starts only if it is asked in order. After this much of a range, it goes on under concurrent reads.
+const ORDERED_BYTES: u64 = 4 << 20;
+
 /// Once a splice has worked, a refusal is that of one file system or socket, and other responses still try.
 static FIRST_SUCCESS: Once = Once::new();
 
@@ -60,8 +67,8 @@ struct Part {
     position: u64,
     len: usize,
     advice: Advice,
-    /// The parts of a short range take turns: the kernel reads ahead only where it is asked in order. Those of a long one
-    /// fill the disk's queue themselves.
+    /// It is read alone, after the earlier parts of its range. Other parts are read together, to fill the disk's queue.
+    is_ordered: bool,
     range: Rc<Semaphore>,
 }
 
@@ -84,15 +91,16 @@ impl Splicer {
     pub fn plan(&mut self, source: &SpliceSource, position: u64, len: u64) {
         let block = DISK_BLOCK_BYTES as u64;
         let end = position.saturating_add(len);
-        let is_sequential = source.note_range(position..end);
+        let is_sequential = source.note_range(position..end) || len >= SEQUENTIAL_RANGE_BYTES_MIN;
         let pace = DiskPace::of(source.descriptor.device.as_ref());
         let is_long = len > (PIPES_PER_REPLY_MAX * PIPE_BYTES) as u64;
-        let range = Rc::new(Semaphore::new(if is_long {
-            PIPES_PER_WIDE_REPLY_MAX
+        let ordered_bytes = if is_sequential || !is_long {
+            ORDERED_BYTES
         } else {
-            1
-        }));
-        let mut position = position;
+            0
+        };
+        let range = Rc::new(Semaphore::new(PIPES_PER_WIDE_REPLY_MAX));
+        let (start, mut position) = (position, position);
         while position < end {
             // A pipe holds pages: a part that begins within one has less room.
             let room = PIPE_BYTES as u64 - position % block;
@@ -108,6 +116,7 @@ impl Splicer {
                     // The reader may not go on.
                     false => Advice::Random,
                 },
+                is_ordered: position - start < ordered_bytes,
                 range: Rc::clone(&range),
             });
             position += len;
@@ -152,7 +161,12 @@ impl Splicer {
         {
             let first = part.clone();
             let filling = async move {
-                let _turn = first.range.acquire(1).await;
+                let permits = if first.is_ordered {
+                    PIPES_PER_WIDE_REPLY_MAX
+                } else {
+                    1
+                };
+                let _turn = first.range.acquire(permits).await;
                 fill(first, pipe).await
             };
             self.filling

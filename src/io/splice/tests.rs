@@ -180,6 +180,26 @@ fn ranges_are_read_side_by_side_and_so_is_a_long_one_once_its_peer_has_read() {
 }
 
 #[test]
+fn readahead_is_for_large_or_continued_ranges_and_begins_in_order() {
+    let (plans, _) = with_peer(
+        |_socket, dir| async move {
+            let source = source(&dir, &[]);
+            [(0, 2), (2, 6), (20, 6), (40, 8)].map(|(position_mib, len_mib): (u64, u64)| {
+                let mut splicer = Splicer::default();
+                splicer.plan(&source, position_mib << 20, len_mib << 20);
+                let parts = || splicer.planned.iter();
+                (
+                    parts().all(|it| it.advice != Advice::Random),
+                    parts().take_while(|it| it.is_ordered).count(),
+                )
+            })
+        },
+        read_to_end,
+    );
+    assert_eq!(plans, [(false, 2), (true, 4), (false, 0), (true, 4)]);
+}
+
+#[test]
 fn a_file_that_is_shorter_than_claimed_is_an_error() {
     let (error, received) = with_peer(
         |socket, dir| async move {
