@@ -150,7 +150,7 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["sasl.server.callback.handler.class", Class, null, Any, Medium, ReadOnly, Effective,
       "Only Kafka's `OAuthBearerValidatorCallbackHandler` and `PlainServerCallbackHandler` are accepted."],
     ["sasl.server.max.receive.size", Int, "524288", Any, Medium, ReadOnly, Effective,
-      "The largest SASL message accepted, in bytes."],
+      "The largest SASL message accepted, in bytes. Applies only when set; otherwise the limit is 64 KiB."],
     ["security.inter.broker.protocol", String, "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL",
       "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly, Effective,
       "Chooses the listener that brokers use among themselves, if `inter.broker.listener.name` is not set."],
