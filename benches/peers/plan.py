@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import workloads
-from producers import LEAD_IN_SECONDS, RUN_BYTES_MAX, Producers, Run
+from producers import LEAD_IN_SECONDS, RUN_BYTES_MAX, Producers, Run, sustained_seconds
 from systems import System
 from workloads import Workload
 
@@ -19,7 +19,7 @@ ORDER = (*BROKERS, "floor-direct", "floor")
 RETENTION = (f"segment.bytes={32 << 20}", f"retention.bytes={64 << 20}")
 SUSTAINED_BYTES = 16 << 30
 # Of a sustained run's length, for fio in each round.
-DISK_TEST_SHARE = 0.25
+DISK_TEST_SHARE = 1 / 6
 MANY_PARTITIONS = 1000
 
 # Allowances for the estimate, in seconds.
@@ -169,7 +169,8 @@ class Plan:
         seconds, rounds = self.options.sustained_seconds, self.options.sustained_repeats
         systems = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
         setup = CLEANUP_SECONDS + self.options.warm_up + len(systems) * self.options.seconds
-        each = len(systems) * (seconds + 2 * CLEANUP_SECONDS) + DISK_TEST_SHARE * seconds
+        each = sum(sustained_seconds(it, seconds) + 2 * CLEANUP_SECONDS for it in systems)
+        each += DISK_TEST_SHARE * seconds
         for load in workloads.SUSTAINED:
             measure = functools.partial(Producers.sustain, workload=load, seconds=seconds)
             shape = (load.partitions, measure, load, RETENTION, DISK_TEST_SHARE * seconds)

@@ -50,6 +50,7 @@ class Producers:
 
     def sustain(self, system: System, topic: str, workload: Workload, seconds: float) -> Run:
         """A long run, measured after a lead-in that fills the caches."""
+        seconds = sustained_seconds(system.name, seconds)
         lead_in = self.bench(system, topic, workload, seconds * device.LEAD_IN_SHARE)
         run = self.bench(system, topic, workload, seconds * (1 - device.LEAD_IN_SHARE))
         return run | {"lead_in_bytes": lead_in["bytes"], "lead_in_seconds": lead_in["seconds"]}
@@ -133,6 +134,11 @@ class Producers:
         if client.returncode != 0:
             raise Failed(" ".join(errors.strip().splitlines()[-1:]) or f"exit code {client.returncode}")
         return text
+
+
+def sustained_seconds(system: str, seconds: float) -> float:
+    """A Kafka that fsyncs defers no writes, so a short run cannot understate it."""
+    return seconds / 4 if system == "kafka-flush" else seconds
 
 
 def without_compiler(system: System, measure: Callable[[], Run]) -> Run:

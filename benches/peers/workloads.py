@@ -53,7 +53,7 @@ THROUGHPUT = (
 )
 BY_BATCH_SIZE = (SINGLE, SMALL, MEDIUM, TYPICAL, LARGE)
 # With fewer partitions, retention would delete Kafka's records before the kernel writes them.
-SUSTAINED = (SINGLE, TYPICAL, dataclasses.replace(LARGE, partitions=TYPICAL.partitions))
+SUSTAINED = (TYPICAL, dataclasses.replace(LARGE, partitions=TYPICAL.partitions), SINGLE)
 RATES = (5_000, 1_000, 20_000)
 
 
