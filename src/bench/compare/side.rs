@@ -93,12 +93,18 @@ const METRICS: [(&str, Metric); 17] = [
     ("/broker_cpu_seconds_per_million_records", CPU),
     ("/round_trip_ms/p50", cost("round trip p50", "ms")),
     ("/round_trip_ms/p99", cost("round trip p99", "ms")),
-    ("/limit/write_megabytes_per_second", rate("write", "MB/s")),
+    (
+        "/limit/write_megabytes_per_second",
+        rate("best write", "MB/s"),
+    ),
     (
         "/limit/durable_write_megabytes_per_second",
-        rate("durable write", "MB/s"),
+        rate("best durable write", "MB/s"),
     ),
-    ("/limit/read_megabytes_per_second", rate("read", "MB/s")),
+    (
+        "/limit/read_megabytes_per_second",
+        rate("best read", "MB/s"),
+    ),
     ("/limit/fsyncs_per_second", rate("fsyncs", "per s")),
     (
         "/sequential_write_megabytes_per_second",
