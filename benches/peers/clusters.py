@@ -162,6 +162,8 @@ class KafkaCluster(Replicated):
     def settings(self, node: int) -> dict[str, object]:
         shared = {key: it for key, it in super().settings(node).items() if not key.startswith("ringmain.")}
         buffers = ("socket.send", "socket.receive", "replica.socket.receive")
+        # Three JVMs may start on one core.
+        shared["initial.broker.registration.timeout.ms"] = 180_000
         return shared | {f"{name}.buffer.bytes": -1 for name in buffers} | {"log.initial.task.delay.ms": 0}
 
     def command(self, node: int) -> list[str]:

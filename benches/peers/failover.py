@@ -100,13 +100,15 @@ def measure(cluster: Replicated, topic: str, fault: Fault) -> dict[str, float]:
     controller = cluster.controller()
     node = controller if fault.hits_controller else controller % cluster.nodes + 1
     cluster.processes[node].send_signal(fault.signal)
-    # One for each partition at once, so that the last to recover counts in full.
-    traffic.send_to_all()
-    traffic.run(2)
-    slowest = traffic.drain()
-    if fault.signal == signal.SIGSTOP:
-        cluster.processes[node].send_signal(signal.SIGCONT)
-        time.sleep(1)  # it reports full ISRs until it has caught up
-    else:
-        cluster.processes.pop(node).wait()
+    try:
+        # One for each partition at once, so that the last to recover counts in full.
+        traffic.send_to_all()
+        traffic.run(2)
+        slowest = traffic.drain()
+    finally:
+        if fault.signal == signal.SIGSTOP:
+            cluster.processes[node].send_signal(signal.SIGCONT)
+            time.sleep(1)  # it reports full ISRs until it has caught up
+        else:
+            cluster.processes.pop(node).wait()
     return {"slowest_seconds": slowest, "undisturbed_seconds": undisturbed}

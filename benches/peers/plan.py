@@ -133,12 +133,14 @@ class Plan:
     def kafka_tools(self, cores: int) -> Iterator[Step]:
         seconds = self.options.seconds
         # The floor has no idempotent producers.
-        systems = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
+        brokers = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
         length = JAVA_CLIENT_START_SECONDS + 3 * seconds
         for part, tool, load, run, rehearsals in (
             ("e2e-latency", "kafka-e2e-latency", workloads.paced(1000), Producers.e2e_latency, 4),
             ("perf-test", "kafka-producer-perf-test", workloads.TYPICAL, Producers.perf_test, 2),
         ):
+            # With fsync, Kafka would need minutes for the records that warm the client's JVM.
+            systems = tuple(it for it in brokers if (part, it) != ("perf-test", "kafka-flush"))
             name = workloads.with_partitions(tool, load.partitions)
             measure = functools.partial(run, seconds=seconds)
             step = self.step(part, name, cores, systems, load, measure, length, self.rounds(2))

@@ -22,7 +22,7 @@ Run = dict[str, Any]
 # Bounds the disk space of a short run, and what Kafka leaves to be written after it.
 RUN_BYTES_MAX = 1 << 30
 FREE_BYTES_MIN = 2 << 30
-GRACE_SECONDS = 20
+GRACE_SECONDS = 60
 # Not measured: a suspended process has overdue timers, and an idle virtual disk allows a burst.
 LEAD_IN_SECONDS = 0.25
 PERF_TEST_RECORDS_PER_SECOND = 100_000

@@ -119,9 +119,10 @@ class Comparison:
             cluster.create(topic, partitions)
             for (name, fault), number in itertools.product(faults, range(repeats)):
                 cluster.start()
-                run = failover.measure(cluster, topic, fault)
-                self.say(f"{name}, {cluster.name}: {run[cluster_table.SLOWEST]:.2f} s")
-                self.keep(name, cluster.name, number, run)
+                with self.attempt(f"{name}, {cluster.name}"):
+                    run = failover.measure(cluster, topic, fault)
+                    self.say(f"{name}, {cluster.name}: {run[cluster_table.SLOWEST]:.2f} s")
+                    self.keep(name, cluster.name, number, run)
 
     @contextlib.contextmanager
     def attempt(self, what: str) -> Iterator[None]:

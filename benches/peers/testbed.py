@@ -23,7 +23,7 @@ TOPIC_SETTINGS = {
     "kafka-flush": ("flush.messages=1",),
 }
 TOPIC_PREFIX = "steady"
-DELETE_SECONDS_MAX = 60
+DELETE_SECONDS_MAX = 180
 
 Process = Broker | Kafka | Floor
 
@@ -97,7 +97,9 @@ class Testbed:
             for server in alive:
                 system = System("cleanup", server, self.tools)
                 stack.enter_context(system.awake())
-                system.ringmain("topic", "delete", *topics[server], "--yes", "--if-exists")
+                system.ringmain(
+                    "topic", "delete", *topics[server], "--yes", "--if-exists", "--timeout", "120"
+                )
             deadline, free = time.monotonic() + DELETE_SECONDS_MAX, 0
             while any(map(has_topics, alive)) or self.free_bytes() > free + (16 << 20):
                 if time.monotonic() > deadline:
