@@ -4,7 +4,7 @@ import contextlib
 import dataclasses
 import os
 
-from java_clients import JavaClients, Shape, topic
+from java_clients import TOPIC, JavaClients, Shape
 from lineup import SYSTEMS, Lineup, Variant, counted
 from read_tables import APPLICATION, RECORD_CPU, SESSION, session_cell
 from systems import System
@@ -22,7 +22,8 @@ PACKING_SECONDS = 45
 
 
 def ordinary(lineup: Lineup) -> None:
-    options, variants = lineup.options, lineup.variants(SYSTEMS, [1, 8, 32])
+    options = lineup.options
+    variants = lineup.variants(SYSTEMS, [1, 8] if options.is_release else [1, 8, 32])
     shapes = [Shape(PARTITIONS, CLIENTS, rate, is_spread=True) for rate in options.rates or RATES]
     for protocol in dict.fromkeys(options.protocols):
         tls = Tls(lineup.directory) if protocol == "tls" else None
@@ -77,16 +78,17 @@ def prepare(lineup: Lineup, clients: JavaClients, system: System, shapes: list[S
         systems.append(dataclasses.replace(system, name="kafka-flush", topic_settings=settings))
     heaviest = max(shapes, key=lambda it: (it.partitions, it.rate))
     with system.awake():
-        for it in systems:
-            it.create_topic(topic(it), heaviest.partitions)
-            it.write_to_each_partition(topic(it), heaviest.partitions if heaviest.is_spread else 1)
+        system.create_topic(TOPIC, heaviest.partitions)
+        system.write_to_each_partition(TOPIC, heaviest.partitions if heaviest.is_spread else 1)
         if system.name == "kafka":
             seconds = min(lineup.options.jvm_warm_up / 7, WARM_UP_RUN_SECONDS_MAX)
             # The JVM discards compiled code that meets a branch it has never seen taken.
             for shape in set(shapes) - {heaviest}:
                 clients.run(system, shape, seconds)
             for it in systems[1:]:
-                clients.run(it, heaviest, seconds)
+                # At a low rate: a cold cluster that fsyncs could fall behind until its clients time out.
+                with lineup.attempt(APPLICATION, f"warming up {it.name}"):
+                    clients.run(it, dataclasses.replace(heaviest, rate=min(RATES)), seconds)
             lineup.warm_jvm(system, lambda: clients.run(system, heaviest, seconds), RECORD_CPU)
         else:
             has_shards = system.name.endswith(" shards")

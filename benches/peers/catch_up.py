@@ -83,7 +83,7 @@ class CatchUp:
     def segments_turn(self, system: System) -> None:
         with system.awake():
             self.measure(system, "segments", self.options.fetch_mib)
-            if system.name != "kafka":
+            if self.has_producer(system):
                 self.record_latency("none", system, self.produce(system))
 
     def backlog_turn(self, variant: Variant) -> None:
@@ -97,8 +97,7 @@ class CatchUp:
         for size in sizes_mib:
             run = self.cold(system, size, self.read_alone)
             self.lineup.record(CATCH_UP, catch_up_cell(source, size), system, run, f"{run[RATE]:.0f} MB/s")
-        # Kafka's producers do not wait for the disk.
-        if system.name == "kafka":
+        if not self.has_producer(system):
             return
         if source == "segments":
             system.drop_page_cache()
@@ -107,6 +106,10 @@ class CatchUp:
             self.record_latency(
                 catch_up_cell(source, size), system, self.cold(system, size, self.read_beside)
             )
+
+    def has_producer(self, system: System) -> bool:
+        """Kafka's producers do not wait for the disk, and the release's tables have only comparisons."""
+        return system.name != "kafka" and not self.options.is_release
 
     def record_latency(self, cell: str, system: System, run: Run) -> None:
         self.lineup.record(BESIDE, cell, system, run, f"produce p99 {run['latency_ms']['p99']:.1f} ms")

@@ -1,10 +1,12 @@
 """One measured run of `Application.java`: what each record cost the brokers."""
 
 import argparse
+import contextlib
 import dataclasses
 import json
 import signal
 from collections import defaultdict
+from collections.abc import Iterator
 
 import jvm
 from measuring import Driven, Machine, io_backend
@@ -12,6 +14,7 @@ from results import Run
 from systems import System, Tools
 from tls import Tls
 
+TOPIC = "application"
 COUNTERS = {"fsyncs": "flushes_total", "messages": "cross_core_messages_total"}
 JVM = ("-Xms2g", "-Xmx2g", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
 
@@ -27,9 +30,15 @@ class Shape:
     is_spread: bool
 
 
-def topic(system: System) -> str:
-    """Kafka with and without fsync is one server with two topics."""
-    return "application-flushed" if system.topic_settings else "application"
+@contextlib.contextmanager
+def topic_settings(system: System) -> Iterator[None]:
+    """Kafka with and without fsync share a topic, since idle partitions add to each follower's fetch."""
+    alter = ("topic", "alter", TOPIC, "--timeout", "120")
+    with contextlib.ExitStack() as stack:
+        for setting in system.topic_settings:
+            stack.callback(system.ringmain, *alter, "--unset", setting.partition("=")[0])
+            system.ringmain(*alter, "--config", setting)
+        yield
 
 
 class JavaClients:
@@ -47,11 +56,12 @@ class JavaClients:
     def run(self, system: System, shape: Shape, seconds: float) -> Run:
         self.load = self.load or Driven(self.command)
         try:
-            words = (system.server.address, topic(system), *dataclasses.astuple(shape))
-            self.load.answer(f"open {' '.join(map(str, words))}\n")
-            self.load.answer(f"send {self.lead_in}\n")
-            run = measure(self.load, system, seconds)
-            self.load.answer("close\n")
+            words = (system.server.address, TOPIC, *dataclasses.astuple(shape))
+            with topic_settings(system):
+                self.load.answer(f"open {' '.join(map(str, words))}\n")
+                self.load.answer(f"send {self.lead_in}\n")
+                run = measure(self.load, system, seconds)
+                self.load.answer("close\n")
         except BaseException:
             self.close()
             raise

@@ -16,10 +16,12 @@ from tables import CPU, MEMORY, RATE, Runs, middle, short
 
 OPTIONS = (
     *("--only", "application,catch-up,latency,perf-test,e2e-latency,sustained,failover,start"),
-    *("--systems", "ringmain,kafka,kafka-flush", "--core-counts", "1", "--shards", "1,8"),
-    *("--rates", "5000", "--latency-rates", "1000", "--sources", "segments"),
+    *("--systems", "ringmain,kafka,kafka-flush", "--core-counts", "1"),
+    *("--rates", "5000", "--latency-rates", "1000", "--sources", "segments", "--cold-mib", "3072"),
 )
-FAULTS = {"kill": "Failover of a broker", "kill-controller": "Failover of the controller"}
+# Ringmain notices a killed process by its closed port. Only a hang makes both systems wait for a timeout.
+FAULTS = {"pause": "Failover, a broker hangs", "kill-controller": "Failover, the controller's node is killed"}
+SATURATED_SHARE = 0.9
 HEAD = ["Ringmain", "Kafka", "Ratio", "Kafka with fsync", "Ratio"]
 
 # Runs by system and round.
@@ -75,7 +77,7 @@ class Report:
         names = list(
             dict.fromkeys(it for systems in cells.values() for it in systems if it.startswith(prefix))
         )
-        head = ["Load", "Figure", *(it.removeprefix(prefix) for it in names or HEAD[:1]), *HEAD[1:]]
+        head = ["Load", "Figure", *(it.capitalize() for it in names or HEAD[:1]), *HEAD[1:]]
         return table(head, (row for cell, it in cells.items() for row in rows(cell, it, quantities, *names)))
 
     def sustained(self) -> list[str]:
@@ -115,6 +117,11 @@ class Report:
             if not all(run.get("is_warm", True) for run in kafka):
                 share = middle([100 * run["compiler_share"] for run in kafka])
                 yield f"- {part}, {cell}: Kafka's warm-up ended at its cap; compiling then took {share} %."
+        for cell, systems in self.part(APPLICATION).items():
+            for side in ("broker", "client"):
+                shares = {it: self.runs.values(APPLICATION, cell, it, f"{side}_share") for it in systems}
+                if busy := [name for name, it in shares.items() if statistics.median(it) > SATURATED_SHARE]:
+                    yield f"- {cell}: the {side}s' core was saturated with {'; '.join(busy)}."
         yield from (f"- Failed: {it}" for it in self.runs.failures)
         yield from (f"- Failed: {it['cell']}, {it['system']}: {it['failed']}" for it in self.results.gaps)
 
@@ -127,7 +134,9 @@ def rows(cell: str, systems: Systems, quantities: tuple[Quantity, ...], *names: 
 def markdown(path: Path) -> str:
     report = Report(path)
     blocks = {
-        "An ordinary application": report.by_shards(APPLICATION, Quantity("CPU, µs", RECORD_CPU), TAIL),
+        "An ordinary application": report.by_shards(
+            APPLICATION, Quantity("CPU, µs/record", RECORD_CPU), TAIL
+        ),
         "Sustained writes": report.sustained(),
         "Catch-up reads": report.catch_up(),
         "Latency, Kafka's tools, failover and startup": table(["Load", "Figure", *HEAD], report.others()),

@@ -12,7 +12,9 @@ NONE = "-"
 
 
 def markdown(results: Results) -> str:
-    blocks = [introduction(results)] if results.cells else []
+    blocks = (
+        [introduction(results), "† marks a figure that includes disturbed runs."] if results.cells else []
+    )
     for title, lines in (
         ("Ringmain with fsync / Kafka without", against_kafka(results)),
         ("At equal durability", like_for_like(results)),
@@ -36,8 +38,7 @@ def introduction(results: Results) -> str:
         f"Ringmain on {machine.get('io_backend', 'io_uring')}, Apache Kafka {machine['kafka']}, "
         f"Linux {machine['kernel']}, {machine['cores']} cores of {machine['processor']}.\n"
         f"{sum(run['disturbed'] for run in runs)} of {len(runs)} runs were disturbed; "
-        f"steal time was {middle([100 * run['steal_share'] for run in runs])} %. "
-        "† marks a figure that includes disturbed runs."
+        f"steal time was {middle([100 * run['steal_share'] for run in runs])} %."
     )
     if kafka := results.all("kafka"):
         capped = sum(not it["settled"] for it in results.warm_ups)
