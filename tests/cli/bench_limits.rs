@@ -485,8 +485,12 @@ fn repeat_with_fio(file: &Path, long_run: &Value) -> f64 {
 /// In the order in which `bench disk` measures them.
 const LIMITS: [&str; 3] = ["read", "durable_write", "write"];
 
-/// Runs `bench disk` and then fio, each on a new file, and returns our [`LIMITS`] over fio's.
-fn ratios_to_fio(dir: &Path) -> [f64; 3] {
+/// Depths and writers, for blocks of 1 MiB. fio would be faster with these if the sweep chose its shape badly.
+const FIXED_SHAPES: [(u64, u64); 2] = [(16, 1), (4, 4)];
+
+/// Runs `bench disk` and then fio, each on a new file. Returns our [`LIMITS`] over fio's: with our shapes, and then with
+/// each of [`FIXED_SHAPES`].
+fn ratios_to_fio(dir: &Path) -> [[f64; 3]; 3] {
     let found = ringmain(&format!(
         "bench disk --bytes {FILE_MEBIBYTES}MiB --seconds 0.15 --sustain-seconds 3 --block-bytes 1MiB --depth 16 \
          --data-dir {}",
@@ -505,13 +509,22 @@ fn ratios_to_fio(dir: &Path) -> [f64; 3] {
         );
     }
     let [read, durable, plain] = LIMITS.map(|it| repeat_with_fio(&file, &found["long_runs"][it]));
+    let [deep, wide] = FIXED_SHAPES.map(|(depth, writers)| {
+        LIMITS.map(|access| {
+            let run = serde_json::json!({
+                "access": access, "block_bytes": 1 << 20, "depth": depth, "writers": writers,
+                "lead_in_seconds": 0.25, "seconds": 1,
+            });
+            repeat_with_fio(&file, &run)
+        })
+    });
     fs::File::open(&file).unwrap().sync_data().unwrap();
     fs::remove_file(&file).unwrap();
     // The write limit is that of the faster kind of write.
     let theirs = [read, durable, plain.max(durable)];
     let ours = LIMITS.map(|it| number(&found["limit"][format!("{it}_megabytes_per_second")]));
     println!("{LIMITS:?}: {ours:.0?} MB/s, fio {theirs:.0?} MB/s");
-    std::array::from_fn(|at| ours[at] / theirs[at])
+    [theirs, deep, wide].map(|it| std::array::from_fn(|at| ours[at] / it[at]))
 }
 
 /// A shared disk's speed changes from one minute to the next, so only the two runs of a pair are compared. The number of
@@ -520,17 +533,23 @@ fn ratios_to_fio(dir: &Path) -> [f64; 3] {
 #[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
 fn the_disk_limits_are_within_15_percent_of_fio() {
     let (dir, began) = (temp_dir(), Instant::now());
-    let mut pairs: Vec<[f64; 3]> = Vec::new();
+    let mut pairs: Vec<[[f64; 3]; 3]> = Vec::new();
     while pairs.len() < 5 || began.elapsed() < Duration::from_secs(170) {
         pairs.push(ratios_to_fio(dir.path()));
     }
-    let medians: [f64; 3] = std::array::from_fn(|at| {
-        let mut ratios: Vec<f64> = pairs.iter().map(|it| it[at]).collect();
-        ratios.sort_by(f64::total_cmp);
-        let median = ratios[(ratios.len() - 1) / 2].midpoint(ratios[ratios.len() / 2]);
-        println!("{}: {median:.2} of fio, from {ratios:.2?}", LIMITS[at]);
-        median
+    let [medians, deep, wide] = [0, 1, 2].map(|shape| {
+        [0, 1, 2].map(|at| {
+            let mut ratios: Vec<f64> = pairs.iter().map(|it| it[shape][at]).collect();
+            ratios.sort_by(f64::total_cmp);
+            let median = ratios[(ratios.len() - 1) / 2].midpoint(ratios[ratios.len() / 2]);
+            println!("{}: {median:.2} of fio, from {ratios:.2?}", LIMITS[at]);
+            median
+        })
     });
+    assert!(
+        deep.iter().chain(&wide).all(|it| *it >= 0.85),
+        "{LIMITS:?}: {deep:.2?} and {wide:.2?} of fio with {FIXED_SHAPES:?}"
+    );
     assert!(
         medians.iter().all(|it| (0.85..=1.15).contains(it)),
         "{LIMITS:?}: {medians:.2?} of fio"
