@@ -8,7 +8,7 @@ from measuring import run_json
 
 SECTOR_BYTES = 512
 WRITERS = 8
-WRITER_FILE_BYTES = 512 << 20
+WRITER_FILE_BYTES = 2 << 30
 # Transparent huge pages, which the broker's buffers have. Scattered pages make smaller disk requests.
 FIO = ("env", "GLIBC_TUNABLES=glibc.malloc.hugetlb=1", "fio", "--name=limit", "--output-format=json")
 DIRECT = ("--ioengine=io_uring", "--direct=1")
@@ -40,11 +40,14 @@ def read_limit(file: Path, file_bytes: int, cores: str) -> dict[str, Any]:
 def write_limit(directory: Path, seconds: float) -> dict[str, Any]:
     """fio's mean rate after the lead-in: direct writes of 4 MiB, each followed by fdatasync.
 
-    The files stay for the next call, since freeing their blocks may pause the disk.
+    The files are new, like a broker's segments: a virtual disk overwrites blocks faster than it adds them.
     """
     lead_in_ms, rest_ms = (round(1000 * seconds * it) for it in (LEAD_IN_SHARE, 1 - LEAD_IN_SHARE))
     command = [*FIO, *DIRECT, f"--directory={directory}", f"--size={WRITER_FILE_BYTES}", "--rw=write"]
     command += ["--bs=4m", "--fdatasync=1", f"--numjobs={WRITERS}", "--group_reporting"]
-    run = run_json([*command, "--time_based", f"--ramp_time={lead_in_ms}ms", f"--runtime={rest_ms}ms"], "fio")
+    command += ["--unlink=1", "--time_based", f"--ramp_time={lead_in_ms}ms", f"--runtime={rest_ms}ms"]
+    run = run_json(command, "fio")
+    # Freeing the blocks may pause the disk, which is not to fall into the next run.
+    os.sync()
     rate = run.pop("result")["jobs"][0]["write"]["bw_bytes"] / 1e6
     return run | {"megabytes_per_second": rate, "seconds": rest_ms / 1000}
