@@ -28,6 +28,12 @@ HEAD = ["Ringmain", "Kafka", "Ratio", "Kafka with fsync", "Ratio"]
 Systems = dict[str, dict[str, Run]]
 
 
+def figure(values: list[float]) -> str:
+    """With enough decimals to derive a ratio from the median."""
+    size = statistics.median(values or [0])
+    return middle(values, digits=sum(size < it for it in (50, 5, 0.5)))
+
+
 @dataclass(frozen=True)
 class Quantity:
     title: str
@@ -43,16 +49,16 @@ class Quantity:
         if not (ours and theirs and statistics.median(theirs)):
             return NONE
         ratio = statistics.median(ours) / statistics.median(theirs)
-        text = short(ratio) if ratio >= 2 else f"{ratio:.2f}" if ratio >= 0.1 else f"{ratio:.2g}"
+        text = short(ratio) if ratio >= 2 else f"{ratio:.2f}" if ratio >= 0.1 else f"{ratio:#.2g}"
         return f"**{text}**" if (ratio < 1 if self.key == RATE else ratio > 1) else text
 
     def compared(self, systems: Systems, *names: str) -> list[str]:
         """The cells below `HEAD`. With several `names`, Ringmain has a column for each."""
         ours = [self.values(systems, it) for it in names or ["ringmain"]]
-        cells = [middle(it) for it in ours]
+        cells = [figure(it) for it in ours]
         for other in ("kafka", "kafka-flush"):
             theirs = self.values(systems, other)
-            cells += [middle(theirs), "; ".join(self.ratio(it, theirs) for it in ours) if theirs else NONE]
+            cells += [figure(theirs), "; ".join(self.ratio(it, theirs) for it in ours) if theirs else NONE]
         return [self.title, *cells]
 
 
