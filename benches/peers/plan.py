@@ -70,7 +70,7 @@ class Plan:
             first, *others = (self.generated("produce", load, cores) for cores in options.core_counts)
             creating = load.partitions * KAFKA_SECONDS_PER_PARTITION * ("kafka" in first.systems)
             steps += [dataclasses.replace(first, setup_seconds=first.setup_seconds + creating), *others]
-        self.steps = [it for it in steps if it.part in options.only and it.systems]
+        self.steps = [it for it in steps if it.part in options.only and (it.systems or it.part == "disk")]
 
     def seconds(self, steps: list[Step], rounds_max: int, is_kafka_warm: bool) -> float:
         total = sum(step.seconds(min(step.rounds, rounds_max)) for step in steps)
@@ -87,7 +87,11 @@ class Plan:
         if is_first:
             yield from self.kafka_tools(cores)
             yield from self.librdkafka(cores)
-            yield from self.sustained(cores)
+            sustained = list(self.sustained(cores))
+            # One sustained round without the brokers.
+            disk = dataclasses.replace(sustained[0], part="disk", name="write limit", systems=(), rounds=1)
+            yield dataclasses.replace(disk, setup_seconds=CLEANUP_SECONDS, round_seconds=disk.disk_seconds)
+            yield from sustained
 
     def systems(self, *default: str) -> tuple[str, ...]:
         """Systems that --systems names take part in everything."""

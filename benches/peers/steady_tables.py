@@ -157,7 +157,11 @@ def sustained(results: Results) -> list[str]:
 
     head = ["Load", "System", "Measured, s", "MB/s", "CPU-s/GB", "p99, ms", "Write amplification"]
     rows = (row(cell, system) for cell in results.cells if cell.part == "sustained" for system in NAMES)
-    return table([*head, "Disk use", "Memory, MB"], rows)
+    lines = table([*head, "Disk use", "Memory, MB"], rows)
+    limits = (results.figure(cell, "disk", RATE) for cell in results.cells if cell.part == "disk")
+    if limit := next(limits, None):
+        lines = [f"The disk's sustained limit was {show(limit)} MB/s.", *([""] if lines else []), *lines]
+    return lines
 
 
 def latencies(results: Results) -> list[str]:
