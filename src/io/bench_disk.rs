@@ -1,5 +1,5 @@
 //! What a device does with the calls that the storage makes: direct sequential writes and reads of
-//! several sizes and depths, a write and a flush one at a time. For `ringmain bench disk`.
+//! several sizes and depths, durable writes one at a time. For `ringmain bench disk`.
 //! [`sweep`] finds the highest rates that it sustains.
 //!
 //! A bare ring, or without io_uring a thread for each call in flight: what is found are the device's limits, not ours.
@@ -218,7 +218,8 @@ fn run_steps(
 pub(crate) enum Access {
     Read,
     Write,
-    /// With an fsync after each queue depth of writes.
+    /// With an fsync after each queue depth of writes. A single write has RWF_DSYNC instead, like the commit log's,
+    /// which many devices complete in one operation.
     DurableWrite,
 }
 
@@ -292,24 +293,27 @@ impl Device {
         let pieces_in_file = span.file_bytes / piece_bytes as u64;
         let pieces_max = span.bytes_max / piece_bytes as u64;
         let first = span.start / piece_bytes as u64;
-        let is_durable = span.access == Access::DurableWrite;
+        let (access, is_flushed) = match span.access {
+            Access::DurableWrite if depth > 1 => (Access::Write, true),
+            access => (access, false),
+        };
         let began = Instant::now();
         let mut next = 0;
         let mut failure = None;
         let mut free: Vec<usize> = (0..buffers.len()).collect();
         loop {
             let is_idle = free.len() == buffers.len();
-            if is_durable && is_idle && next > 0 && failure.is_none() {
+            if is_flushed && is_idle && next > 0 && failure.is_none() {
                 self.flush()?;
             }
-            let may_submit = (is_idle || !is_durable) && (next == 0 || began.elapsed() < span.time);
+            let may_submit = (is_idle || !is_flushed) && (next == 0 || began.elapsed() < span.time);
             while may_submit
                 && next < pieces_max
                 && failure.is_none()
                 && let Some(lane) = free.pop()
             {
                 let position = (first + next) % pieces_in_file * piece_bytes as u64;
-                let call = self.access(span.access, buffers[lane], position);
+                let call = self.access(access, buffers[lane], position);
                 // SAFETY: the buffer is neither touched nor freed before its completion.
                 unsafe { self.queue.push(lane, call) };
                 next += 1;
@@ -349,11 +353,10 @@ impl Device {
         let mut position = 0;
         let began = Instant::now();
         while latency.is_empty() || began.elapsed() < time {
-            let call = self.access(Access::Write, buffer, position);
+            let call = self.access(Access::DurableWrite, buffer, position);
             let start = Instant::now();
             // SAFETY: the buffer lives until the completion, for which this waits.
             check(unsafe { self.run(call) }, write_bytes)?;
-            self.flush()?;
             let nanoseconds = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
             latency.saturating_record(nanoseconds);
             position = (position + write_bytes as u64) % region_bytes;
@@ -394,7 +397,7 @@ impl Device {
                 start,
                 len,
                 position,
-                is_durable: false,
+                is_durable: access == Access::DurableWrite,
             },
         }
     }

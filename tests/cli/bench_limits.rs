@@ -465,6 +465,7 @@ fn repeat_with_fio(file: &Path, long_run: &Value) -> f64 {
     let [lead_in_ms, runtime_ms] =
         ["lead_in_seconds", "seconds"].map(|it| (number(&long_run[it]) * 1e3) as u64);
     let (direction, size, depth, fsync) = match long_run["access"].as_str().expect("a name") {
+        "durable_write" if depth == 1 => ("write", size, 1, "--sync=dsync"),
         // We fsync once, when a whole queue is written. With a queue, fio's fsync does not wait for the writes, and fio
         // 3.33 issues one for every slot. So it gets the queue's bytes as one write, which the kernel splits.
         "durable_write" => ("write", size * depth, 1, "--fdatasync=1"),

@@ -128,6 +128,9 @@ fn a_disk_with_little_bandwidth() {
 fn a_disk_with_few_operations() {
     if let Some(run) = on_slow_disk(10_000_000_000, 100, "--loads small") {
         assert_bound(&run, "disk");
+        // A write and a separate fsync would be two operations, and the limit half of what the broker reaches.
+        let fsyncs = share(&loads(&run)[0], "disk fsyncs");
+        assert!(number(&fsyncs["share"]) < 1.4, "{fsyncs}");
     }
 }
 
