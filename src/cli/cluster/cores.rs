@@ -16,6 +16,7 @@ use crate::base::text::{grouped, printable};
 use crate::base::units::show_bytes;
 use crate::cli::when::show_time;
 use crate::command::{Column, Listing};
+use crate::config::cores::core_list;
 use crate::config::format_cores;
 use crate::config::per_core::EffectiveSetting;
 
@@ -258,8 +259,7 @@ impl Node {
             .cores_in_use
             .iter()
             .filter(|it| with_times || it.cores.len() < self.cores.len());
-        let in_use =
-            in_use.map(|it| format!("cores in use: {} ({})", format_cores(&it.cores), it.reason));
+        let in_use = in_use.map(|it| format!("in use: {} ({})", core_list(&it.cores), it.reason));
         let lines: Vec<String> = in_use
             .chain(pools)
             .chain(warnings)
