@@ -11,7 +11,7 @@ use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
 use super::seeds::run_seeds;
 use super::world::{Cluster, World};
-use crate::base::{LeaderEpoch, NodeId};
+use crate::base::{LeaderEpoch, NodeId, ProducerId};
 use crate::partition::flaws::Flaw;
 use crate::storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
@@ -157,32 +157,8 @@ fn a_full_disk_on_any_replica_has_its_open_segment_uploaded_and_deleted() {
     }
 }
 
-#[test]
-fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
-    fn scenario() {
-        let script = start(3, false);
-        script.power_off(3);
-        script.wait_for(1, &[1, 2]);
-        let producer = script.ledger.new_producer();
-        script.commit(Batch {
-            producer,
-            sequence: 0,
-            ..script.record()
-        });
-        script.write_into_the_tier();
-        script.start_node(NodeId(3));
-        script.finish_tiered();
-        assert!(
-            script.replica(3).knows_producer(producer.id),
-            "it is forgotten"
-        );
-    }
-    scenario();
-    assert_caught(Flaw::NoTieredProducers, "it is forgotten", scenario);
-}
-
-#[test]
-fn later_objects_have_the_producers_of_a_denied_one() {
+/// Node 3 is off, and the producer's only batch is in the object store.
+fn with_a_tiered_producer() -> (Script, ProducerId) {
     let script = start(3, false);
     script.power_off(3);
     script.wait_for(1, &[1, 2]);
@@ -193,6 +169,27 @@ fn later_objects_have_the_producers_of_a_denied_one() {
         ..script.record()
     });
     script.write_into_the_tier();
+    (script, producer.id)
+}
+
+#[test]
+fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
+    fn scenario() {
+        let (script, producer) = with_a_tiered_producer();
+        script.start_node(NodeId(3));
+        script.finish_tiered();
+        assert!(
+            script.replica(3).knows_producer(producer),
+            "it is forgotten"
+        );
+    }
+    scenario();
+    assert_caught(Flaw::NoTieredProducers, "it is forgotten", scenario);
+}
+
+#[test]
+fn later_objects_have_the_producers_of_a_denied_one() {
+    let (script, producer) = with_a_tiered_producer();
     script.run_for(5_000);
     let keys = script.objects.contents.borrow().clone().into_keys();
     *script.objects.denied.borrow_mut() = keys.filter(|it| it.ends_with(".meta")).collect();
@@ -201,7 +198,7 @@ fn later_objects_have_the_producers_of_a_denied_one() {
     script.objects.denied.borrow_mut().clear();
     script.start_node(NodeId(3));
     script.finish_tiered();
-    assert!(script.replica(3).knows_producer(producer.id));
+    assert!(script.replica(3).knows_producer(producer));
 }
 
 #[test]
