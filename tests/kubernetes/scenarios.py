@@ -21,6 +21,8 @@ BROKERS = [f"{NAME}-{it}" for it in range(3)]
 PASSWORD = "a pass\\word, with ];='$HOME é"
 SMALL = {"ringmain.commit.log.bytes": 16 << 20}
 ONE_CPU = {"resources": {"limits": {"cpu": 1, "memory": "512Mi"}}}
+# A connection to a vanished address is silent, and by default only given up after a minute.
+PATIENT = ["-E", "-m60", "-Xsocket.connection.setup.timeout.ms=3000", "-Xsocket.timeout.ms=10000"]
 
 
 def objects(values: dict) -> dict:
@@ -97,16 +99,14 @@ class Load:
         wait_for(
             lambda: subprocess.run([*self.kcat, "-L"], capture_output=True).returncode == 0, "the service"
         )
-        # A connection to a vanished address is silent, and by default only given up after a minute.
-        patient = ["-E", "-Xsocket.connection.setup.timeout.ms=3000", "-Xsocket.timeout.ms=10000"]
         produce = ["-P", "-t", "orders", "-Xenable.idempotence=true", "-Xsticky.partitioning.linger.ms=0"]
-        consume = ["-q", "-u", "-Xauto.offset.reset=earliest", "-G", "billing", "orders"]
+        consume = ["-dtopic", "-q", "-u", "-Xauto.offset.reset=earliest", "-G", "billing", "orders"]
         with (home / "kcat.log").open("a") as log:
             self.producer = subprocess.Popen(
-                [*self.kcat, *patient, *produce], stdin=subprocess.PIPE, stderr=log
+                [*self.kcat, *PATIENT, *produce], stdin=subprocess.PIPE, stderr=log
             )
             self.consumer = subprocess.Popen(
-                [*self.kcat, *patient, *consume], stdout=subprocess.PIPE, stderr=log
+                [*self.kcat, *PATIENT, *consume], stdout=subprocess.PIPE, stderr=log
             )
         self.is_done = threading.Event()
         self.writer = threading.Thread(target=self.write, daemon=True)
@@ -135,8 +135,8 @@ class Load:
                 self.writer.join()
                 self.producer.stdin.close()
                 assert self.producer.wait(120) == 0, "records were not delivered"
-                # With -E it retries while the bootstrap name still has a former address.
-                stored = sorted(map(int, run(*self.kcat, "-C", "-E", "-t", "orders", "-e", "-q").split()))
+                # The bootstrap name may still have a former address.
+                stored = sorted(map(int, run(*self.kcat, *PATIENT, "-Ceq", "-t", "orders").split()))
                 assert stored == list(range(self.sent)), f"{len(stored)} records are stored, of {self.sent}"
                 step(f"each of {self.sent} records is stored once")
         finally:
@@ -204,6 +204,8 @@ def plain(home: Path, binary: Path) -> None:
         shutil.rmtree(cluster.claim(BROKERS[2]))
         cluster.create(BROKERS[2])
         wait_in_sync(cluster)
+        # librdkafka 2.0 stays on a follower if leadership returns to a broker that it is just leaving.
+        load.wait_progress()
 
         step("a fourth broker is added, and removed")
         cluster.objects = objects(values | {"brokers": {"replicas": 4}})
