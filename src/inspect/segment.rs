@@ -162,6 +162,7 @@ pub(super) async fn walk_segment(
         );
         findings.push(damage(path, Some(position), what));
         if let Found::Batch(damaged) = scanner.header_at(position).await? {
+            indexes.compare(position, &damaged, findings);
             walked.end = walked.end.max(damaged.last_offset().next());
         }
         position += len;

@@ -917,8 +917,12 @@ fn a_data_directory_is_verified_offline_and_damage_is_found() {
     let partition = data.join(format!("{topic}-0"));
     let first = partition.join("00000000000000000000.log");
     let index = partition.join("00000000000000000000.index");
-    let damages: [(&std::path::Path, u64, &str); 3] = [
-        (&first, 5_000, "checksum"),
+    let entries = std::fs::read(&index).expect("an index");
+    let indexed_batch = u32::from_be_bytes(entries[4..8].try_into().expect("a position"));
+    let first_record = 61;
+    let damages: [(&std::path::Path, u32, &str); 4] = [
+        (&first, first_record, "checksum"),
+        (&first, indexed_batch + first_record, "checksum"),
         (&index, 7, "where it says"),
         (&index, 0, "remove the file"),
     ];
@@ -931,7 +935,7 @@ fn a_data_directory_is_verified_offline_and_damage_is_found() {
             let found = verify(dir);
             let what = format!("{reason} in {dir}: {}", found.text());
             assert_eq!(found.code, Some(1), "{what}");
-            assert!(found.stderr.contains("1 damage in"), "{}", found.stderr);
+            assert!(found.stderr.contains("1 damage in"), "{what}");
             let damage = found.json()["damages"][0].clone();
             let file = file.file_name().expect("a name").to_str();
             let named = damage["file"].as_str().expect("a file");
