@@ -453,9 +453,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
-    /// Stops the log, has the commit log forget it, and renames its folder to `….<uuid>-delete`, as
-    /// Kafka does. When it resolves, that is durable and the folder's name is free for another topic; the returned folder is to
-    /// be removed. The next startup removes what a crash leaves behind.
+    /// Stops the log, renames its folder to `….<uuid>-delete` as Kafka does, and has the commit log
+    /// forget it. When it resolves, that is durable and the folder's name is free for another topic; the returned folder is to
+    /// be removed. The next startup removes or puts aside what a crash leaves behind.
     ///
     /// # Errors
     /// The device failed.
@@ -465,13 +465,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         // Whoever removes files does so by their names, which are soon another topic's.
         let _turn = inner.maintenance.acquire(1).await;
         let segments = inner.release_memory();
-        if let Err(error) = inner.log_deletion().await {
-            // On a full device the deletion makes room. After a crash, what the commit log has of the log is put
-            // aside by the next start.
-            tracing::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
-        }
-        // Not earlier: a full commit log waits for a checkpoint, which may need this permit.
-        let _permit = inner.small_files.acquire(1).await;
+        let permit = inner.small_files.acquire(1).await;
         for segment in &segments {
             segment.doom().await;
         }
@@ -481,6 +475,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let doomed = inner.dir.with_file_name(doomed);
         disk.rename(&inner.dir, &doomed).await?;
         inner.core.sync_folder_entry(&inner.dir).await?;
+        // A full commit log waits for a checkpoint, which may need this permit.
+        drop(permit);
+        // Not before the rename: a replica that is assigned again would find its folder without its commit log entries.
+        if let Err(error) = inner.log_deletion().await {
+            // On a full device the deletion makes room. After a crash, what the commit log has of the log is put
+            // aside by the next start.
+            tracing::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
+        }
         inner.release_runs(&segments, Release::Deleted);
         Ok(doomed)
     }

@@ -1,10 +1,9 @@
-//! Deleting a log while its core's commit log is full.
+//! Deleting a log that has entries in its core's commit log.
 
-use std::pin::pin;
-
-use futures_lite::future::poll_once;
+use futures_lite::future::{yield_now, zip};
 
 use super::node::Node;
+use super::simulated::{Life, dir, small_segments};
 use super::*;
 use crate::io::sim_disk::SimDisk;
 use crate::io::sim_executor::SimExecutor;
@@ -31,11 +30,50 @@ fn a_deletion_that_waits_for_a_full_commit_log_does_not_block_the_checkpoint() {
             append().await;
         }
 
-        let mut deletion = pin!(deleted.retire());
-        assert!(poll_once(&mut deletion).await.is_none());
-        drop(checkpoint_held);
-        deletion.await.unwrap();
+        let release = async {
+            // Until the deletion has gone as far as it can.
+            for _ in 0..1_000 {
+                yield_now().await;
+            }
+            drop(checkpoint_held);
+        };
+        zip(deleted.retire(), release).await.0.unwrap();
         append().await;
     });
     assert!(finished.is_some(), "the run stalled");
+}
+
+/// A reassignment may have brought the replica back by the next startup.
+#[test]
+fn a_folder_that_survives_a_crash_during_its_deletion_opens_whole() {
+    let mut survivors = 0;
+    for (operation, seed) in (1..=8).flat_map(|it| (0..8).map(move |seed| (it, seed))) {
+        let disk = SimDisk::new(seed);
+        let mut life = Life::new(disk.clone(), seed);
+        life.commit_log_bytes = Some(1 << 20);
+        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        executor.run(async {
+            life.make_dirs().await;
+            let log = life.open(small_segments()).await.unwrap().log;
+            disk.sync_dir(dir().parent().unwrap()).await.unwrap();
+            let batch = batch_at(Offset::ZERO, 1, 100);
+            log.append(batch, TimestampMs(1_000)).unwrap();
+            log.wait_durable(Offset(1)).await.unwrap();
+            life.checkpoint(&log).await;
+            disk.crash_at(disk.operations() + operation);
+            let _ = log.retire().await;
+        });
+        let mut life = Life::new(disk.crash(seed), seed);
+        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let checked = executor.run(async {
+            if life.core.disk.list_dir(&dir()).await.is_ok() {
+                let opened = life.open(small_segments()).await;
+                let opened = opened.unwrap_or_else(|it| panic!("{operation}, {seed}: {it}"));
+                assert_eq!(opened.log.log_end_offset(), Offset(1));
+                survivors += 1;
+            }
+        });
+        assert!(checked.is_some(), "the run stalled");
+    }
+    assert!((1..64).contains(&survivors), "{survivors} of 64");
 }
