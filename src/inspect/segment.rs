@@ -162,6 +162,8 @@ pub(super) async fn walk_segment(
         );
         findings.push(damage(path, Some(position), what));
         if let Found::Batch(damaged) = scanner.header_at(position).await? {
+            // The damage may be in its timestamp.
+            indexes.times.clear();
             indexes.compare(position, &damaged, findings);
             walked.end = walked.end.max(damaged.last_offset().next());
         }

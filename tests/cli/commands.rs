@@ -919,9 +919,9 @@ fn a_data_directory_is_verified_offline_and_damage_is_found() {
     let index = partition.join("00000000000000000000.index");
     let entries = std::fs::read(&index).expect("an index");
     let indexed_batch = u32::from_be_bytes(entries[4..8].try_into().expect("a position"));
-    let first_record = 61;
+    let (max_timestamp, first_record) = (35, 61);
     let damages: [(&std::path::Path, u32, &str); 4] = [
-        (&first, first_record, "checksum"),
+        (&first, max_timestamp, "checksum"),
         (&first, indexed_batch + first_record, "checksum"),
         (&index, 7, "where it says"),
         (&index, 0, "remove the file"),
