@@ -9,7 +9,6 @@ use futures_lite::future::yield_now;
 use super::simulated::*;
 use super::*;
 use crate::io::sim_disk::{SimDisk, SimFile, SimRandom};
-use crate::io::sim_executor::SimExecutor;
 use crate::protocol::batch::{Compression, assign};
 use crate::protocol::builder::BatchBuilder;
 use crate::protocol::contents::BatchContents;
@@ -153,7 +152,7 @@ fn run(
     for life_number in 0..2 {
         let mut life = Life::new(disk.clone(), seed + life_number);
         life.commit_log_bytes = commit_log_bytes;
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let result = executor.run(async {
             let config = LogConfig {
                 is_compacted: notes_keys,
@@ -232,7 +231,7 @@ fn large_segments() -> LogConfig {
 fn old_segments_go_while_the_log_is_compacted() {
     for wait in 0.. {
         let mut life = Life::new(SimDisk::new(3), 3);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let was_in_time = executor.run(async {
             let log = filled(&mut life).await;
             let (asked, are_removed) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
@@ -291,7 +290,7 @@ fn compaction_reads_while_no_group_is_written() {
     let disk = SimDisk::new(3);
     let mut life = Life::new(disk.clone(), 3);
     life.commit_log_bytes = Some(4 << 20);
-    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;
         settle().await;
@@ -321,7 +320,7 @@ fn a_segment_whose_keys_were_noted_is_read_once() {
     let compacted = [false, true].map(|is_compacted| {
         let disk = SimDisk::new(3);
         let mut life = Life::new(disk.clone(), 3);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let finished = executor.run(async {
             let config = LogConfig {
                 is_compacted,
@@ -353,7 +352,7 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
         let mut life = Life::new(disk.clone(), 5);
         // So large that no file of it is used again, which would take another checkpoint.
         life.commit_log_bytes = Some(4 << 20);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let end = executor.run(async {
             let log = filled(&mut life).await;
             settle().await;
@@ -372,7 +371,7 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
             end
         });
         let mut life = Life::new(disk.kill(batches), 6);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let checked = executor.run(async {
             let log = life.open(small_segments()).await.unwrap().log;
             assert_eq!(Some(log.durable_offset()), end, "after {batches} batches");
@@ -386,7 +385,7 @@ fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
 #[test]
 fn a_delete_marker_goes_after_what_it_deletes() {
     let mut life = Life::new(SimDisk::new(3), 3);
-    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;
         let end = log.segments().last().unwrap().base;
@@ -426,7 +425,7 @@ fn a_delete_marker_goes_after_what_it_deletes() {
 fn only_what_is_due_is_compacted() {
     let disk = SimDisk::new(3);
     let mut life = Life::new(disk, 3);
-    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;
         let end = log.log_end_offset();
@@ -466,7 +465,7 @@ fn only_what_is_due_is_compacted() {
 #[test]
 fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
     let mut life = Life::new(SimDisk::new(5), 5);
-    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let executor = life.take_executor();
     let left = executor.run(async {
         life.make_dirs().await;
         let log = life.open(small_segments()).await.unwrap().log;
@@ -518,7 +517,7 @@ fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
 fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside() {
     let disk = SimDisk::new(3);
     let mut life = Life::new(disk.clone(), 3);
-    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+    let executor = life.take_executor();
     let finished = executor.run(async {
         let log = filled(&mut life).await;
         let path = log

@@ -4,7 +4,6 @@
 use super::simulated::*;
 use super::*;
 use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::io::sim_executor::SimExecutor;
 
 #[derive(Debug, Clone, Copy)]
 struct Scenario {
@@ -84,7 +83,7 @@ fn run(scenario: Scenario) -> Result<u64, String> {
         }
         let mut life = Life::new(disk.clone(), seed + life_number);
         life.commit_log_bytes = scenario.commit_log_bytes;
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let announced = Rc::new(RefCell::new(None));
         let result = executor.run(async {
             let opened = life

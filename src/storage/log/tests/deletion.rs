@@ -1,6 +1,8 @@
 //! Deleting a log that has entries in its core's commit log.
 
-use futures_lite::future::{yield_now, zip};
+use std::pin::pin;
+
+use futures_lite::future::{poll_once, yield_now};
 
 use super::node::Node;
 use super::simulated::{Life, dir, small_segments};
@@ -30,14 +32,14 @@ fn a_deletion_that_waits_for_a_full_commit_log_does_not_block_the_checkpoint() {
             append().await;
         }
 
-        let release = async {
-            // Until the deletion has gone as far as it can.
-            for _ in 0..1_000 {
-                yield_now().await;
-            }
-            drop(checkpoint_held);
-        };
-        zip(deleted.retire(), release).await.0.unwrap();
+        let mut deletion = pin!(deleted.retire());
+        // Until the deletion has gone as far as it can.
+        for _ in 0..1_000 {
+            assert!(poll_once(&mut deletion).await.is_none());
+            yield_now().await;
+        }
+        drop(checkpoint_held);
+        deletion.await.unwrap();
         append().await;
     });
     assert!(finished.is_some(), "the run stalled");
@@ -51,7 +53,7 @@ fn a_folder_that_survives_a_crash_during_its_deletion_opens_whole() {
         let disk = SimDisk::new(seed);
         let mut life = Life::new(disk.clone(), seed);
         life.commit_log_bytes = Some(1 << 20);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         executor.run(async {
             life.make_dirs().await;
             let log = life.open(small_segments()).await.unwrap().log;
@@ -64,7 +66,7 @@ fn a_folder_that_survives_a_crash_during_its_deletion_opens_whole() {
             let _ = log.retire().await;
         });
         let mut life = Life::new(disk.crash(seed), seed);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(0));
+        let executor = life.take_executor();
         let checked = executor.run(async {
             if life.core.disk.list_dir(&dir()).await.is_ok() {
                 let opened = life.open(small_segments()).await;

@@ -5,17 +5,13 @@ use futures_lite::future::{poll_once, yield_now, zip};
 use super::simulated::*;
 use super::*;
 use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
 use crate::storage::commit::CommitMember;
 use crate::storage::error::{AppendError, ReadError};
 use crate::storage::names::{FileKind, file_name};
 
 fn live<T, F: Future<Output = T>>(run: impl FnOnce(Rc<Life>) -> F) -> T {
     let mut life = Life::new(SimDisk::new(11), 11);
-    let executor = std::mem::replace(
-        &mut life.executor,
-        crate::io::sim_executor::SimExecutor::new(11),
-    );
+    let executor = life.take_executor();
     // The spawn function belongs to the first executor, which runs everything.
     let life = Rc::new(life);
     executor
@@ -303,7 +299,7 @@ fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_f
     // The segments go before the process ends, or when the next one starts.
     for is_removed in [true, false] {
         let mut life = Life::new(SimDisk::new(11), 11);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(11));
+        let executor = life.take_executor();
         let relaxed = LogConfig {
             flush_messages: u64::MAX,
             ..small_segments()
@@ -342,7 +338,7 @@ fn deletion_without_a_new_checkpoint_leaves_what_the_derived_state_is_restored_f
 
         let mut life = Life::new(life.core.disk.kill(1), 12);
         life.core.disk.set_capacity(None);
-        let executor = std::mem::replace(&mut life.executor, SimExecutor::new(12));
+        let executor = life.take_executor();
         let ran = executor.run(async {
             let opened = life.open(relaxed).await.unwrap();
             assert_eq!(opened.log.log_start_offset(), start);
@@ -647,7 +643,7 @@ fn live_with_commit_log<F: Future<Output = ()>>(
 ) {
     let mut life = Life::new(SimDisk::new(11), 11);
     life.commit_log_bytes = Some(bytes);
-    let executor = std::mem::replace(&mut life.executor, SimExecutor::new(11));
+    let executor = life.take_executor();
     let finished = executor.run(async {
         life.make_dirs().await;
         run(life.open(config).await.unwrap()).await;

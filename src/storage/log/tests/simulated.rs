@@ -150,6 +150,11 @@ impl Life {
         }
     }
 
+    /// Takes the executor out, so that the future it runs can borrow `self` mutably.
+    pub fn take_executor(&mut self) -> SimExecutor {
+        std::mem::replace(&mut self.executor, SimExecutor::new(0))
+    }
+
     /// Makes the folders durable that a start makes durable; the partition's own is not.
     pub async fn make_dirs(&self) {
         let disk = &self.core.disk;
