@@ -1,5 +1,6 @@
 //! Drops the replicas of deleted topics, and those that a reassignment took off this node.
 
+use std::io::ErrorKind;
 use std::rc::Rc;
 
 use tracing::warn;
@@ -125,7 +126,8 @@ impl<R: Runtime> ReplicaManager<R> {
         let is_ours = match owner {
             Ok(Ok(owner)) => owner == topic_id,
             Ok(Err(_)) => true, // malformed: that may be why it was offline, too
-            Err(_) => false,
+            // Its creation may have failed, as on a full disk.
+            Err(error) => error.kind() == ErrorKind::NotFound && disk.list_dir(&dir).await.is_ok(),
         };
         if !is_ours {
             return;

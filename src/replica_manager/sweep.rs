@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tracing::{info, warn};
 
@@ -13,7 +14,9 @@ use crate::io::folders::{Folders, RealFolders};
 use crate::partition::flaw;
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::log_manager::damaged::key_of_copy;
-use crate::storage::names::{folder_aside, is_folder_aside, parse_partition_folder};
+use crate::storage::names::{
+    folder_aside, is_folder_aside, parse_file_name, parse_partition_folder,
+};
 use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 use crate::storage::{core_folders, lost};
 
@@ -88,6 +91,45 @@ pub(crate) fn mark_dropped<F: Folders>(
         }
     }
     Ok(())
+}
+
+/// Puts aside the partition folders without `partition.metadata` that no replica will open. A crash during a replica's
+/// creation leaves one, which would block moves to its directory.
+pub(crate) fn put_unowned_aside<F: Folders>(
+    dirs: &Arc<LogDirs>,
+    dir: DirIndex,
+    image: &MetadataImage,
+    node: NodeId,
+) -> io::Result<()> {
+    let (data_dir, homes) = (&dirs.get(dir).path, dirs.homes());
+    for name in &F::list(data_dir)? {
+        let Some((topic, index)) = parse_partition_folder(name) else {
+            continue;
+        };
+        let is_owned = image.topic(topic).is_some_and(|topic| {
+            (topic.partition(index)).is_some_and(|it| it.replicas.contains(&node))
+                && homes.dir_of(topic.key(index)).is_none_or(|it| it == dir)
+        });
+        let path = data_dir.join(name);
+        if is_owned || !F::list(&path).is_ok_and(|files| is_unfinished(&files)) {
+            continue;
+        }
+        let aside = path.with_file_name(stray_name(name));
+        match F::rename(&path, &aside) {
+            Ok(()) => warn!(target: LOGGER, dir = %path.display(), aside = %aside.display(),
+                "a folder has no {PARTITION_METADATA} and belongs to no replica; it is put aside, remove it when it is not needed"),
+            Err(error) => warn!(target: LOGGER, dir = %path.display(), %error,
+                "cannot put a folder aside that belongs to no replica"),
+        }
+    }
+    Ok(())
+}
+
+/// A folder that has only foreign files is somebody else's.
+fn is_unfinished(files: &[String]) -> bool {
+    let is_ours = |it: &String| it.starts_with(PARTITION_METADATA) || parse_file_name(it).is_some();
+    files.iter().all(|it| it != PARTITION_METADATA)
+        && (files.is_empty() || files.iter().any(is_ours))
 }
 
 /// The folders of the replicas that the node has by `image`.

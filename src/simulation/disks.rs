@@ -104,9 +104,10 @@ impl Broker {
             1 => Arc::new(LogDirs::single(String::new(), DATA_DIR.into(), shard_count)),
             _ => self.prepare_two(shard_count, image, deleted),
         };
-        for (_, dir) in dirs.online() {
+        for (index, dir) in dirs.online() {
             sweep::mark_dropped::<SimRuntime>(&dir.path, image, deleted, self.node).unwrap();
             sweep::sweep::<SimRuntime>(&dir.path, image).unwrap();
+            sweep::put_unowned_aside::<SimRuntime>(&dirs, index, image, self.node).unwrap();
         }
         dirs
     }

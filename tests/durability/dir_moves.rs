@@ -147,6 +147,28 @@ fn moves_there_and_back_under_load_and_kills_lose_nothing() {
 }
 
 #[test]
+fn a_folder_left_by_an_interrupted_creation_does_not_block_a_move() {
+    let Some((mut broker, [a, b])) = start("") else {
+        return;
+    };
+    create_in(&broker, &a, &[]);
+    for folder in ["orders-0", "deleted-0", "notes-1"] {
+        fs::create_dir(b.join(folder)).unwrap();
+    }
+    fs::write(b.join("orders-0/partition.metadata.tmp"), "").unwrap();
+    fs::write(b.join("notes-1/todo.txt"), "").unwrap();
+    fs::remove_file(a.join("orders-0/partition.metadata")).unwrap();
+    broker.kill_and_restart();
+    assert!(!b.join("deleted-0").exists() && b.join("notes-1").exists());
+    assert!(has_entry(&b, "-stray") && !has_entry(&a, "-stray"));
+    let load = Load::start(&broker);
+    load.wait_for_more(30);
+    assert_eq!(move_to(&mut broker.wire(), TOPIC, 0, &b), 0);
+    wait_settled(&mut broker.wire(), TOPIC, 0, &b);
+    load.stop_and_check(&mut broker);
+}
+
+#[test]
 fn a_log_that_is_written_faster_than_the_throttle_moves_all_the_same() {
     let Some((mut broker, [a, b])) = start(&format!("{MOVE_RATE} = 200000")) else {
         return;

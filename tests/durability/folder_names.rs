@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringmain::base::ShardId;
@@ -10,11 +10,18 @@ use ringmain::storage::commit::files::file_paths;
 use ringmain::storage::commit::format::FileHeader;
 
 use crate::support::batch::Batch;
-use crate::support::calls::{create_topic, delete_topic, fetch_all, produce_ok};
-use crate::support::{Broker, RINGMAIN, Settings, two_cores};
+use crate::support::calls::{create_topic, create_topics, delete_topic, fetch_all, produce_ok};
+use crate::support::{Broker, RINGMAIN, Settings, two_cores, wait_until};
 
 fn one_core() -> String {
     two_cores().split(',').next().unwrap().to_owned()
+}
+
+fn stray_folder(broker: &Broker) -> Option<PathBuf> {
+    let mut paths = fs::read_dir(broker.data_dir())
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    paths.find(|it| it.to_string_lossy().ends_with("-stray"))
 }
 
 fn write(broker: &Broker, topic: &str, partition: i32) {
@@ -140,7 +147,25 @@ fn segments_are_never_removed_as_an_unused_cores_folder() {
     broker.stop();
     let segment = broker.data_dir().join("core-100/00000000000000000000.log");
     fs::create_dir(segment.parent().unwrap()).unwrap();
-    fs::write(&segment, Batch::of(&["a"]).build()).unwrap();
+    let batch = Batch::of(&["a"]).build();
+    fs::write(&segment, &batch).unwrap();
     broker.start_again();
-    assert!(segment.exists());
+    let kept = stray_folder(&broker)
+        .unwrap()
+        .join(segment.file_name().unwrap());
+    assert_eq!(fs::read(kept).unwrap(), batch);
+}
+
+#[test]
+fn deleting_a_topic_frees_the_name_of_a_folder_whose_creation_failed() {
+    let broker = Settings::default().start();
+    // Makes the write of partition.metadata fail.
+    fs::create_dir_all(broker.data_dir().join("t-0/partition.metadata.tmp")).unwrap();
+    broker.wire().call(7, &create_topics("t", 1, &[]));
+    delete_topic(&mut broker.wire(), "t");
+    wait_until("the folder is put aside", || {
+        stray_folder(&broker).is_some()
+    });
+    create_topic(&mut broker.wire(), "t", 1);
+    write(&broker, "t", 0);
 }

@@ -27,7 +27,7 @@ use crate::io::disk::Space;
 use crate::io::folders::RealFolders;
 use crate::io::topology::Topology;
 use crate::replica_manager::sweep::{
-    attempt, mark_dropped, put_second_copies_aside, sweep_data_dir,
+    attempt, mark_dropped, put_second_copies_aside, put_unowned_aside, sweep_data_dir,
 };
 use crate::replica_manager::unfinished_moves;
 use crate::shard::broker_config;
@@ -56,11 +56,13 @@ impl HeldDirs {
             [only] if only.content == Content::Metadata => self.prepare_single(joined)?,
             _ => self.prepare_several(joined)?,
         };
-        for (_, dir) in dirs.online() {
+        for (index, dir) in dirs.online() {
+            let all = Arc::clone(&dirs);
             let (image, deleted) = (joined.image.clone(), joined.deleted_topics.clone());
             let sweep = move |path: &Path| {
                 mark_dropped::<RealFolders>(path, &image, &deleted, node)
                     .and_then(|()| sweep_data_dir(path, &image))
+                    .and_then(|()| put_unowned_aside::<RealFolders>(&all, index, &image, node))
             };
             match dirs.has_map() {
                 true => attempt::<RealFolders, _>(dir, sweep).unwrap_or(()),
