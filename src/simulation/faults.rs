@@ -5,6 +5,7 @@ use std::rc::Rc;
 use futures_lite::future::block_on;
 
 use super::broker::Broker;
+use super::control::SESSION_TIMEOUT;
 use super::network::{Kind, Message};
 use super::requests::{Acks, Request};
 use super::world::{CLIENTS, Stop, World};
@@ -73,6 +74,12 @@ impl Injector {
             // It has many forms, and strikes only once a run.
             .chain([Self::destroy_data as Fault])
             .chain(DISK_FAULTS.repeat(2 * usize::from(world.plan.disk_count - 1)))
+            .chain(
+                world
+                    .plan
+                    .allows_unclean_election
+                    .then_some(Self::crash_last_in_sync as Fault),
+            )
             .collect();
         let (fault_percent, restart_percent) = (world.pick(&[5, 10, 20]), world.pick(&[4, 10, 40]));
         let end_ms = world.clock.now_ms() + duration_ms;
@@ -144,6 +151,22 @@ impl Injector {
     fn crash_with_unflushed_records(&mut self, key: PartitionKey, node: NodeId) {
         self.world.stall_disk(node, true);
         self.crash(key, node);
+    }
+
+    /// Leads to an unclean election, which other faults rarely do.
+    fn crash_last_in_sync(&mut self, key: PartitionKey, _: NodeId) {
+        let world = Rc::clone(&self.world);
+        let leader = world.partition(key).leader;
+        if leader.0 <= 0 {
+            return;
+        }
+        let links = || world.plan.nodes().map(|it| (leader, it, Kind::Fetched));
+        links().for_each(|link| world.hold(link));
+        self.write_burst(key);
+        world.run_for(2 * world.plan.replica_lag_ms_max);
+        world.stop_node(leader, world.any_stop());
+        links().for_each(|link| drop(world.take_held(link)));
+        world.run_for(2 * SESSION_TIMEOUT.as_millis() as u64);
     }
 
     /// Recoveries and truncations are hit this way.
