@@ -152,14 +152,16 @@ fn a_folder_left_by_an_interrupted_creation_does_not_block_a_move() {
         return;
     };
     create_in(&broker, &a, &[]);
-    for folder in ["orders-0", "deleted-0", "notes-1"] {
+    for folder in ["orders-0", "deleted-0", "deleted-1", "notes-1"] {
         fs::create_dir(b.join(folder)).unwrap();
     }
-    fs::write(b.join("orders-0/partition.metadata.tmp"), "").unwrap();
+    fs::write(b.join("orders-0/leader-epoch-checkpoint"), "0\n0\n").unwrap();
+    fs::write(b.join("deleted-1/partition.metadata.tmp"), "").unwrap();
     fs::write(b.join("notes-1/todo.txt"), "").unwrap();
     fs::remove_file(a.join("orders-0/partition.metadata")).unwrap();
     broker.kill_and_restart();
-    assert!(!b.join("deleted-0").exists() && b.join("notes-1").exists());
+    assert!(!b.join("deleted-0").exists() && !b.join("deleted-1").exists());
+    assert!(b.join("notes-1").exists());
     assert!(has_entry(&b, "-stray") && !has_entry(&a, "-stray"));
     let load = Load::start(&broker);
     load.wait_for_more(30);
