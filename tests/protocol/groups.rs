@@ -565,3 +565,28 @@ fn the_settings_of_groups_have_their_effect() {
     );
     survive_a_kill(broker, &topic, &["kept"]);
 }
+
+#[test]
+fn a_group_larger_than_a_segment_is_stored() {
+    if support::lacks_own_process(&support::skip::current_test()) {
+        return;
+    }
+    let config = "group.initial.rebalance.delay.ms = 0\noffsets.topic.segment.bytes = 1048576\n";
+    let mut broker = Settings::default().config(config).start();
+    let wire = &mut broker.wire();
+    find_coordinator(wire, "g");
+    let member = join(wire, 9, join_request("g", "", "t"));
+    let mut request = sync_request(&member, "g");
+    request.assignments[0].assignment = vec![7; 2 << 20].into();
+    assert_eq!(wire.call(5, &request).error_code, 0);
+
+    broker.kill_and_restart();
+    let wire = &mut broker.wire();
+    wait_equal("the stored assignment", (0, true), || {
+        let synced = sync(wire, &member, "g");
+        (
+            synced.error_code,
+            synced.assignment == request.assignments[0].assignment,
+        )
+    });
+}

@@ -19,6 +19,14 @@ use crate::protocol::marker::EndMarker;
 use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
 use crate::storage::{AppendBatch, AppendError};
 
+/// Who built a batch.
+#[derive(Clone, Copy)]
+enum Origin {
+    Client,
+    /// Its batches may exceed `segment.bytes`. A coordinator whose batch is refused reloads, and builds it again.
+    Broker,
+}
+
 impl<D: Disk> Partition<D> {
     /// Takes `max.decompressed.message.bytes`, for which the public [`TopicConfig`] has no field.
     pub(crate) fn limit_record_bytes(&self, bytes_max: Option<u32>) {
@@ -70,7 +78,7 @@ impl<D: Disk> Partition<D> {
             return Ok(self.produced(first, last, &config, known.timestamp, 0, 0));
         }
         let bytes = records.len() as u64;
-        let base_offset = self.append(records, &valid, log_append_time, now)?;
+        let base_offset = self.append(records, Origin::Client, &valid, log_append_time, now)?;
         let last_offset = base_offset.plus(i64::from(header.last_offset_delta));
         let record_count = u64::try_from(header.record_count).unwrap_or(0);
         Ok(self.produced(base_offset, last_offset, &config, now, record_count, bytes))
@@ -94,7 +102,7 @@ impl<D: Disk> Partition<D> {
             max_timestamp: header.max_timestamp,
             max_timestamp_delta: 0,
         };
-        let base_offset = self.append(records, &valid, false, now)?;
+        let base_offset = self.append(records, Origin::Broker, &valid, false, now)?;
         Ok(base_offset.plus(i64::from(header.last_offset_delta)).next())
     }
 
@@ -131,7 +139,7 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow().producers.check_marker(marker)?;
         let records = marker.encode(now);
         let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
-        let offset = self.place(records, &header, now, false, now)?;
+        let offset = self.place(records, Origin::Broker, &header, now, false, now)?;
         let producers = &mut self.replayed.borrow_mut().producers;
         if let Some(first_offset) = producers.end(marker, offset, now, now) {
             let mut state = self.state.borrow_mut();
@@ -191,6 +199,7 @@ impl<D: Disk> Partition<D> {
     fn append(
         &self,
         records: BytesMut,
+        origin: Origin,
         valid: &ValidBatch,
         log_append_time: bool,
         now: TimestampMs,
@@ -201,7 +210,8 @@ impl<D: Disk> Partition<D> {
         } else {
             valid.max_timestamp
         };
-        let base_offset = self.place(records, header, max_timestamp, log_append_time, now)?;
+        let base_offset =
+            self.place(records, origin, header, max_timestamp, log_append_time, now)?;
         if header.has_producer() {
             let appended = appended_batch(header, base_offset, max_timestamp);
             let producers = &mut self.replayed.borrow_mut().producers;
@@ -216,6 +226,7 @@ impl<D: Disk> Partition<D> {
     fn place(
         &self,
         mut records: BytesMut,
+        origin: Origin,
         header: &BatchHeader,
         max_timestamp: TimestampMs,
         log_append_time: bool,
@@ -237,7 +248,11 @@ impl<D: Disk> Partition<D> {
             max_timestamp,
             leader_epoch,
         };
-        self.log.append(batch, now).map_err(append_error)?;
+        let appended = match origin {
+            Origin::Client => self.log.append(batch, now),
+            Origin::Broker => self.log.append_any_size(batch, now),
+        };
+        appended.map_err(append_error)?;
         self.state.borrow_mut().appended(last_offset.next());
         self.replication.wake_watchers();
         // The segment before can be uploaded even if this batch is never committed.
