@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::Turn;
 use super::members::{ExpectedMembers, Member, Members};
 use crate::base::TimestampMs;
+use crate::base::limits::GROUP_RECORD_BYTES_MAX;
 use crate::coordinator::messages::{
     Caller, Joined, JoinedMember, LeavingMember, Membership, Reply,
 };
@@ -125,6 +126,10 @@ impl ClassicGroup {
 
     pub fn bytes(&self) -> usize {
         self.members.bytes() + self.expected.bytes()
+    }
+
+    pub(crate) fn fits_in_record(&self) -> bool {
+        self.members.bytes() <= GROUP_RECORD_BYTES_MAX
     }
 
     /// Members, and those on the way.

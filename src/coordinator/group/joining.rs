@@ -168,7 +168,10 @@ impl ClassicGroup {
             self.unsynced.insert(id.clone());
         }
         self.renew_session(turn, &id);
-        if self.state == State::Stable && self.members.choose_protocol() == self.protocol {
+        if self.state == State::Stable
+            && self.members.choose_protocol() == self.protocol
+            && self.fits_in_record()
+        {
             // Nothing changes for the others. The log has to know the new id.
             turn.store(self.metadata());
             let joined = self.joined(&id);

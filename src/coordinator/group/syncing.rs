@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::Turn;
 use super::classic::{ClassicGroup, State};
-use crate::base::limits::GROUP_RECORD_BYTES_MAX;
 use crate::coordinator::messages::{Assigned, Caller, Reply, SyncRequest};
 use crate::coordinator::notices::RebalanceReason;
 use crate::coordinator::{GroupError, Text};
@@ -68,7 +67,7 @@ impl ClassicGroup {
             let assignment = assignments.remove(&id).unwrap_or_default();
             self.members.assign(&id, assignment);
         }
-        if self.members.bytes() > GROUP_RECORD_BYTES_MAX {
+        if !self.fits_in_record() {
             for id in self.members.ids() {
                 self.members.assign(&id, Bytes::new());
             }

@@ -135,8 +135,11 @@ impl GroupCoordinator {
         if metadata.members.len() > self.settings.members_max {
             return;
         }
-        self.become_classic(id, out);
         let classic = ClassicGroup::stored(&metadata);
+        if !classic.fits_in_record() {
+            return;
+        }
+        self.become_classic(id, out);
         self.store(
             out,
             Record::Group {

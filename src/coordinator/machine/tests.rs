@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::*;
+use crate::base::limits::GROUP_RECORD_BYTES_MAX;
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId};
 use crate::coordinator::Decision;
 use crate::coordinator::messages::{
@@ -60,7 +61,11 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let budget = MemoryBudget::new(1 << 20);
+        Self::with_budget(1 << 20)
+    }
+
+    fn with_budget(bytes: usize) -> Self {
+        let budget = MemoryBudget::new(bytes);
         let machine = GroupCoordinator::new(Rc::new(settings()), Rc::clone(&budget));
         Self {
             machine,
@@ -255,6 +260,16 @@ fn join_request(client: &str, member: &str, protocols: &[&str]) -> JoinRequest {
         needs_known_id: false,
         can_skip_assignment: true,
     }
+}
+
+/// The static member "one", whose metadata alone fills a group's record.
+fn oversized_join() -> Request {
+    let mut request = join_request("client", "", &["range"]);
+    let mut metadata = BytesMut::from(subscription("read"));
+    metadata.put_bytes(0, GROUP_RECORD_BYTES_MAX);
+    request.protocols[0].metadata = metadata.freeze();
+    request.instance = Some("one".into());
+    Request::Join(request)
 }
 
 fn join(client: &str, member: &str, protocols: &[&str]) -> Request {

@@ -656,6 +656,15 @@ fn a_group_moves_to_the_newer_protocol_and_back_while_its_members_work() {
 }
 
 #[test]
+fn a_group_too_large_for_one_record_is_not_downgraded() {
+    let mut scene = Scene::with_budget(4 * GROUP_RECORD_BYTES_MAX);
+    scene.told(joining_one("new", &["read"]));
+    assert!(matches!(scene.answer(oversized_join()), Reply::Join(Ok(_))));
+    scene.told(beat("new", LEAVES));
+    assert!(scene.machine.groups[GROUP].consumer.is_some());
+}
+
+#[test]
 fn members_of_both_protocols_wait_calmly_for_the_assignment_interval() {
     let mut scene = scene(&[("read", 1), ("t", 1)]);
     scene.machine.set_configs(Rc::new(Interval(1000)));

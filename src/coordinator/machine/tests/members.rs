@@ -508,6 +508,25 @@ fn a_static_member_that_comes_back_takes_its_place_again() {
 }
 
 #[test]
+fn a_static_member_cannot_grow_the_group_record_past_its_limit() {
+    let mut scene = Scene::with_budget(4 * GROUP_RECORD_BYTES_MAX);
+    scene.ask(static_join("one", 2, &["range"]));
+    let joined = scene.first_generation();
+    scene.sync_all(&joined);
+
+    let (_, decision) = scene.ask(oversized_join());
+    assert_eq!(decision.records.len(), 0);
+    let again = joined_members(decision).remove(0);
+    assert_eq!(
+        scene.answer(sync(2, &again.member, Vec::new())),
+        Reply::Sync(Err(GroupError::GroupTooLarge))
+    );
+
+    let (_, decision) = scene.ask(static_join("one", 3, &["range"]));
+    scene.sync_all(&joined_members(decision));
+}
+
+#[test]
 fn an_operator_removes_static_members_by_their_instance_ids() {
     let mut scene = Scene::new();
     scene.ask(static_join("one", 1, &["range"]));
