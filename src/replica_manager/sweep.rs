@@ -12,7 +12,7 @@ use crate::cluster::MetadataImage;
 use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
 use crate::io::folders::{Folders, RealFolders};
 use crate::partition::flaw;
-use crate::storage::dropped::DROPPED_BELOW;
+use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::storage::log_manager::PartitionKey;
 use crate::storage::log_manager::damaged::key_of_copy;
 use crate::storage::names::{
@@ -21,7 +21,7 @@ use crate::storage::names::{
 use crate::storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
 };
-use crate::storage::truncation::{STAGED_SUFFIX, TRUNCATION};
+use crate::storage::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION};
 use crate::storage::{core_folders, lost};
 
 const LOGGER: &str = "ringmain::shard::sweep";
@@ -132,18 +132,20 @@ pub(crate) fn put_unowned_aside<F: Folders>(
 /// A folder that has only foreign files is somebody else's.
 fn is_unfinished(files: &[String]) -> bool {
     // Until a folder's first fsync, a crash may keep any of its files, also under their temporary names.
-    const STEMS: [&str; 5] = [
+    const NAMES: [&str; 7] = [
         PARTITION_METADATA,
         LEADER_EPOCH_CHECKPOINT,
         COMPACTION_CHECKPOINT,
         TRUNCATION,
+        PENDING_TRUNCATION,
         DROPPED_BELOW,
+        NEXT_DROPPED_BELOW,
     ];
     let is_ours = |file: &String| {
         let file = file
             .trim_end_matches(".tmp")
             .trim_end_matches(STAGED_SUFFIX);
-        STEMS.iter().any(|it| file.starts_with(it)) || parse_file_name(file).is_some()
+        NAMES.contains(&file) || parse_file_name(file).is_some()
     };
     files.iter().all(|it| it != PARTITION_METADATA)
         && (files.is_empty() || files.iter().any(is_ours))

@@ -6,7 +6,7 @@ use crate::base::Offset;
 
 pub(crate) const DROPPED_BELOW: &str = "dropped-below";
 /// Written by compaction before it completes a segment, and valid only together with that segment.
-pub(super) const NEXT_DROPPED_BELOW: &str = "dropped-below.next";
+pub(crate) const NEXT_DROPPED_BELOW: &str = "dropped-below.next";
 const MAGIC: &[u8; 4] = b"RMDB";
 
 pub(super) fn encode_dropped_below(offset: Offset) -> Vec<u8> {

@@ -157,7 +157,7 @@ fn a_folder_left_by_an_interrupted_creation_does_not_block_a_move() {
     }
     fs::write(b.join("orders-0/leader-epoch-checkpoint"), "0\n0\n").unwrap();
     fs::write(b.join("deleted-1/partition.metadata.tmp"), "").unwrap();
-    fs::write(b.join("notes-1/todo.txt"), "").unwrap();
+    fs::write(b.join("notes-1/truncation-plan.txt"), "").unwrap();
     fs::remove_file(a.join("orders-0/partition.metadata")).unwrap();
     broker.kill_and_restart();
     assert!(!b.join("deleted-0").exists() && !b.join("deleted-1").exists());
