@@ -126,7 +126,8 @@ fn a_disk_with_little_bandwidth() {
 #[test]
 #[ignore = "takes a minute"]
 fn a_disk_with_few_operations() {
-    if let Some(run) = on_slow_disk(10_000_000_000, 100, "--loads small") {
+    // With group commit, 100 operations a second are enough to fill a slow core.
+    if let Some(run) = on_slow_disk(10_000_000_000, 30, "--loads small") {
         assert_bound(&run, "disk");
         // A write and a separate fsync would be two operations, and the limit half of what the broker reaches.
         let fsyncs = share(&loads(&run)[0], "disk fsyncs");
