@@ -65,6 +65,8 @@ pub struct Broker {
     shards: OnceCell<Vec<Rc<Shard>>>,
     /// From the end of the recovery to the shutdown.
     pub is_serving: Cell<bool>,
+    /// The leaders during the shutdown. An fsync may still raise their high watermarks.
+    pub closing_leaders: RefCell<Vec<Replica>>,
     pub observed: RefCell<BTreeMap<PartitionKey, Observed>>,
     /// The replicas that a reassignment has taken away in this run.
     pub unassigned: RefCell<BTreeSet<PartitionKey>>,
@@ -140,6 +142,7 @@ impl Broker {
             follower_contacts: RefCell::new(Contacts::new(SESSION_TIMEOUT)),
             shards: OnceCell::new(),
             is_serving: Cell::new(false),
+            closing_leaders: RefCell::default(),
             observed: RefCell::default(),
             unassigned: RefCell::default(),
             image_changed: Notify::new(),
@@ -153,6 +156,7 @@ impl Broker {
     }
 
     pub fn kill(&self) {
+        self.closing_leaders.take();
         self.process.kill();
         self.stores().for_each(|it| it.storage.drop_commit_log());
     }
@@ -269,6 +273,8 @@ impl Broker {
         self.world.observe(self);
         let replicas = self.replicas();
         self.is_serving.set(false);
+        let leaders = replicas.iter().filter(|it| it.is_leader());
+        self.closing_leaders.replace(leaders.cloned().collect());
         // As on a shard, a truncation in progress is not cut short.
         let _edits = join_all(replicas.iter().map(|it| it.lock_edits())).await;
         for closed in join_all(self.shards().iter().map(|it| it.replicas.close_all())).await {

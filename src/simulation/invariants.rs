@@ -43,6 +43,9 @@ impl Observed {
 
 impl World {
     pub fn observe(&self, broker: &Broker) {
+        for leader in broker.closing_leaders.borrow().iter() {
+            self.observe_closing(broker.node, leader);
+        }
         for replica in &broker.replicas() {
             let (node, key, observed) = (broker.node, replica.key(), Observed::of(replica));
             assert!(
@@ -112,6 +115,22 @@ impl World {
             drop(history);
             self.check_electable(key);
         }
+    }
+
+    fn observe_closing(&self, node: NodeId, leader: &Replica) {
+        let mut history = self.history(leader.key());
+        let known = history.committed_end();
+        if self.plan.allows_unclean_election || leader.high_watermark() <= known {
+            return;
+        }
+        self.trace.count(node, "commit during shutdown");
+        assert!(
+            history.matches(leader, known),
+            "replicas disagree below the high watermark: closing leader {node}"
+        );
+        history.commit(leader, &self.ledger);
+        drop(history);
+        self.check_electable(leader.key());
     }
 
     /// Whether the partition had no other replica in this epoch when the process registered.

@@ -1,7 +1,7 @@
 //! Orders of events that are known to break replicated logs. The invariants are checked throughout.
 
 use super::invariants::latest_offset;
-use super::network::Kind;
+use super::network::{Kind, Message};
 use super::plan::Cleanup::{Compact, Delete, Never};
 use super::plan::Plan;
 use super::records::Batch;
@@ -24,6 +24,33 @@ fn a_restarted_follower_keeps_what_is_above_its_high_watermark() {
     script.start_node(NodeId(2));
     script.wait_for(2, &[2]);
     assert_eq!(script.replica(2).log_end(), Offset(2));
+    script.finish();
+}
+
+#[test]
+fn a_record_committed_by_an_fsync_during_the_shutdown_is_kept() {
+    let (script, leader) = (Script::start(plan(2, 2, Never)), NodeId(1));
+    script.stall_disk(leader, true);
+    let (key, request) = (script.key, Request::Produce(script.record(), Acks::All));
+    script.send(
+        CLIENTS,
+        leader,
+        Message::Request {
+            id: 0,
+            key,
+            request,
+        },
+    );
+    script.run_for(50);
+    assert_eq!(script.replica(2).log_end(), Offset(2));
+    script.on_broker(leader, 0, |it| it.spawn(async |it| it.close(None).await));
+    script.run_until("it closes", || {
+        !script.broker(leader).unwrap().is_serving.get()
+    });
+    assert_eq!(script.history(key).committed_end(), Offset(1));
+    script.stall_disk(leader, false);
+    script.run_until("it has stopped", || script.broker(leader).is_none());
+    assert_eq!(script.history(key).committed_end(), Offset(2));
     script.finish();
 }
 
