@@ -88,14 +88,7 @@ impl World {
                 continue;
             }
             if replica.is_leader() {
-                let known = history.committed_end().min(observed.high_watermark);
-                assert!(
-                    history.matches(replica, known),
-                    "replicas disagree below the high watermark: leader {node}, {observed:?}"
-                );
-                history.commit(replica, &self.ledger);
-                let start = replica.tier().map_or(observed.start, |it| it.start);
-                history.log_start = history.log_start.max(start);
+                self.follow_leader(&mut history, node, replica);
                 check_latest_offsets(&mut history, replica);
             }
             assert!(
@@ -117,20 +110,29 @@ impl World {
         }
     }
 
+    fn follow_leader(&self, history: &mut History, node: NodeId, replica: &Replica) {
+        let observed = Observed::of(replica);
+        let known = history.committed_end().min(observed.high_watermark);
+        assert!(
+            history.matches(replica, known),
+            "replicas disagree below the high watermark: leader {node}, {observed:?}"
+        );
+        history.commit(replica, &self.ledger);
+        let start = replica.tier().map_or(observed.start, |it| it.start);
+        history.log_start = history.log_start.max(start);
+    }
+
     fn observe_closing(&self, node: NodeId, leader: &Replica) {
-        let mut history = self.history(leader.key());
-        let known = history.committed_end();
-        if self.plan.allows_unclean_election || leader.high_watermark() <= known {
+        if self.plan.allows_unclean_election {
             return;
         }
-        self.trace.count(node, "commit during shutdown");
-        assert!(
-            history.matches(leader, known),
-            "replicas disagree below the high watermark: closing leader {node}"
-        );
-        history.commit(leader, &self.ledger);
-        drop(history);
-        self.check_electable(leader.key());
+        let key = leader.key();
+        let known = self.history(key).committed_end();
+        self.follow_leader(&mut self.history(key), node, leader);
+        if leader.high_watermark() > known {
+            self.trace.count(node, "commit during shutdown");
+            self.check_electable(key);
+        }
     }
 
     /// Whether the partition had no other replica in this epoch when the process registered.
@@ -266,7 +268,7 @@ impl World {
         self.observe(broker);
         for (offset, content) in (base.0..).map(Offset).zip(contents) {
             let committed = self.history(key).committed_at(offset).map(|it| it.content);
-            // The flush of a move or a shutdown may have committed it. The replica's successor must have it.
+            // The flush of a move may have committed it. The replica's successor must have it.
             if committed.is_none()
                 && (broker.replica(key).is_none() || broker.owner(key).replicas.is_moving(key))
             {
