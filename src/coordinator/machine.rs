@@ -31,7 +31,7 @@ use super::offsets::Offsets;
 use super::records::{GroupMetadata, Record};
 use super::share::group::ShareGroup;
 use super::{GroupError, Text};
-use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
+use crate::base::limits::{GROUP_RECORD_BYTES_MAX, GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::base::{TimestampMs, TopicId};
 use input::{Effects, Origin, Subscriber};
 use transactions::Transactions;
@@ -499,8 +499,15 @@ impl GroupCoordinator {
         let consumer = group.and_then(|group| group.consumer.as_ref());
         let known_bytes = member.map_or(0, |member| member.bytes())
             + consumer.map_or(0, |group| group.member_bytes(&request.member));
-        let growth = protocols_bytes(&request.protocols).saturating_sub(known_bytes);
-        if !self.budget.has_room(growth) {
+        self.check_member_size(protocols_bytes(&request.protocols), known_bytes)
+    }
+
+    /// Passes if a member that now takes `known_bytes` may take `bytes`, in a record and in memory.
+    fn check_member_size(&self, bytes: usize, known_bytes: usize) -> Result<(), GroupError> {
+        if bytes > GROUP_RECORD_BYTES_MAX {
+            return Err(GroupError::GroupTooLarge);
+        }
+        if !self.budget.has_room(bytes.saturating_sub(known_bytes)) {
             return Err(GroupError::NotAvailable);
         }
         Ok(())

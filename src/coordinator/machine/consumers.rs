@@ -115,10 +115,7 @@ impl GroupCoordinator {
         };
         // A member that says once more what it said before takes nothing.
         let known_bytes = consumer.map_or(0, |it| it.member_bytes(&request.membership.member));
-        match self.budget.has_room(bytes.saturating_sub(known_bytes)) {
-            true => Ok(()),
-            false => Err(GroupError::NotAvailable),
-        }
+        self.check_member_size(bytes, known_bytes)
     }
 
     /// Whether a group is of the newer protocol, and has members.

@@ -264,9 +264,14 @@ fn join_request(client: &str, member: &str, protocols: &[&str]) -> JoinRequest {
 
 /// The static member "one", whose metadata alone fills a group's record.
 fn oversized_join() -> Request {
+    join_of_size(GROUP_RECORD_BYTES_MAX)
+}
+
+fn join_of_size(bytes: usize) -> Request {
     let mut request = join_request("client", "", &["range"]);
+    request.protocols[0].metadata.clear();
     let mut metadata = BytesMut::from(subscription("read"));
-    metadata.put_bytes(0, GROUP_RECORD_BYTES_MAX);
+    metadata.resize(bytes - protocols_bytes(&request.protocols), 0);
     request.protocols[0].metadata = metadata.freeze();
     request.instance = Some("one".into());
     Request::Join(request)

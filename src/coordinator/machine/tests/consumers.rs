@@ -656,6 +656,25 @@ fn a_group_moves_to_the_newer_protocol_and_back_while_its_members_work() {
 }
 
 #[test]
+fn a_subscription_too_large_for_one_record_is_refused_in_both_protocols() {
+    let mut scene = Scene::with_budget(4 * GROUP_RECORD_BYTES_MAX);
+    scene.told(joining_one("new", &["read"]));
+    let join = join_of_size(GROUP_RECORD_BYTES_MAX + 1);
+    let Reply::Join(Err(refusal)) = scene.answer(join) else {
+        panic!("the member has joined");
+    };
+    assert_eq!(refusal.error, GroupError::GroupTooLarge);
+
+    let names = (0..GROUP_RECORD_BYTES_MAX / 200).map(|it| format!("{it:0200}"));
+    let names: Vec<String> = names.collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    assert_eq!(
+        scene.beat(joining_one("large", &names)),
+        Err(GroupError::GroupTooLarge)
+    );
+}
+
+#[test]
 fn a_group_too_large_for_one_record_is_not_downgraded() {
     let mut scene = Scene::with_budget(4 * GROUP_RECORD_BYTES_MAX);
     scene.told(joining_one("new", &["read"]));
