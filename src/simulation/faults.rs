@@ -6,7 +6,7 @@ use futures_lite::future::block_on;
 
 use super::broker::Broker;
 use super::control::SESSION_TIMEOUT;
-use super::network::{Kind, Message};
+use super::network::Kind;
 use super::requests::{Acks, Request};
 use super::world::{CLIENTS, Stop, World};
 use crate::base::NodeId;
@@ -130,15 +130,7 @@ impl Injector {
         for _ in 0..=world.below(2) {
             let request =
                 Request::Produce(world.random_batch(), world.pick(&[Acks::Leader, Acks::All]));
-            world.send(
-                CLIENTS,
-                world.partition(key).leader,
-                Message::Request {
-                    id: 0,
-                    key,
-                    request,
-                },
-            );
+            world.send_request(world.partition(key).leader, key, request);
             world.run_for(world.below(10 + world.plan.flush_ms_max));
         }
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::control::address;
 use super::coordinators::{Call, Reply};
 use super::requests::{Request, Response};
-use super::world::World;
+use super::world::{CLIENTS, World};
 use crate::base::NodeId;
 use crate::cluster::plane::{self, Event};
 use crate::cluster::reports::IsrChange;
@@ -141,6 +141,12 @@ impl World {
                 broker.follower_contacts.borrow_mut().record(from, now);
             });
         }
+    }
+
+    /// Sends a client's request, whose response is ignored.
+    pub fn send_request(self: &Rc<Self>, to: NodeId, key: PartitionKey, request: Request) {
+        let id = 0;
+        self.send(CLIENTS, to, Message::Request { id, key, request });
     }
 
     /// Sends a request from a task of `from`, and waits for the response.

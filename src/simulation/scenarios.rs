@@ -1,7 +1,7 @@
 //! Orders of events that are known to break replicated logs. The invariants are checked throughout.
 
 use super::invariants::latest_offset;
-use super::network::{Kind, Message};
+use super::network::Kind;
 use super::plan::Cleanup::{Compact, Delete, Never};
 use super::plan::Plan;
 use super::records::Batch;
@@ -32,15 +32,7 @@ fn a_record_committed_by_an_fsync_during_the_shutdown_is_kept() {
     let (script, leader) = (Script::start(plan(2, 2, Never)), NodeId(1));
     script.stall_disk(leader, true);
     let (key, request) = (script.key, Request::Produce(script.record(), Acks::All));
-    script.send(
-        CLIENTS,
-        leader,
-        Message::Request {
-            id: 0,
-            key,
-            request,
-        },
-    );
+    script.send_request(leader, key, request);
     script.run_for(50);
     assert_eq!(script.replica(2).log_end(), Offset(2));
     script.on_broker(leader, 0, |it| it.spawn(async |it| it.close(None).await));
