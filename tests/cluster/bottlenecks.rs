@@ -189,10 +189,8 @@ fn a_slow_link() {
     );
     assert_bound(&run, "link");
     for load in loads(&run) {
-        assert!(
-            number(&share(load, "network link")["share"]) > 0.8,
-            "{load}"
-        );
+        let share = number(&share(load, "network link")["share"]);
+        assert!((0.8..1.15).contains(&share), "{load}");
     }
     // As from another host, with no limit known: only where the requests wait shows the link.
     assert_bound(&bench(&[], &broker, "--loads default,tail"), "link");

@@ -49,8 +49,17 @@ pub(super) struct Measured {
 }
 
 enum Output {
-    Latencies(Box<Timing>),
-    Window(Box<(Step, Usage)>),
+    /// With the time at which the worker finished.
+    Latencies(Box<Timing>, Instant),
+    Window(Box<Window>),
+}
+
+#[derive(Default)]
+struct Window {
+    step: Step,
+    usage: Usage,
+    /// Whether it saw so many responses that those across its edges do not matter.
+    has_enough_responses: bool,
 }
 
 pub(super) fn run(
@@ -61,6 +70,7 @@ pub(super) fn run(
 ) -> Result<Measured, Failure> {
     let start = (probes.scrape(), probes.read(setup));
     let is_mixed = matches!(workers.first(), Some(Worker::Mixed(_)));
+    let is_reading = matches!(workers.first(), Some(Worker::Consumer(_)));
     // The one without a worker watches the others, and ends the run.
     let workers = workers.into_iter().map(Some).chain([None]).collect();
     let work = |worker: Option<Worker>, load: &Load| -> Result<Output, String> {
@@ -76,7 +86,7 @@ pub(super) fn run(
                 return Ok(Output::Window(Box::new(window)));
             }
         };
-        Ok(Output::Latencies(Box::new(timing)))
+        Ok(Output::Latencies(Box::new(timing), Instant::now()))
     };
     let goal = Goal {
         bytes: Some(plan.bytes_max),
@@ -85,13 +95,29 @@ pub(super) fn run(
     let outcome =
         drive_with(&ProgressBar::hidden(), workers, &goal, None, work).map_err(Failure::run)?;
     let (mut timings, mut window) = (Vec::new(), Box::default());
+    let mut elapsed = Duration::ZERO;
     for output in outcome.results {
         match output {
-            Output::Latencies(timing) => timings.push(*timing),
+            Output::Latencies(timing, finished) => {
+                timings.push(*timing);
+                elapsed = elapsed.max(finished - start.1.at);
+            }
             Output::Window(found) => window = found,
         }
     }
-    let (mut step, mut usage) = *window;
+    let Window {
+        mut step,
+        mut usage,
+        has_enough_responses,
+    } = *window;
+    // A response counts when its last byte arrives, so a window includes bytes that were transferred before it.
+    // The whole step begins and ends with nothing in flight.
+    if is_reading && !has_enough_responses {
+        let seconds = elapsed.as_secs_f64();
+        step.records_per_second = outcome.records as f64 / seconds;
+        step.megabytes_per_second = outcome.bytes as f64 / 1e6 / seconds;
+        usage.megabytes = step.megabytes_per_second;
+    }
     let timing = Timing::sum(&timings);
     step.latency_ms = percentiles_ms(&timing.latency);
     step.delivery = usage.consumed_megabytes.map(|consumed| Delivery {
@@ -127,7 +153,7 @@ fn watch(
     setup: &Setup,
     probes: &Probes,
     start: &(Scrapes, Local),
-) -> (Step, Usage) {
+) -> Window {
     let wait = |time: Duration, is_enough: &dyn Fn() -> bool| {
         let began = Instant::now();
         while began.elapsed() < time && !is_enough() && !load.is_over() {
@@ -143,6 +169,7 @@ fn watch(
     wait(plan.time, &|| false);
     let has_lumps = || load.bytes() - bytes >= LUMPS_MIN * plan.outstanding_bytes;
     wait(plan.time * (STRETCH_MAX - 1), &has_lumps);
+    let has_enough_responses = has_lumps();
     // A step that has used up its bytes early is measured whole.
     let ((first_scrapes, before), bytes, records, delivered) = match bytes > plan.bytes_max / 2 {
         true => (start, 0, 0, 0),
@@ -183,7 +210,11 @@ fn watch(
             .collect(),
         delivery: None,
     };
-    (step, usage)
+    Window {
+        step,
+        usage,
+        has_enough_responses,
+    }
 }
 
 /// A broker without shards has no load by core, so its CPU use is spread as that of the host's cores is.
