@@ -95,6 +95,7 @@ use space::Reserve;
 use upkeep::Upkeep;
 
 pub(crate) use self::member::place;
+pub(crate) use append::AgeCheck;
 pub use append::AppendBatch;
 pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
 #[allow(deprecated)]

@@ -45,6 +45,7 @@ pub use checkpoint::PartitionCheckpoint;
 pub use commit::kept::{KEPT_ENTRIES, read_kept};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
+pub(crate) use log::AgeCheck;
 pub use log::{
     AppendBatch, Compacted, CompactionPace, CompactionRules, CoreStorage, KEY_BYTES, Log,
     LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, RecoveryReport,

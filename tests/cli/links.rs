@@ -586,6 +586,32 @@ fn a_mirror_rolls_its_segments_by_the_sources_default() {
 }
 
 #[test]
+fn a_mirror_of_a_compacted_topic_does_not_roll_for_each_segment_ms() {
+    let mut pair = Pair::start(&[]);
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("min.compaction.lag.ms", "3600000"),
+    ];
+    calls::create_topic_with(&mut pair.source.wire(), "c", 1, &settings);
+    for age in (0..10).rev() {
+        let batch = Batch::keyed("key", Some(vec![1])).timestamp(batch::now_ms() - 1_000 * age);
+        write(&pair.source, "c", &batch);
+    }
+    output(&pair.source, "topic alter c -c segment.ms=100");
+    pair.create("");
+    pair.await_copy("c");
+    // Until then, the last segment may be in the commit log alone.
+    pair.target.stop();
+    let has_segment = |base: &i64| {
+        pair.target
+            .data_dir()
+            .join(format!("c-0/{base:020}.log"))
+            .exists()
+    };
+    assert_eq!(Vec::from_iter((0..10).filter(has_segment)), [0, 9]);
+}
+
+#[test]
 fn alter_and_delete_print_json() {
     let pair = Pair::start(&[]);
     pair.create("");

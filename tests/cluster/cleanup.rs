@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_records_request::{
 use crate::harness::disk::copy_over;
 use crate::harness::replicas::latest_values;
 use crate::harness::{Cluster, wait_equal, wait_until};
-use crate::support::batch::Batch;
+use crate::support::batch::{Batch, now_ms};
 use crate::support::calls::{self, EARLIEST};
 
 #[test]
@@ -109,6 +109,46 @@ fn a_tombstone_stays_until_an_absent_replica_has_it() {
     );
     cluster.revive();
     cluster.stop_and_compare(&["t"]);
+}
+
+#[test]
+fn a_copy_of_a_compacted_log_does_not_roll_for_each_segment_ms() {
+    let mut cluster = Cluster::start(&[]);
+    // Either change keeps the follower from merging segments itself.
+    let topics = [
+        ("t", "min.compaction.lag.ms=3600000"),
+        ("u", "cleanup.policy=delete"),
+    ];
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "100"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    for (topic, _) in topics {
+        cluster.create(topic, &[1, 2, 3], &settings);
+    }
+    cluster[3].stop();
+    let now = now_ms();
+    for (topic, change) in topics {
+        for age in (0..10).rev() {
+            for key in [age.to_string().as_str(), "overwritten"] {
+                let batch = Batch::keyed(key, Some(vec![1]));
+                cluster.append(topic, &batch.timestamp(now - 1_000 * age));
+            }
+        }
+        wait_equal("records after the leader's compaction", 12, || {
+            cluster.read(topic).len()
+        });
+        cluster.run(&format!("topic alter {topic} -c {change}"));
+    }
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.stop_and_compare(&["t", "u"]);
+    for partition in ["t-0", "u-0"] {
+        // The leader's two, and one for the last batch of a response.
+        let segments = cluster[3].segments(partition);
+        assert!((2..=3).contains(&segments.len()), "{segments:?}");
+    }
 }
 
 #[test]

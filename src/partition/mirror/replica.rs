@@ -17,7 +17,7 @@ use crate::partition::replica::{Partition, bytes_of};
 use crate::protocol::batch;
 use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::protocol::records::ValidBatch;
-use crate::storage::BatchView;
+use crate::storage::{AgeCheck, BatchView};
 
 /// Of the markers that a link writes itself.
 pub(crate) const LINK_COORDINATOR_EPOCH: i32 = -1;
@@ -149,8 +149,11 @@ impl<D: Disk> Partition<D> {
                 // A filler of the source, which spans other offsets than ours.
                 self.fill_mirror(next, now)?;
             } else {
+                let end = self.log_end();
+                let age_check =
+                    self.age_check(end == append.from || batches.is_empty(), base > end);
                 self.fill_mirror(base, now)?;
-                self.place_copied(&bytes, now)?;
+                self.place_copied(&bytes, age_check, now)?;
             }
         }
         self.fill_mirror(append.end, now)?;
@@ -222,7 +225,7 @@ impl<D: Disk> Partition<D> {
             };
             let mut bytes = marker.encode(now);
             batch::assign(&mut bytes, self.log_end(), self.leader_epoch());
-            self.place_copied(&bytes.freeze(), now)?;
+            self.place_copied(&bytes.freeze(), AgeCheck::Apply, now)?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::io::disk::{Disk, Extent};
 use crate::partition::PartitionError;
 use crate::partition::replayed::TransactionChange;
 use crate::protocol::compaction::gap_filler;
-use crate::storage::{AppendBatch, BatchView};
+use crate::storage::{AgeCheck, AppendBatch, BatchView};
 
 /// What a follower must know of the log that batches were read from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,12 +97,28 @@ impl<D: Disk> Partition<D> {
                 batch.len(),
             );
             let bytes = batches.split_to(len);
+            let is_first_or_last = end == from || batches.is_empty();
+            let age_check = self.age_check(is_first_or_last, base < source.gaps_below);
             match is_overlapping_filler {
                 true => self.fill_until(next, epoch, now)?,
-                false => self.place_copied(&bytes, now)?,
+                false => self.place_copied(&bytes, age_check, now)?,
             }
         }
         Ok(())
+    }
+
+    /// For a batch of a fetch response. Compaction merges segments, so one response may span `segment.ms` thousands
+    /// of times, and a roll for each would make the copy wait for as many fsyncs.
+    pub(in crate::partition) fn age_check(
+        &self,
+        is_first_or_last: bool,
+        was_compacted: bool,
+    ) -> AgeCheck {
+        if !is_first_or_last && (was_compacted || self.config.borrow().cleanup_policy.compact) {
+            AgeCheck::Skip
+        } else {
+            AgeCheck::Apply
+        }
     }
 
     /// Above the highest tombstone or marker that this log lacks. A replica that ends below it may have records
@@ -204,12 +220,14 @@ impl<D: Disk> Partition<D> {
                 "the leader's gap from {base} to {end} is larger than a segment"
             ))
         })?;
-        self.place_copied(&gap_filler(base, delta, epoch.max(LeaderEpoch(0))), now)
+        let filler = gap_filler(base, delta, epoch.max(LeaderEpoch(0)));
+        self.place_copied(&filler, AgeCheck::Apply, now)
     }
 
     pub(in crate::partition) fn place_copied(
         &self,
         bytes: &Bytes,
+        age_check: AgeCheck,
         now: TimestampMs,
     ) -> Result<(), PartitionError> {
         let batch = BatchView::header(bytes).map_err(storage_error)?;
@@ -226,7 +244,7 @@ impl<D: Disk> Partition<D> {
             leader_epoch,
         };
         self.log
-            .append_any_size(appended, now)
+            .append_any_size(appended, age_check, now)
             .map_err(storage_error)?;
         let (mut replayed, mut state) = (self.replayed.borrow_mut(), self.state.borrow_mut());
         state.appended(last_offset.next());

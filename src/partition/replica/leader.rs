@@ -17,7 +17,7 @@ use crate::protocol::batch::{self, BatchHeader, Compression};
 use crate::protocol::ingest::{Ingest, Ingested};
 use crate::protocol::marker::EndMarker;
 use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
-use crate::storage::{AppendBatch, AppendError};
+use crate::storage::{AgeCheck, AppendBatch, AppendError};
 
 /// Who built a batch.
 #[derive(Clone, Copy)]
@@ -250,7 +250,7 @@ impl<D: Disk> Partition<D> {
         };
         let appended = match origin {
             Origin::Client => self.log.append(batch, now),
-            Origin::Broker => self.log.append_any_size(batch, now),
+            Origin::Broker => self.log.append_any_size(batch, AgeCheck::Apply, now),
         };
         appended.map_err(append_error)?;
         self.state.borrow_mut().appended(last_offset.next());

@@ -32,6 +32,13 @@ pub struct AppendBatch {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// Whether `segment.ms` may start a segment with a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AgeCheck {
+    Apply,
+    Skip,
+}
+
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Places a batch at the log's end, in memory, and has the writer make it durable. To be
     /// called before the batch is applied to the derived state, of which a roll takes a snapshot.
@@ -40,22 +47,24 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Nothing changed: the batch does not continue the log or is too large, the device is full
     /// (retriable), or the log takes nothing more.
     pub fn append(&self, batch: AppendBatch, now: TimestampMs) -> Result<(), AppendError> {
-        self.append_checked(batch, true, now)
+        self.append_checked(batch, true, AgeCheck::Apply, now)
     }
 
     /// As [`append`](Self::append), for a batch that a leader has accepted: it may exceed `segment.bytes`.
     pub(crate) fn append_any_size(
         &self,
         batch: AppendBatch,
+        age_check: AgeCheck,
         now: TimestampMs,
     ) -> Result<(), AppendError> {
-        self.append_checked(batch, false, now)
+        self.append_checked(batch, false, age_check, now)
     }
 
     fn append_checked(
         &self,
         batch: AppendBatch,
         must_fit_segment: bool,
+        age_check: AgeCheck,
         now: TimestampMs,
     ) -> Result<(), AppendError> {
         let inner = &self.inner;
@@ -87,7 +96,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 segment_bytes: state.config.segment_bytes,
             });
         }
-        if state.must_roll(&batch, now) {
+        if state.must_roll(&batch, age_check, now) {
             state.begin_segment(inner.derived.borrow().encode_snapshot(), now);
         }
         if state.active().size_bytes.get() == 0 {
@@ -201,7 +210,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
 impl<F: DiskFile> LogState<F> {
     /// Kafka's rules for a new segment.
-    fn must_roll(&self, batch: &AppendBatch, now: TimestampMs) -> bool {
+    fn must_roll(&self, batch: &AppendBatch, age_check: AgeCheck, now: TimestampMs) -> bool {
         let segment = self.active();
         let size_bytes = segment.size_bytes.get();
         if size_bytes == 0 {
@@ -213,6 +222,7 @@ impl<F: DiskFile> LogState<F> {
             Some(first) => batch.max_timestamp.0.saturating_sub(first.0),
             None => now.0.saturating_sub(segment.created.0),
         };
+        let is_old = age_check == AgeCheck::Apply && age_ms > self.config.segment_ms;
         // Tiny batches can each ask for a roll by their timestamps, and each roll holds a snapshot until it is saved.
         let has_large_snapshot = || {
             let unsaved = segment.snapshot.borrow();
@@ -223,7 +233,7 @@ impl<F: DiskFile> LogState<F> {
         let is_writer_behind = self.written.segment_base < segment.base;
         let relative = batch.last_offset.0.saturating_sub(segment.base.0);
         size_bytes + batch.bytes.len() as u64 > self.config.segment_bytes.min(i32::MAX as u64)
-            || (age_ms > self.config.segment_ms && !(is_writer_behind && has_large_snapshot()))
+            || (is_old && !(is_writer_behind && has_large_snapshot()))
             || index.is_full(self.config.segment_index_bytes)
             || relative > i64::from(i32::MAX)
     }
