@@ -79,8 +79,12 @@ impl<D: Disk> CommitLog<D> {
                 Some(error) => Err(error),
             };
             result?;
-            let files = &mut self.state.borrow_mut().files;
-            files.retain(|file| file.number > full.number);
+            let mut state = self.state.borrow_mut();
+            if state.is_stopping {
+                // Members may have been turned away for good. With a free file, a checkpoint would wait for their group.
+                return Ok(());
+            }
+            state.files.retain(|file| file.number > full.number);
             self.freed.notify_all();
         }
         Ok(())

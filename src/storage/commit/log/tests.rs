@@ -557,6 +557,27 @@ fn groups_wait_when_all_files_are_used_and_go_on_when_a_release_ends() {
 }
 
 #[test]
+fn a_stop_during_the_checkpoint_of_a_release_frees_no_file() {
+    let world = World::new(1, 1);
+    let member = &world.members[0];
+    member.gate.close();
+    world.append_groups(4 * GROUPS_PER_FILE);
+    member.gate.open();
+    let stopped = world.executor.run(async {
+        while world.released.borrow().is_empty() {
+            yield_now().await;
+        }
+        member.append(1, 100);
+        world.log.stop().await;
+    });
+    world.settle();
+    assert!(stopped.is_some() && member.heard_no_room.get());
+    assert_eq!(member.acknowledged(), 4 * GROUPS_PER_FILE);
+    assert!(world.log.is_short_of_room());
+    world.check_promises(&world.disk.crash(1)).unwrap();
+}
+
+#[test]
 fn a_release_that_failed_is_told_and_tried_again() {
     let world = World::new(1, 2);
     world.members[0].release_fails.set(true);
