@@ -346,10 +346,18 @@ impl<D: Disk> CommitLog<D> {
             return;
         }
         let own = state.lane_mut(lane);
-        own.waiting.extend(member);
+        own.waiting.extend(member.clone());
         own.arrived_bytes += bytes;
         own.has_arrivals |= bytes > 0;
         drop(state);
+        // The task that waits for a free file has told only earlier members. A checkpoint may wait for this one since
+        // it was in the other lane, and no file becomes free before that checkpoint.
+        if let Some(member) = member
+            && lane == Lane::Commit
+            && self.is_short_of_room()
+        {
+            member.no_room();
+        }
         self.wake(lane);
     }
 

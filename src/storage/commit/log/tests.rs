@@ -557,6 +557,19 @@ fn groups_wait_when_all_files_are_used_and_go_on_when_a_release_ends() {
 }
 
 #[test]
+fn a_member_that_joins_the_wait_for_a_free_file_is_told_so() {
+    let world = World::new(1, 2);
+    world.members[0].gate.close();
+    world.append_groups(4 * GROUPS_PER_FILE);
+    for member in &world.members {
+        assert!(!member.heard_no_room.get());
+        member.append(1, 100);
+        world.settle();
+        assert!(member.heard_no_room.get());
+    }
+}
+
+#[test]
 fn a_stop_during_the_checkpoint_of_a_release_frees_no_file() {
     let world = World::new(1, 1);
     let member = &world.members[0];
