@@ -18,6 +18,7 @@ use crate::support::calls::{
 };
 use crate::support::certificates::Authority;
 use crate::support::groups;
+use crate::support::waiting::PATIENCE;
 use crate::support::wire::{Wire, decode_response};
 use crate::support::{Broker, Settings, broker_binary, wait_until};
 
@@ -211,6 +212,8 @@ fn beside_slow_readers<R: Request + Sync>(
     let response_bytes = wire.read_frame().unwrap().len();
     let slow_until = Instant::now() + slow_for;
     let read_slowly = |mut wire: Wire| {
+        // The last one waits for `slow_for`, and then for the responses to all others.
+        wire.read_timeout(PATIENCE);
         wire.send(version, request);
         let mut response = vec![0; 4 + response_bytes];
         for part in response.chunks_mut(4_000) {
