@@ -212,8 +212,11 @@ class Pod:
             [*self.runc, "exec", self.id, *command["exec"]["command"]], stdin=subprocess.DEVNULL
         )
 
+    def signal(self, name: str) -> None:
+        run(*self.runc, "kill", self.id, name)
+
     def terminate(self) -> None:
-        run(*self.runc, "kill", self.id, "TERM")
+        self.signal("TERM")
         code = self.process.wait(self.spec["terminationGracePeriodSeconds"])
         assert code == 0, f"{self.name} stopped with code {code}"
 

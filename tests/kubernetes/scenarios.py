@@ -162,13 +162,24 @@ def upgrade(cluster: Cluster, values: dict) -> None:
         wait_probe(cluster.create(name), "readinessProbe")
 
 
-def hook_waits(cluster: Cluster, failed: str, stopping: str) -> None:
+def pre_stop_in_election(pod: Pod, other_voter: Pod) -> subprocess.Popen:
+    step("the hook begins during a controller election")
+    other_voter.signal("STOP")
+    wait_for(lambda: not pod.passes("readinessProbe"), "the loss of the controller")
+    hook = pod.pre_stop()
+    time.sleep(3)
+    other_voter.signal("CONT")
+    assert hook.poll() is None, f"{pod.name} would stop, and lose the quorum"
+    return hook
+
+
+def hook_waits(cluster: Cluster, failed: str, stopping: str, paused: str | None = None) -> None:
     step(f"{failed} vanishes, and {stopping} may not stop until it is back")
     wait_in_sync(cluster)
     cluster.remove(failed)
     pod = cluster.pods[stopping]
     logged = pod.log.stat().st_size
-    hook = pod.pre_stop()
+    hook = pre_stop_in_election(pod, cluster.pods[paused]) if paused else pod.pre_stop()
     wait_for(lambda: b"cannot be stopped safely" in pod.log.read_bytes()[logged:], "the hook's reason")
     assert hook.poll() is None
     cluster.create(failed)
@@ -196,6 +207,7 @@ def plain(home: Path, binary: Path) -> None:
         upgrade(cluster, values)
         load.wait_progress()
         hook_waits(cluster, BROKERS[0], BROKERS[1])
+        hook_waits(cluster, BROKERS[0], BROKERS[1], paused=BROKERS[2])
         swap_addresses(cluster)
         load.wait_progress()
 
