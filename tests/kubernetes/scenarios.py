@@ -162,15 +162,23 @@ def upgrade(cluster: Cluster, values: dict) -> None:
         wait_probe(cluster.create(name), "readinessProbe")
 
 
-def pre_stop_in_election(pod: Pod, other_voter: Pod) -> subprocess.Popen:
+@contextlib.contextmanager
+def pre_stop_in_election(pod: Pod, other_voter: Pod) -> Iterator[subprocess.Popen]:
     step("the hook begins during a controller election")
     other_voter.signal("STOP")
     wait_for(lambda: not pod.passes("readinessProbe"), "the loss of the controller")
     hook = pod.pre_stop()
     time.sleep(3)
+    yield hook
     other_voter.signal("CONT")
-    assert hook.poll() is None, f"{pod.name} would stop, and lose the quorum"
-    return hook
+
+
+def end_wait(pod: Pod, hook: subprocess.Popen) -> None:
+    logged = pod.log.stat().st_size
+    pod.execute("touch", "/run/ringmain/stop-now")
+    assert hook.wait(60) == 0
+    wait_for(lambda: b"as requested" in pod.log.read_bytes()[logged:], "the hook's reason")
+    pod.execute("rm", "/run/ringmain/stop-now")
 
 
 def hook_waits(cluster: Cluster, failed: str, stopping: str, paused: str | None = None) -> None:
@@ -179,7 +187,11 @@ def hook_waits(cluster: Cluster, failed: str, stopping: str, paused: str | None 
     cluster.remove(failed)
     pod = cluster.pods[stopping]
     logged = pod.log.stat().st_size
-    hook = pre_stop_in_election(pod, cluster.pods[paused]) if paused else pod.pre_stop()
+    if paused:
+        with pre_stop_in_election(pod, cluster.pods[paused]) as hook:
+            assert hook.poll() is None, f"{pod.name} would stop, and lose the quorum"
+    else:
+        hook = pod.pre_stop()
     wait_for(lambda: b"cannot be stopped safely" in pod.log.read_bytes()[logged:], "the hook's reason")
     assert hook.poll() is None
     cluster.create(failed)
@@ -357,10 +369,11 @@ def rollout(home: Path, binary: Path) -> None:
         step("an operator ends the wait")
         controller.break_pod(BROKERS[0])
         pod = cluster.pods[BROKERS[2]]
-        hook = pod.pre_stop()
-        pod.execute("touch", "/run/ringmain/stop-now")
-        assert hook.wait(60) == 0
-        pod.execute("rm", "/run/ringmain/stop-now")
+        end_wait(pod, pod.pre_stop())
+        with pre_stop_in_election(pod, cluster.pods[BROKERS[1]]) as hook:
+            end_wait(pod, hook)
+        for name in BROKERS[1:]:
+            wait_probe(cluster.pods[name], "readinessProbe")
 
         step("all pods are deleted while one is down, and before the services, as with their namespace")
         for name in BROKERS:
