@@ -70,6 +70,7 @@ class Plan:
             first, *others = (self.generated("produce", load, cores) for cores in options.core_counts)
             creating = load.partitions * KAFKA_SECONDS_PER_PARTITION * ("kafka" in first.systems)
             steps += [dataclasses.replace(first, setup_seconds=first.setup_seconds + creating), *others]
+        steps = [it for it in steps if options.load in it.name]
         self.steps = [it for it in steps if it.part in options.only and (it.systems or it.part == "disk")]
 
     def seconds(self, steps: list[Step], rounds_max: int, is_kafka_warm: bool) -> float:
