@@ -18,6 +18,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::{pending, yield_now};
@@ -640,6 +641,19 @@ impl DiskFile for SimFile {
             bytes: buffer.to_vec(),
         };
         self.change(write).await
+    }
+
+    /// Reports no time, so that a seed's decisions do not depend on the host's speed.
+    async fn write_durably_at(
+        &self,
+        buffer: Rc<Vec<u8>>,
+        len: usize,
+        position: u64,
+    ) -> io::Result<Duration> {
+        self.write_at(Rc::new(buffer[..len].to_vec()), position)
+            .await?;
+        self.sync_data().await?;
+        Ok(Duration::ZERO)
     }
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {

@@ -44,6 +44,7 @@ use crate::storage::inventory::{InventoryEntry, RequiredFile};
 use expired::PartlyExpired;
 pub(crate) use files::CoreBacklog;
 use missing::Mismatches;
+pub(crate) use slack::Commits;
 use table::Table;
 use unclaimed::Unclaimed;
 
@@ -215,6 +216,8 @@ pub(crate) struct Backlog {
     spans: AtomicUsize,
     /// Files up to this number are written back whatever the load.
     due_through: AtomicU64,
+    /// Counts the ticks in which a core of this disk had a steady load, which throttles the write-back of all.
+    steady_ticks: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -242,6 +245,7 @@ impl Backlog {
             data_dir: data_dir.to_owned(),
             spans: AtomicUsize::new(0),
             due_through: AtomicU64::new(0),
+            steady_ticks: AtomicU64::new(0),
             state: Mutex::default(),
         }
     }

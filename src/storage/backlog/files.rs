@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::reading::OpenFiles;
-use super::slack::{Slack, Totals};
+use super::slack::{Commits, Slack, Totals};
 use super::table::Table;
 use super::{Backlog, BacklogFile, BacklogSetup};
 use crate::base::TimestampMs;
@@ -127,25 +127,36 @@ impl<D: Disk> CoreBacklog<D> {
         }
     }
 
-    /// `groups` and `written_bytes` are what the core's commit log and its logs' writers have written since startup.
-    pub fn tick(&self, now: TimestampMs, is_overloaded: bool, groups: u64, written_bytes: u64) {
+    /// `written_bytes` is what the writers of the core's logs have written since startup.
+    pub fn tick(
+        &self,
+        now: TimestampMs,
+        is_overloaded: bool,
+        commits: Commits,
+        written_bytes: u64,
+    ) {
         let (Some(node), Some((setup, _))) = (self.node(), self.setup.get()) else {
             return;
         };
         node.tick(now, setup.expired_ms_max);
         self.open_files.close_idle();
+        let mut slack = self.slack.borrow_mut();
+        if slack.is_steady(commits) {
+            node.steady_ticks.fetch_add(1, Ordering::Relaxed);
+        }
         let totals = Totals {
-            groups,
+            commits,
             moved_bytes: written_bytes + self.fetched_bytes.get(),
             written_back_bytes: self.written_back_bytes.get(),
+            steady_ticks: node.steady_ticks.load(Ordering::Relaxed),
         };
-        self.slack.borrow_mut().tick(totals, is_overloaded);
+        slack.tick(totals, is_overloaded);
     }
 
-    /// Whether the disk has time for write-back. `groups` is as for [`tick`](Self::tick).
-    pub fn has_time(&self, groups: u64) -> bool {
+    /// Whether the disk has time for write-back.
+    pub fn has_time(&self, commits: Commits) -> bool {
         let slack = self.slack.borrow();
-        slack.allows_write_back(groups, self.written_back_bytes.get())
+        slack.allows_write_back(commits, self.written_back_bytes.get())
     }
 
     /// For a failed disk, which gets no more ticks.

@@ -1,27 +1,45 @@
 //! Decides whether a core's disk has time for write-back that nothing forces.
 
+use std::time::Duration;
+
 /// Write-back waits for so many ticks without overload, in which the core moved less than so many bytes each.
 const QUIET_TICKS_MIN: u32 = 3;
 const QUIET_BYTES_MAX: u64 = 64 << 20;
 
-/// So many commit groups in a tick are a steady load. Each of them would wait behind write-back, which then takes only so
-/// many bytes per tick: under a hundredth of a disk's time.
+/// So many commit groups in a tick are a steady load. So are fewer that took this long: write-back can slow a load down until
+/// it never reaches that count.
 const STEADY_GROUPS_MIN: u64 = 100;
+const STEADY_WRITE_TIME_MIN: Duration = Duration::from_millis(250);
+
+/// Each group of a steady load would wait behind write-back, so every core of that disk takes only so many bytes per tick.
 const TRICKLE_BYTES: u64 = 2 << 20;
+
+/// A steady load throttles for so many ticks, because a core may tick twice between two ticks of another.
+const THROTTLED_TICKS: u32 = 2;
+
+/// What a core's commit log has written since startup.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Commits {
+    pub groups: u64,
+    pub write_time: Duration,
+}
 
 /// What a core has done since startup.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Totals {
-    pub groups: u64,
+    pub commits: Commits,
     /// Written to segments by appends, and fetched from the backlog.
     pub moved_bytes: u64,
     pub written_back_bytes: u64,
+    /// The ticks with a [steady](Slack::is_steady) load, of all cores of the disk, including this tick.
+    pub steady_ticks: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Slack {
     at_tick: Totals,
     quiet_ticks: u32,
+    throttled_ticks_left: u32,
     /// Under a steady load, write-back stops at this total.
     limit: Option<u64>,
 }
@@ -33,21 +51,28 @@ impl Slack {
             true => 0,
             false => self.quiet_ticks.saturating_add(1),
         };
+        self.throttled_ticks_left = match totals.steady_ticks > self.at_tick.steady_ticks {
+            true => THROTTLED_TICKS,
+            false => self.throttled_ticks_left.saturating_sub(1),
+        };
         // A step may pass the limit, and the next ticks pay for it. Nothing is saved up.
         let paid = (self.limit.unwrap_or(u64::MAX)).min(totals.written_back_bytes);
-        self.limit = self.is_steady(totals.groups).then(|| paid + TRICKLE_BYTES);
+        self.limit = (self.throttled_ticks_left > 0).then(|| paid + TRICKLE_BYTES);
         self.at_tick = totals;
     }
 
-    fn is_steady(&self, groups: u64) -> bool {
-        groups - self.at_tick.groups >= STEADY_GROUPS_MIN
+    /// Whether this core has had a steady load since the last tick.
+    pub fn is_steady(&self, commits: Commits) -> bool {
+        let before = self.at_tick.commits;
+        commits.groups - before.groups >= STEADY_GROUPS_MIN
+            || commits.write_time >= before.write_time + STEADY_WRITE_TIME_MIN
     }
 
-    pub fn allows_write_back(&self, groups: u64, written_back_bytes: u64) -> bool {
+    pub fn allows_write_back(&self, commits: Commits, written_back_bytes: u64) -> bool {
         self.quiet_ticks >= QUIET_TICKS_MIN
             && match self.limit {
                 Some(limit) => written_back_bytes < limit,
-                None => !self.is_steady(groups),
+                None => !self.is_steady(commits),
             }
     }
 }
@@ -56,15 +81,22 @@ impl Slack {
 mod tests {
     use super::*;
 
+    fn commits(groups: u64, micros_each: u64) -> Commits {
+        let write_time = Duration::from_micros(groups * micros_each);
+        Commits { groups, write_time }
+    }
+
     /// The mebibytes that steps of ten write back in so many ticks, at most a hundred per tick.
-    fn written_back(ticks: u32, groups: u64, moved_bytes: u64, is_overloaded: bool) -> u64 {
+    fn written_back(ticks: u32, load: Commits, moved_bytes: u64, is_overloaded: bool) -> u64 {
         let (mut slack, mut totals) = (Slack::default(), Totals::default());
         for _ in 0..ticks {
-            totals.groups += groups;
+            totals.commits.groups += load.groups;
+            totals.commits.write_time += load.write_time;
             totals.moved_bytes += moved_bytes;
+            totals.steady_ticks += u64::from(slack.is_steady(totals.commits));
             slack.tick(totals, is_overloaded);
             for _ in 0..10 {
-                if slack.allows_write_back(totals.groups, totals.written_back_bytes) {
+                if slack.allows_write_back(totals.commits, totals.written_back_bytes) {
                     totals.written_back_bytes += 10 << 20;
                 }
             }
@@ -74,18 +106,37 @@ mod tests {
 
     #[test]
     fn write_back_runs_when_idle_trickles_beside_small_appends_and_stops_under_load() {
-        assert_eq!(written_back(2, 0, 0, false), 0);
-        assert_eq!(written_back(52, 10, 1 << 20, false), 5_000);
-        assert_eq!(written_back(52, 3_000, 1 << 20, false), 100);
-        assert_eq!(written_back(52, 10, 100 << 20, false), 0);
-        assert_eq!(written_back(52, 10, 0, true), 0);
+        let light = commits(10, 5_000);
+        assert_eq!(written_back(2, Commits::default(), 0, false), 0);
+        assert_eq!(written_back(52, light, 1 << 20, false), 5_000);
+        assert_eq!(written_back(52, commits(3_000, 20), 1 << 20, false), 100);
+        assert_eq!(written_back(52, light, 100 << 20, false), 0);
+        assert_eq!(written_back(52, light, 0, true), 0);
+    }
+
+    #[test]
+    fn few_groups_that_wait_for_the_disk_throttle_write_back() {
+        assert_eq!(written_back(52, commits(70, 13_000), 1 << 20, false), 100);
     }
 
     #[test]
     fn a_load_that_begins_between_two_ticks_stops_write_back_at_once() {
         let mut slack = Slack::default();
         (0..3).for_each(|_| slack.tick(Totals::default(), false));
-        assert!(slack.allows_write_back(STEADY_GROUPS_MIN - 1, 1 << 30));
-        assert!(!slack.allows_write_back(STEADY_GROUPS_MIN, 1 << 30));
+        assert!(slack.allows_write_back(commits(STEADY_GROUPS_MIN - 1, 20), 1 << 30));
+        assert!(!slack.allows_write_back(commits(STEADY_GROUPS_MIN, 20), 1 << 30));
+        assert!(!slack.allows_write_back(commits(10, 25_000), 1 << 30));
+    }
+
+    #[test]
+    fn an_idle_core_is_throttled_until_the_load_of_another_has_ended() {
+        let (mut slack, mut totals) = (Slack::default(), Totals::default());
+        (0..3).for_each(|_| slack.tick(totals, false));
+        let is_unthrottled = [0, 1, 1, 3, 3, 3].map(|steady_ticks| {
+            totals.steady_ticks = steady_ticks;
+            slack.tick(totals, false);
+            slack.allows_write_back(totals.commits, TRICKLE_BYTES)
+        });
+        assert_eq!(is_unthrottled, [true, false, false, false, false, true]);
     }
 }

@@ -14,7 +14,8 @@ use super::{LogManager, ManagedLog};
 use crate::base::TimestampMs;
 use crate::io::disk::{Disk, local_task};
 use crate::io::local::join_all;
-use crate::storage::backlog::Backlog;
+use crate::storage::backlog::{Backlog, Commits};
+use crate::storage::commit::CommitLog;
 use crate::storage::error::is_full;
 use crate::storage::log::Cursor;
 
@@ -39,6 +40,14 @@ pub(super) struct WriteBack {
     checkpointed_bytes: Cell<u64>,
 }
 
+fn commits<D: Disk>(commit_log: &CommitLog<D>) -> Commits {
+    let counters = commit_log.counters();
+    Commits {
+        groups: counters.groups.get(),
+        write_time: counters.write_time.get(),
+    }
+}
+
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub(super) fn tick_backlog(self: &Rc<Self>, now: TimestampMs) {
         let (storage, own) = (&self.storage, &self.write_back);
@@ -48,7 +57,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         backlog.tick(
             now,
             commit_log.is_overloaded(),
-            commit_log.counters().groups.get(),
+            commits(&commit_log),
             storage.segment_writes().bytes,
         );
         commit_log.tick_backlog(self.due_through());
@@ -78,7 +87,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let backlog = &self.storage.backlog;
         // A failed disk has none.
         let commit_log = self.storage.commit_log();
-        let has_time = commit_log.is_some_and(|it| backlog.has_time(it.counters().groups.get()));
+        let has_time = commit_log.is_some_and(|it| backlog.has_time(commits(&it)));
         match has_time || self.storage.is_short_of_space() {
             true => u64::MAX,
             false => backlog.node().map_or(0, |node| node.due_through()),

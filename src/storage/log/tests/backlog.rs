@@ -128,6 +128,37 @@ fn under_overload_records_are_written_once_and_afterwards_reach_their_segments()
 }
 
 #[test]
+fn a_steady_load_throttles_the_write_back_of_an_idle_core() {
+    let (disk, executor) = (SimDisk::new(1), SimExecutor::new(1));
+    let spawn = executor.spawn();
+    let lived = executor.run(async {
+        let node = Node::start(&disk, &spawn, 2, 2, Flaw::None, |_, _| {});
+        let node = &node.await.unwrap();
+        let (busy, idle) = (&node.partitions[0], &node.storage(1).backlog);
+        while idle.deferred_bytes.get() < 4 << 20 {
+            load(node, 100).await;
+        }
+        node.force_overload(false);
+        for _ in 0..3 {
+            for _ in 0..150 {
+                busy.append().unwrap();
+                let log = busy.log();
+                log.wait_durable(log.log_end_offset()).await.unwrap();
+            }
+            node.tick();
+        }
+        for _ in 0..500_000 {
+            yield_now().await;
+        }
+        assert_eq!(idle.written_back_bytes.get() >> 20, 2);
+
+        pass_seconds(node, 30).await;
+        assert_eq!(usage(node), BacklogUsage::default());
+    });
+    lived.expect("the run stalled");
+}
+
+#[test]
 fn neither_a_stop_nor_a_startup_writes_the_backlog_back() {
     let (disk, expected) = stopped_with_backlog();
     let files_before = live(&disk, 2, async |node| {
