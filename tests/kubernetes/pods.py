@@ -206,11 +206,14 @@ class Pod:
     def execute(self, *command: str, stdin: str = "") -> str:
         return run(*self.runc, "exec", self.id, *command, stdin=stdin)
 
-    def pre_stop(self) -> subprocess.Popen:
-        command = self.container.get("lifecycle", {}).get("preStop", {"exec": {"command": ["true"]}})
-        return subprocess.Popen(
-            [*self.runc, "exec", self.id, *command["exec"]["command"]], stdin=subprocess.DEVNULL
-        )
+    def pre_stop(self, timeout: int | None = None) -> subprocess.Popen:
+        """`timeout` overrides the rendered preStop.timeoutSeconds."""
+        hook = self.container.get("lifecycle", {}).get("preStop", {"exec": {"command": ["true"]}})
+        command = hook["exec"]["command"]
+        if timeout is not None:
+            shell, script, _, quorum_timeout = command
+            command = [shell, script, str(timeout), quorum_timeout]
+        return subprocess.Popen([*self.runc, "exec", self.id, *command], stdin=subprocess.DEVNULL)
 
     def signal(self, name: str) -> None:
         run(*self.runc, "kill", self.id, name)

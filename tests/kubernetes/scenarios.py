@@ -163,21 +163,30 @@ def upgrade(cluster: Cluster, values: dict) -> None:
 
 
 @contextlib.contextmanager
-def pre_stop_in_election(pod: Pod, other_voter: Pod) -> Iterator[subprocess.Popen]:
+def expect_log(pod: Pod, text: str) -> Iterator[None]:
+    """After the block, waits for `text` in what the pod has logged since the block began."""
+    start = pod.log.stat().st_size
+    yield
+    wait_for(lambda: text.encode() in pod.log.read_bytes()[start:], f"{pod.name} to log `{text}`")
+
+
+@contextlib.contextmanager
+def pre_stop_in_election(
+    pod: Pod, other_voter: Pod, timeout: int | None = None
+) -> Iterator[subprocess.Popen]:
     step("the hook begins during a controller election")
     other_voter.signal("STOP")
     wait_for(lambda: not pod.passes("readinessProbe"), "the loss of the controller")
-    hook = pod.pre_stop()
-    time.sleep(3)
+    hook = pod.pre_stop(timeout)
+    time.sleep(3 + (timeout or 0))
     yield hook
     other_voter.signal("CONT")
 
 
 def end_wait(pod: Pod, hook: subprocess.Popen) -> None:
-    logged = pod.log.stat().st_size
-    pod.execute("touch", "/run/ringmain/stop-now")
-    assert hook.wait(60) == 0
-    wait_for(lambda: b"as requested" in pod.log.read_bytes()[logged:], "the hook's reason")
+    with expect_log(pod, "as requested"):
+        pod.execute("touch", "/run/ringmain/stop-now")
+        assert hook.wait(60) == 0
     pod.execute("rm", "/run/ringmain/stop-now")
 
 
@@ -186,13 +195,12 @@ def hook_waits(cluster: Cluster, failed: str, stopping: str, paused: str | None 
     wait_in_sync(cluster)
     cluster.remove(failed)
     pod = cluster.pods[stopping]
-    logged = pod.log.stat().st_size
-    if paused:
-        with pre_stop_in_election(pod, cluster.pods[paused]) as hook:
-            assert hook.poll() is None, f"{pod.name} would stop, and lose the quorum"
-    else:
-        hook = pod.pre_stop()
-    wait_for(lambda: b"cannot be stopped safely" in pod.log.read_bytes()[logged:], "the hook's reason")
+    with expect_log(pod, "cannot be stopped safely"):
+        if paused:
+            with pre_stop_in_election(pod, cluster.pods[paused]) as hook:
+                assert hook.poll() is None, f"{pod.name} would stop, and lose the quorum"
+        else:
+            hook = pod.pre_stop()
     assert hook.poll() is None
     cluster.create(failed)
     assert hook.wait(120) == 0
@@ -374,6 +382,13 @@ def rollout(home: Path, binary: Path) -> None:
             end_wait(pod, hook)
         for name in BROKERS[1:]:
             wait_probe(cluster.pods[name], "readinessProbe")
+
+        step("an election outlasts the hook's timeout")
+        election = pre_stop_in_election(pod, cluster.pods[BROKERS[1]], timeout=4)
+        with expect_log(pod, "keeps serving until another voter is back"), election as hook:
+            assert hook.poll() is None, f"{pod.name} would stop, and lose the quorum"
+        end_wait(pod, hook)
+        wait_probe(cluster.pods[BROKERS[1]], "readinessProbe")
 
         step("all pods are deleted while one is down, and before the services, as with their namespace")
         for name in BROKERS:
