@@ -643,7 +643,7 @@ impl DiskFile for SimFile {
         self.change(write).await
     }
 
-    /// Reports no time, so that a seed's decisions do not depend on the host's speed.
+    /// Reports no time, so that the write-back throttle does not depend on the host's speed.
     async fn write_durably_at(
         &self,
         buffer: Rc<Vec<u8>>,

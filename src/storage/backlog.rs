@@ -209,7 +209,7 @@ pub(crate) struct BacklogUsage {
     pub spans: u64,
 }
 
-/// The backlog files of a node. Its lock is taken per file and per tick, never per batch.
+/// The backlog files of a data directory. Its lock is taken per file and per tick, never per batch.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     data_dir: PathBuf,

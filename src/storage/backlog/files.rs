@@ -159,6 +159,11 @@ impl<D: Disk> CoreBacklog<D> {
         slack.allows_write_back(commits, self.written_back_bytes.get())
     }
 
+    /// The size of a write-back step that nothing forces, while a steady load throttles it.
+    pub fn throttled_step_bytes(&self) -> Option<u32> {
+        self.slack.borrow().throttled_step_bytes()
+    }
+
     /// For a failed disk, which gets no more ticks.
     pub fn close_files(&self) {
         self.open_files.close_all();

@@ -14,6 +14,12 @@ const STEADY_WRITE_TIME_MIN: Duration = Duration::from_millis(250);
 /// Each group of a steady load would wait behind write-back, so every core of that disk takes only so many bytes per tick.
 const TRICKLE_BYTES: u64 = 2 << 20;
 
+/// Requests queue for as long as write-back runs. With larger steps, it would take the bytes of several ticks at once.
+const TRICKLE_STEP_BYTES: u32 = 1 << 20;
+
+/// Forced write-back counts against the limit too, but only so much of it is paid for later.
+const DEBT_BYTES_MAX: u64 = 16 << 20;
+
 /// A steady load throttles for so many ticks, because a core may tick twice between two ticks of another.
 const THROTTLED_TICKS: u32 = 2;
 
@@ -57,6 +63,7 @@ impl Slack {
         };
         // A step may pass the limit, and the next ticks pay for it. Nothing is saved up.
         let paid = (self.limit.unwrap_or(u64::MAX)).min(totals.written_back_bytes);
+        let paid = paid.max(totals.written_back_bytes.saturating_sub(DEBT_BYTES_MAX));
         self.limit = (self.throttled_ticks_left > 0).then(|| paid + TRICKLE_BYTES);
         self.at_tick = totals;
     }
@@ -66,6 +73,10 @@ impl Slack {
         let before = self.at_tick.commits;
         commits.groups - before.groups >= STEADY_GROUPS_MIN
             || commits.write_time >= before.write_time + STEADY_WRITE_TIME_MIN
+    }
+
+    pub fn throttled_step_bytes(&self) -> Option<u32> {
+        self.limit.map(|_| TRICKLE_STEP_BYTES)
     }
 
     pub fn allows_write_back(&self, commits: Commits, written_back_bytes: u64) -> bool {
@@ -129,13 +140,28 @@ mod tests {
     }
 
     #[test]
+    fn throttled_write_back_resumes_soon_after_a_large_forced_one() {
+        let (mut slack, mut totals) = (Slack::default(), Totals::default());
+        let mut tick = |written_back_bytes| {
+            totals.steady_ticks += 1;
+            totals.written_back_bytes = written_back_bytes;
+            slack.tick(totals, false);
+            slack.allows_write_back(totals.commits, written_back_bytes)
+        };
+        assert_eq!([0; 3].map(&mut tick), [false, false, true]);
+        assert_eq!((1..100).find(|_| tick(10 << 30)), Some(9));
+    }
+
+    #[test]
     fn an_idle_core_is_throttled_until_the_load_of_another_has_ended() {
         let (mut slack, mut totals) = (Slack::default(), Totals::default());
         (0..3).for_each(|_| slack.tick(totals, false));
         let is_unthrottled = [0, 1, 1, 3, 3, 3].map(|steady_ticks| {
             totals.steady_ticks = steady_ticks;
             slack.tick(totals, false);
-            slack.allows_write_back(totals.commits, TRICKLE_BYTES)
+            let is_unthrottled = slack.allows_write_back(totals.commits, TRICKLE_BYTES);
+            assert_eq!(slack.throttled_step_bytes().is_none(), is_unthrottled);
+            is_unthrottled
         });
         assert_eq!(is_unthrottled, [true, false, false, false, false, true]);
     }

@@ -41,21 +41,22 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The number of the backlog file that the next step begins with, if that is at most `through`. It is 0 for a step
     /// that is always due.
     pub(crate) fn next_write_back(&self, cursor: Cursor, through: u64) -> Option<u64> {
-        let step = self.inner.next_step(cursor, through)?;
+        let step = self.inner.next_step(cursor, through, None)?;
         let goes_first = self.inner.goes_first();
         let first = step.spans.first().filter(|_| !goes_first);
         Some(first.map_or(0, |span| span.file.number))
     }
 
-    /// Takes that step. The returned cursor is behind it even if it failed.
+    /// Takes that step, or only its first `bytes_max`. The returned cursor is behind it even if it failed.
     pub(crate) async fn write_back(
         &self,
         cursor: Cursor,
         through: u64,
+        bytes_max: Option<u32>,
     ) -> (Cursor, io::Result<()>) {
         let _turn = self.inner.maintenance.acquire(1).await;
         self.inner
-            .take_step(cursor, through)
+            .take_step(cursor, through, bytes_max)
             .await
             .unwrap_or((cursor, Ok(())))
     }
@@ -67,7 +68,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.state.borrow().config.is_compacted && !self.core.is_short_of_space()
     }
 
-    fn next_step(&self, cursor: Cursor, through: u64) -> Option<Step<D::File>> {
+    fn next_step(
+        &self,
+        cursor: Cursor,
+        through: u64,
+        bytes_max: Option<u32>,
+    ) -> Option<Step<D::File>> {
         let state = self.state.borrow();
         if !matches!(state.condition, Condition::Open | Condition::Full) {
             return None;
@@ -83,7 +89,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 let is_ahead = |position| Cursor(segment.base, position) >= cursor;
                 let all = segment.backlog.spans.borrow();
                 let written_bytes = segment.written_bytes.get() as u32;
-                let (mut spans, mut room) = (Vec::new(), STEP_BYTES_MAX);
+                let (mut spans, mut room) = (Vec::new(), bytes_max.unwrap_or(STEP_BYTES_MAX));
                 let ahead = &all[all.partition_point(|span| !is_ahead(span.start))..];
                 let is_skipped = |span: &Span| skips_pinned && span.file.is_pinned();
                 let ahead = &ahead[ahead.iter().take_while(|it| is_skipped(it)).count()..];
@@ -116,8 +122,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// The caller holds `maintenance`. `None` if nothing is due.
-    async fn take_step(&self, cursor: Cursor, through: u64) -> Option<(Cursor, io::Result<()>)> {
-        let Step { segment, spans } = self.next_step(cursor, through)?;
+    async fn take_step(
+        &self,
+        cursor: Cursor,
+        through: u64,
+        bytes_max: Option<u32>,
+    ) -> Option<(Cursor, io::Result<()>)> {
+        let Step { segment, spans } = self.next_step(cursor, through, bytes_max)?;
         let _task = BackgroundTask::begin(self);
         let end = spans.last().map_or(u32::MAX, |last| last.end);
         let result = self.write_spans(&segment, &spans).await;
@@ -212,8 +223,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> io::Result<()> {
         let (mut cursor, mut result) = (Cursor(from, 0), Ok(()));
         let _draining = super::moving::Draining::begin(self);
-        while (self.next_step(cursor, u64::MAX)).is_some_and(|it| it.segment.base <= through)
-            && let Some((next, step)) = self.take_step(cursor, u64::MAX).await
+        while (self.next_step(cursor, u64::MAX, None)).is_some_and(|it| it.segment.base <= through)
+            && let Some((next, step)) = self.take_step(cursor, u64::MAX, None).await
         {
             (cursor, result) = (next, result.and(step));
         }

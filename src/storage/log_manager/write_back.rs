@@ -82,15 +82,23 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         }
     }
 
+    /// The number of the last file that is written back whatever the load.
+    fn forced_through(&self) -> u64 {
+        match self.storage.is_short_of_space() {
+            true => u64::MAX,
+            false => self.storage.backlog.node().map_or(0, Backlog::due_through),
+        }
+    }
+
     /// The number of the last file that is to be written back now.
     fn due_through(&self) -> u64 {
         let backlog = &self.storage.backlog;
         // A failed disk has none.
         let commit_log = self.storage.commit_log();
         let has_time = commit_log.is_some_and(|it| backlog.has_time(commits(&it)));
-        match has_time || self.storage.is_short_of_space() {
+        match has_time {
             true => u64::MAX,
-            false => backlog.node().map_or(0, |node| node.due_through()),
+            false => self.forced_through(),
         }
     }
 
@@ -136,10 +144,12 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 };
                 // The load may come back during a round.
                 let through = oldest.saturating_add(further).min(self.writable_through());
-                log.next_write_back(*cursor, through)?;
+                let file = log.next_write_back(*cursor, through)?;
+                let bytes_max = backlog.throttled_step_bytes();
+                let bytes_max = bytes_max.filter(|_| file > self.forced_through());
                 Some(async move {
                     let result;
-                    (*cursor, result) = log.write_back(*cursor, through).await;
+                    (*cursor, result) = log.write_back(*cursor, through, bytes_max).await;
                     result
                 })
             });

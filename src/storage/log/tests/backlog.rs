@@ -12,10 +12,19 @@ const BACKLOG: &str = "/data/backlog";
 
 /// One life on one core.
 fn live<T>(disk: &SimDisk, partitions: usize, life: impl AsyncFnOnce(&Node) -> T) -> T {
+    live_on(1, disk, partitions, life)
+}
+
+fn live_on<T>(
+    cores: usize,
+    disk: &SimDisk,
+    partitions: usize,
+    life: impl AsyncFnOnce(&Node) -> T,
+) -> T {
     let executor = SimExecutor::new(1);
     let spawn = executor.spawn();
     let lived = executor.run(async {
-        let node = Node::start(disk, &spawn, 1, partitions, Flaw::None, |_, _| {});
+        let node = Node::start(disk, &spawn, cores, partitions, Flaw::None, |_, _| {});
         life(&node.await.unwrap()).await
     });
     lived.expect("the run stalled")
@@ -129,11 +138,7 @@ fn under_overload_records_are_written_once_and_afterwards_reach_their_segments()
 
 #[test]
 fn a_steady_load_throttles_the_write_back_of_an_idle_core() {
-    let (disk, executor) = (SimDisk::new(1), SimExecutor::new(1));
-    let spawn = executor.spawn();
-    let lived = executor.run(async {
-        let node = Node::start(&disk, &spawn, 2, 2, Flaw::None, |_, _| {});
-        let node = &node.await.unwrap();
+    live_on(2, &SimDisk::new(1), 2, async |node| {
         let (busy, idle) = (&node.partitions[0], &node.storage(1).backlog);
         while idle.deferred_bytes.get() < 4 << 20 {
             load(node, 100).await;
@@ -153,9 +158,38 @@ fn a_steady_load_throttles_the_write_back_of_an_idle_core() {
         assert_eq!(idle.written_back_bytes.get() >> 20, 2);
 
         pass_seconds(node, 30).await;
+        assert_eq!(idle.throttled_step_bytes(), None);
         assert_eq!(usage(node), BacklogUsage::default());
     });
-    lived.expect("the run stalled");
+}
+
+#[test]
+fn steps_that_end_within_batches_complete_the_segments_across_a_crash() {
+    const STEP_BYTES: u32 = 3_001;
+    async fn take_steps(node: &Node, count_max: usize) {
+        let (log, mut cursor) = (node.partitions[0].log(), Cursor::default());
+        let written_back_bytes = &node.storage(0).backlog.written_back_bytes;
+        let mut largest = 0;
+        for _ in 0..count_max {
+            let before = written_back_bytes.get();
+            let result;
+            (cursor, result) = log.write_back(cursor, u64::MAX, Some(STEP_BYTES)).await;
+            result.unwrap();
+            largest = largest.max(written_back_bytes.get() - before);
+        }
+        assert_eq!(largest, u64::from(STEP_BYTES));
+        check(node).await;
+    }
+
+    let (disk, expected) = stopped_with_backlog();
+    live(&disk, 2, async |node| take_steps(node, 7).await);
+    let disk = disk.crash(1);
+    live(&disk, 2, async |node| {
+        assert_eq!(ends(node), expected);
+        take_steps(node, 10_000).await;
+        node.close().await.unwrap();
+        assert!(is_complete(&disk, "/data/t-0", 0, expected[0]).await);
+    });
 }
 
 #[test]
