@@ -265,7 +265,8 @@ def load_tools(broker, kafka):
     commits = [event for event in events if event["name"] == "offsets_committed"]
     assert read == 5000 and commits[-1]["offsets"][0]["offset"] == 5000, text[-1000:]
     assert all(event["success"] for event in commits), commits
-    text = kafka.tool(f"{tools}.ConsumerPerformance", *of_topic, "--num-records", "5000")
+    # Its default timeout of 10 s includes loading classes and joining the group.
+    text = kafka.tool(f"{tools}.ConsumerPerformance", *of_topic, "--num-records", "5000", "--timeout", "60000")
     names, values = (line.split(", ") for line in text.splitlines()[:2])
-    assert dict(zip(names, values))["data.consumed.in.nMsg"] == "5000", text
+    assert dict(zip(names, values)).get("data.consumed.in.nMsg") == "5000", text
     print("  kafka-verifiable-producer, kafka-verifiable-consumer, kafka-consumer-perf-test")

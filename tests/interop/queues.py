@@ -186,7 +186,8 @@ def share_tools(broker, kafka):
     assert re.search(r"share\.version\s.*FinalizedVersionLevel: 2", features), features
     queues.tool(COMMAND, "--reset-offsets", *group, "--all-topics", "--to-earliest", "--execute")
     assert [row["START-OFFSET"] for row in queues.offsets(name)] == ["0"] * 3
-    report = queues.tool(f"{TOOLS}.ShareConsumerPerformance", *topic, *group, "--num-records", "3000")
+    limits = ["--num-records", "3000", "--timeout", "60000"]
+    report = queues.tool(f"{TOOLS}.ShareConsumerPerformance", *topic, *group, *limits)
     assert "3000" in report.splitlines()[-1].split(", "), report
     queues.wait_lag(0, name)
     queues.tool(COMMAND, "--delete-offsets", *group, *topic)
