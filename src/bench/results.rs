@@ -86,6 +86,14 @@ pub(super) struct Disk {
     pub fsync_ms: Option<f64>,
 }
 
+impl Disk {
+    /// In MB/s: the durable rate, if known. The rate without fsync can vary threefold with the state of a cache.
+    pub fn steady_write_limit(&self) -> Option<f64> {
+        self.durable_write_megabytes_per_second
+            .or(self.write_megabytes_per_second)
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Link {

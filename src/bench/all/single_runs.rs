@@ -63,10 +63,6 @@ impl SingleRuns {
             limit_of: "flush + round trip",
             bottleneck: self.delivered.text("/bottleneck/text"),
         };
-        // What clients can produce before the first disk is full of replicas.
-        let disks = setup.disks.iter();
-        let disks =
-            disks.filter_map(|it| Some(it.write_megabytes_per_second? / setup.copies_on(it)));
         let link = match setup.is_all_loopback() {
             true => "loopback",
             false => "network",
@@ -75,7 +71,7 @@ impl SingleRuns {
             throughput(
                 "produce, 1 MiB batches, acks all",
                 &self.produced,
-                disks.reduce(f64::min),
+                produce_limit(setup),
                 "disk write",
             ),
             throughput(
@@ -100,6 +96,19 @@ impl SingleRuns {
             }
         }
     }
+}
+
+/// The MB/s that clients can produce before replication saturates a disk. Other brokers need not fsync.
+fn produce_limit(setup: &Setup) -> Option<f64> {
+    let is_durable = setup.nodes.iter().all(|it| it.is_ringmain);
+    let limits = setup.disks.iter().filter_map(|disk| {
+        let limit = match is_durable {
+            true => disk.steady_write_limit(),
+            false => disk.write_megabytes_per_second,
+        };
+        Some(limit? / setup.copies_on(disk))
+    });
+    limits.reduce(f64::min)
 }
 
 /// Milliseconds of a small write that is flushed, and of a round trip.
@@ -148,6 +157,30 @@ impl Row {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::all::evidence::NodeSetup;
+    use crate::bench::results::Disk;
+
+    #[test]
+    fn the_produce_limit_is_the_durable_rate_if_the_brokers_fsync() {
+        let two_replicas_on_one_disk = |is_ringmain| Setup {
+            nodes: Vec::from([1, 2].map(|id| NodeSetup {
+                id,
+                is_ringmain,
+                replica_share: 1.0,
+                ..NodeSetup::default()
+            })),
+            disks: vec![Disk {
+                nodes: vec![1, 2],
+                write_megabytes_per_second: Some(3600.0),
+                durable_write_megabytes_per_second: Some(800.0),
+                ..Disk::default()
+            }],
+            ..Setup::default()
+        };
+        let [ringmain, other] = [true, false].map(two_replicas_on_one_disk);
+        assert_eq!(produce_limit(&ringmain), Some(400.0));
+        assert_eq!(produce_limit(&other), Some(1800.0));
+    }
 
     #[test]
     fn a_share_is_the_better_the_nearer_it_is_to_one() {

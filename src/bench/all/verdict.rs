@@ -376,7 +376,7 @@ impl Case<'_> {
             }
             let others = used.broker_write_megabytes.map_or(0.0, |own| written - own);
             if disk
-                .write_megabytes_per_second
+                .steady_write_limit()
                 .is_some_and(|limit| others > 0.25 * limit)
             {
                 warnings.push(format!(

@@ -367,6 +367,23 @@ mod tests {
     }
 
     #[test]
+    fn disks_are_compared_by_their_durable_rate() {
+        let all = |write: f64, durable: f64| {
+            [
+                json!({"kind": "all", "end_to_end": produce(&5.0), "run": {"disks": [{
+                    "write_megabytes_per_second": write, "durable_write_megabytes_per_second": durable,
+                }]}}),
+            ]
+        };
+        let differs = |other: [Value; 1]| {
+            let comparison = compare(&all(3600.0, 800.0), &other).unwrap();
+            comparison.conditions.iter().any(|it| it.differs)
+        };
+        assert!(!differs(all(1200.0, 850.0)));
+        assert!(differs(all(3600.0, 400.0)));
+    }
+
+    #[test]
     fn different_benchmarks_and_damaged_figures_are_not_compared() {
         let consume = json!({"kind": "consume", "megabytes_per_second": 1});
         assert!(compare(&[produce(&1.0)], &[consume]).is_none());

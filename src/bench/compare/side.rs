@@ -7,7 +7,7 @@ use super::input::kind;
 use crate::base::text::{counted, percent};
 use crate::base::units::show_bytes;
 use crate::bench::page::{doubts, number, time};
-use crate::bench::results::{Host, LoadResult, Offered, RUN_KEY, Run};
+use crate::bench::results::{Disk, Host, LoadResult, Offered, RUN_KEY, Run};
 use crate::bench::scale::results::Scaling;
 
 #[derive(Debug, Default)]
@@ -285,10 +285,7 @@ impl Side {
             "generator cores",
             run.generator.cores.len().to_string(),
         );
-        let writes = run
-            .disks
-            .iter()
-            .filter_map(|it| it.write_megabytes_per_second);
+        let writes = run.disks.iter().filter_map(Disk::steady_write_limit);
         self.add_limit("disk writes", writes.reduce(|a, b| a + b));
         if let Some(link) = &run.link {
             let network = if link.is_loopback {

@@ -417,9 +417,9 @@ fn doubtful_figures_get_a_warning() {
         ("only in memory", |it| {
             it.disk().write_megabytes = Some(10.0)
         }),
-        ("Other programs wrote 400 MB/s", |it| {
+        ("Other programs wrote 220 MB/s", |it| {
             (it.disk().write_megabytes, it.disk().broker_write_megabytes) =
-                (Some(500.0), Some(100.0));
+                (Some(320.0), Some(100.0));
         }),
         ("Only 30 % of these reads", |it| {
             it.kind = Kind::CatchUp;
