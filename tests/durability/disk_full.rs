@@ -153,6 +153,7 @@ impl Log {
     fn check(&self, wire: &mut Wire) {
         let what = format!("{}-{}", self.topic, self.partition);
         let start = list_offsets(wire, self.topic, self.partition, EARLIEST).offset;
+        let end_before = list_offsets(wire, self.topic, self.partition, LATEST).offset;
         let mut found = BTreeMap::new();
         let mut next = start;
         let Some(batches) = fetch_all_unless_deleted(wire, self.topic, self.partition, start)
@@ -173,7 +174,11 @@ impl Log {
             assert_eq!(found.get(base), Some(number), "{what}: the batch at {base}");
         }
         let end = list_offsets(wire, self.topic, self.partition, LATEST).offset;
-        assert_eq!(next, end, "{what}: its end");
+        if end > end_before {
+            // The broker retries a write that found no space, so a failed append can appear at any time.
+            return self.check(wire);
+        }
+        assert_eq!([end_before, next], [end; 2], "{what}: its end");
     }
 }
 

@@ -4,7 +4,7 @@ use rdkafka::Message;
 
 use super::*;
 use crate::clients;
-use crate::support::calls::{create_topics, produce_request};
+use crate::support::calls::{create_topics, init_producer_id, produce_request};
 
 /// Small commit logs, and segments that never roll.
 const LARGE_SEGMENTS: &str = "ringmain.commit.log.bytes = 4194304\n";
@@ -13,16 +13,21 @@ const LARGE_SEGMENTS: &str = "ringmain.commit.log.bytes = 4194304\n";
 fn consume_all(broker: &Broker, logs: &[Log]) {
     let wire = &mut broker.wire();
     let ends = (logs.iter()).map(|it| list_offsets(wire, it.topic, it.partition, LATEST).offset);
-    let count = usize::try_from(ends.sum::<i64>()).unwrap();
+    let ends: Vec<_> = ends.collect();
+    let mut unread = usize::try_from(ends.iter().sum::<i64>()).unwrap();
     let consumer = clients::consumer(&broker.bootstrap(), logs[0].topic, logs.len() as i32);
     let mut found = BTreeMap::new();
-    clients::consume(&consumer, count, PATIENCE, |it| {
-        let number = str::from_utf8(&it.payload().unwrap()[..9]).unwrap();
-        found.insert(
-            (it.partition(), it.offset()),
-            number.parse::<u64>().unwrap(),
-        );
-    });
+    while unread > 0 {
+        clients::consume(&consumer, unread, PATIENCE, |it| {
+            // A failed append can still be written after the ends were listed.
+            unread -= usize::from(it.offset() < ends[it.partition() as usize]);
+            let number = str::from_utf8(&it.payload().unwrap()[..9]).unwrap();
+            found.insert(
+                (it.partition(), it.offset()),
+                number.parse::<u64>().unwrap(),
+            );
+        });
+    }
     for log in logs {
         for (base, number) in &log.acknowledged {
             assert_eq!(found.get(&(log.partition, *base)), Some(number));
@@ -101,6 +106,49 @@ fn idle_partitions_give_back_what_they_have_preallocated() {
     resume(wire, &mut logs);
     full.broker.kill_and_restart();
     check_all(&mut full.broker.wire(), &logs);
+}
+
+#[test]
+fn an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once() {
+    if is_skipped("an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once") {
+        return;
+    }
+    let mut full = Full::start();
+    let wire = &mut full.broker.wire();
+    create_topic(wire, "t", 1);
+    let producer = init_producer_id(wire, 4).producer_id.0;
+    let mut sequence = 0;
+    // Sends the first batch that is not yet acknowledged.
+    let mut send = || {
+        let batch = Batch::sized(LARGE.0, LARGE.1).producer(producer, 0, sequence);
+        let response = produce(wire, "t", 0, batch.build());
+        if response.error_code != 0 {
+            assert!(RETRIABLE.contains(&response.error_code), "{response:?}");
+            return false;
+        }
+        assert_eq!(response.base_offset, i64::from(sequence));
+        sequence += LARGE.0 as i32;
+        let end = list_offsets(wire, "t", 0, LATEST).offset;
+        assert_eq!(end, i64::from(sequence), "the high watermark");
+        true
+    };
+    assert!(send());
+    // A broker that notices the full disk first refuses the batch without a write.
+    eventually("a write without space", PATIENCE, || {
+        let ballast = full.fill_up(0);
+        while send() {}
+        // A retry while the disk is full must not be acknowledged before the batch is durable.
+        send();
+        remove(&ballast);
+        eventually("the retry succeeds", PATIENCE, &mut send);
+        eventually("the next batch succeeds", PATIENCE, &mut send);
+        full.broker.stderr().contains("no space for the log")
+    });
+    full.broker.kill_and_restart();
+    let batches = fetch_all(&mut full.broker.wire(), "t", 0, 0);
+    let offsets: Vec<_> = batches.iter().map(|it| it.base_offset).collect();
+    let expected: Vec<_> = (0..i64::from(sequence)).step_by(LARGE.0).collect();
+    assert_eq!(offsets, expected);
 }
 
 /// Before each step, another program takes whatever is free.
