@@ -277,12 +277,11 @@ fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
         let mut copy = std::process::Command::new("cp");
         copy.args(["-a", "--reflink=always"])
             .arg(full.broker.data_dir());
-        assert!(
-            copy.arg(full.mounted.path().join(format!("copy-{round}")))
-                .status()
-                .unwrap()
-                .success()
-        );
+        copy.arg(full.mounted.path().join(format!("copy-{round}")));
+        // It fails if the broker removes a file meanwhile.
+        if !copy.status().unwrap().success() {
+            return false;
+        }
         let ballast = full.fill_up(0);
         while logs[0].append(&mut wire, (4, 10_000)) {}
         let mut create = std::process::Command::new(crate::support::RINGMAIN);

@@ -118,9 +118,11 @@ fn an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once() {
     create_topic(wire, "t", 1);
     let producer = init_producer_id(wire, 4).producer_id.0;
     let mut sequence = 0;
+    // Over half a segment, so each batch needs new blocks.
+    let batch = Batch::sized(LARGE.0, 30_000);
     // Sends the first batch that is not yet acknowledged.
     let mut send = || {
-        let batch = Batch::sized(LARGE.0, LARGE.1).producer(producer, 0, sequence);
+        let batch = batch.clone().producer(producer, 0, sequence);
         let response = produce(wire, "t", 0, batch.build());
         if response.error_code != 0 {
             assert!(RETRIABLE.contains(&response.error_code), "{response:?}");
