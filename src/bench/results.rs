@@ -87,9 +87,10 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// In MB/s: the durable rate, if known. The rate without fsync can vary threefold with the state of a cache.
+    /// In MB/s: the durable rate after any burst, if known. The rate without fsync can vary threefold with the state of a cache.
     pub fn steady_write_limit(&self) -> Option<f64> {
-        self.durable_write_megabytes_per_second
+        self.sustained_write_megabytes_per_second
+            .or(self.durable_write_megabytes_per_second)
             .or(self.write_megabytes_per_second)
     }
 }

@@ -121,6 +121,11 @@ impl NodeSetup {
 }
 
 impl Setup {
+    /// Whether every broker is known to fsync before it acknowledges.
+    pub fn is_durable(&self) -> bool {
+        self.nodes.iter().all(|node| node.is_ringmain)
+    }
+
     pub fn is_all_loopback(&self) -> bool {
         self.nodes.iter().all(|node| node.remote_host.is_none())
     }

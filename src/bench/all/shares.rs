@@ -217,10 +217,9 @@ impl Step<'_> {
     /// other brokers need not fsync at all. A disk's burst may or may not be over.
     fn write_limit(&self, disk: &Disk, used: &DiskUse) -> Option<f64> {
         let written = self.written(disk, used);
-        let is_durable = self.setup.nodes.iter().all(|it| it.is_ringmain);
         let durable = disk
             .durable_write_megabytes_per_second
-            .filter(|_| is_durable);
+            .filter(|_| self.setup.is_durable());
         let lower = [durable, disk.sustained_write_megabytes_per_second];
         let held = lower
             .into_iter()

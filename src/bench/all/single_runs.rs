@@ -100,9 +100,8 @@ impl SingleRuns {
 
 /// The MB/s that clients can produce before replication saturates a disk. Other brokers need not fsync.
 fn produce_limit(setup: &Setup) -> Option<f64> {
-    let is_durable = setup.nodes.iter().all(|it| it.is_ringmain);
     let limits = setup.disks.iter().filter_map(|disk| {
-        let limit = match is_durable {
+        let limit = match setup.is_durable() {
             true => disk.steady_write_limit(),
             false => disk.write_megabytes_per_second,
         };

@@ -381,6 +381,17 @@ mod tests {
         };
         assert!(!differs(all(1200.0, 850.0)));
         assert!(differs(all(3600.0, 400.0)));
+
+        let mut with_burst = all(3600.0, 2000.0);
+        with_burst[0]["run"]["disks"][0]["sustained_write_megabytes_per_second"] = json!(800.0);
+        assert!(!differs(with_burst));
+
+        let earlier_release = json!({"kind": "all", "end_to_end": produce(&5.0), "disk": {
+            "sequential_write_megabytes_per_second": 3600.0,
+        }});
+        let comparison = compare(&all(3600.0, 800.0), &[earlier_release]).unwrap();
+        let disks = (comparison.conditions.iter()).filter(|it| it.name.ends_with("disk writes"));
+        assert_eq!(disks.map(|it| it.differs).collect::<Vec<_>>(), [false; 2]);
     }
 
     #[test]

@@ -188,7 +188,8 @@ impl Side {
                 }
                 if run.is_none() {
                     let limit = json["disk"]["sequential_write_megabytes_per_second"].as_f64();
-                    self.add_limit("disk writes", limit);
+                    // It has one fsync, at the end, and so is not comparable with the durable rate.
+                    self.add_limit("sequential disk writes", limit);
                 }
             }
             other => self.add_single(&other.replace('-', "_"), json, false)?,
