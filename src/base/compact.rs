@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 /// Stable sorts, like those of slices.
-pub(crate) trait SortCompact<T> {
+pub trait SortCompact<T> {
     fn sort_compact_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
     fn sort_compact_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
@@ -45,7 +45,7 @@ fn sorting_swaps(len: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) 
     sources
 }
 
-pub(crate) trait CollectCompact: Iterator + Sized {
+pub trait CollectCompact: Iterator + Sized {
     /// Like `collect`, by inserting one item at a time.
     fn collect_compact<C: Default + Extend<Self::Item>>(self) -> C {
         let mut collection = C::default();

@@ -5,12 +5,12 @@ use crc_fast::{CrcAlgorithm, Digest};
 /// From this size on, carry-less multiplication beats the processor's CRC instruction alone.
 const VECTORISED_BYTES_MIN: usize = 4096;
 
-pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
+pub fn crc32c(bytes: &[u8]) -> u32 {
     crc32c_append(0, bytes)
 }
 
 /// Continues the checksum of what precedes `bytes`.
-pub(crate) fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
+pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     if bytes.len() < VECTORISED_BYTES_MIN {
         return crc32c::crc32c_append(crc, bytes);
     }

@@ -115,7 +115,8 @@ pub struct ProducerSession {
 
 impl ProducerSession {
     /// The session with which an id begins.
-    pub(crate) const fn first(id: ProducerId) -> Self {
+    #[doc(hidden)]
+    pub const fn first(id: ProducerId) -> Self {
         let epoch = ProducerEpoch(0);
         Self { id, epoch }
     }

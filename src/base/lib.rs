@@ -1,19 +1,23 @@
 //! Vocabulary that every layer shares: identifiers, offsets, time and limits. No I/O.
 
-pub(crate) mod compact;
-pub(crate) mod crc;
-pub(crate) mod id_map;
+pub mod compact;
+pub mod crc;
+pub mod id_map;
 pub mod ids;
 pub mod limits;
-pub(crate) mod shared_map;
-pub(crate) mod spares;
-pub(crate) mod sync;
-pub(crate) mod text;
+pub mod log;
+pub mod placement;
+pub mod shared_map;
+pub mod spares;
+pub mod sync;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod text;
 pub mod time;
 pub mod timers;
-pub(crate) mod token_bucket;
-pub(crate) mod units;
-pub(crate) mod versions;
+pub mod token_bucket;
+pub mod units;
+pub mod versions;
 
 pub use ids::{
     FilePosition, LeaderEpoch, NodeId, Offset, PartitionIndex, PartitionKey, ProducerEpoch,

@@ -12,43 +12,43 @@ pub const DISK_BLOCK_BYTES: usize = 4096;
 pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 
 /// Links of a cluster; each takes four threads on every node. Beyond it: INVALID_REQUEST.
-pub(crate) const LINKS_MAX: usize = 32;
+pub const LINKS_MAX: usize = 32;
 
 /// A request of `ringmain link`, with its key and trust stores, in bytes. Beyond it: INVALID_REQUEST.
-pub(crate) const LINK_REQUEST_BYTES_MAX: usize = 2 << 20;
+pub const LINK_REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// Offsets that a mirror skips at once; each 2^31 of them take a segment. Beyond it, the partition stops.
-pub(crate) const MIRROR_GAP_OFFSETS_MAX: i64 = 1 << 42;
+pub const MIRROR_GAP_OFFSETS_MAX: i64 = 1 << 42;
 
 /// Transactions that are open in one mirror partition. Beyond it, the partition stops.
-pub(crate) const MIRROR_OPEN_TRANSACTIONS_MAX: usize = 100_000;
+pub const MIRROR_OPEN_TRANSACTIONS_MAX: usize = 100_000;
 
 /// The fixed part of a record batch of magic 2, in bytes (Kafka protocol, record batch).
 pub const BATCH_HEADER_BYTES: usize = 61;
 
 /// What the records of a produced batch may expand to, in bytes, unless `max.message.bytes` is larger. Compaction
 /// and consumers hold them in memory at once; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
-pub(crate) const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
+pub const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
 
 /// Threads of one core for each lane of CPU-heavy work. Further jobs wait.
-pub(crate) const WORKER_THREADS_PER_LANE_MAX: usize = 2;
+pub const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 
 /// On epoll, the threads for one class of a disk's calls. The executors divide them, within the two bounds: the least lets a
 /// commit log keep all its groups in flight. Further calls wait.
-pub(crate) const DISK_THREADS_PER_PROCESS: usize = 64;
-pub(crate) const DISK_THREADS_PER_EXECUTOR_MIN: usize = 4;
-pub(crate) const DISK_THREADS_PER_EXECUTOR_MAX: usize = 32;
+pub const DISK_THREADS_PER_PROCESS: usize = 64;
+pub const DISK_THREADS_PER_EXECUTOR_MIN: usize = 4;
+pub const DISK_THREADS_PER_EXECUTOR_MAX: usize = 32;
 
 /// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones
 /// count against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.
-pub(crate) const QUEUED_BATCH_BYTES_PER_CORE_MAX: usize = 256 << 20;
+pub const QUEUED_BATCH_BYTES_PER_CORE_MAX: usize = 256 << 20;
 
 /// A piece of a reply up to this size, in bytes, is copied into one buffer with its neighbours
 /// instead of being referenced: below it a copy costs less than the bookkeeping.
 pub const COPIED_PIECE_BYTES_MAX: usize = 16 * 1024;
 
 /// The same for responses to followers, whose batches are sent from the tail cache.
-pub(crate) const COPIED_PEER_PIECE_BYTES_MAX: usize = 2 * 1024;
+pub const COPIED_PEER_PIECE_BYTES_MAX: usize = 2 * 1024;
 
 /// One direct read of a segment on its way to a socket, in bytes: large enough for the device's
 /// full rate with one read ahead, small enough to bound what a connection holds.
@@ -58,22 +58,22 @@ pub const FILE_READ_BYTES: usize = 512 * 1024;
 pub const FILE_READ_BYTES_SPARING: usize = 64 * 1024;
 
 /// Direct reads that one response has started and not sent: reads of 20 KiB need this depth for the device's rate.
-pub(crate) const READS_PER_REPLY_MAX: usize = 96;
+pub const READS_PER_REPLY_MAX: usize = 96;
 
 /// Their memory, in bytes, until it is written to the socket; and the same where replies of the core have too
 /// much memory already.
-pub(crate) const READ_AHEAD_BYTES_MAX: usize = 8 * FILE_READ_BYTES;
-pub(crate) const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
+pub const READ_AHEAD_BYTES_MAX: usize = 8 * FILE_READ_BYTES;
+pub const READ_AHEAD_BYTES_SPARING: usize = 2 * FILE_READ_BYTES_SPARING;
 
 /// Direct reads in flight for all clients of a core, so that writes find room in its ring. Further ones wait.
-pub(crate) const REPLY_READS_PER_CORE_MAX: usize = 112;
+pub const REPLY_READS_PER_CORE_MAX: usize = 112;
 
 /// A stretch of a segment of at least so many bytes is spliced to the socket; below it a direct read
 /// and a copy cost less than the pipe's system calls.
 pub const SPLICED_BYTES_MIN: u64 = 64 << 10;
 
 /// The same for one of several scattered ranges, where the kernel's readahead would be wasted.
-pub(crate) const SPLICED_SCATTERED_BYTES_MIN: u64 = 256 << 10;
+pub const SPLICED_SCATTERED_BYTES_MIN: u64 = 256 << 10;
 
 /// What a pipe between file and socket holds, in bytes: the most that an ordinary user may ask for
 /// (`fs.pipe-max-size`), since each filling costs a round through the ring.
@@ -83,7 +83,7 @@ pub const PIPE_BYTES: usize = 1 << 20;
 pub const PIPES_PER_REPLY_MAX: usize = 2;
 
 /// The same for a reply with several ranges or a long one, while pipes are plenty: the disk needs this depth for its rate.
-pub(crate) const PIPES_PER_WIDE_REPLY_MAX: usize = 8;
+pub const PIPES_PER_WIDE_REPLY_MAX: usize = 8;
 
 /// Pipes of an executor and of the process. `fs.pipe-user-pages-soft` gives a user 64 MiB for all
 /// pipes of all processes; we take half at most. Beyond it replies are read and copied.
@@ -103,7 +103,7 @@ pub const CACHED_BEHIND_READER_BYTES: u64 = 4 << 20;
 
 /// Pages kept for other readers take at most the process's memory divided by this. Beyond it, they read from the
 /// device again.
-pub(crate) const SHARED_PAGES_MEMORY_DIVISOR: u64 = 4;
+pub const SHARED_PAGES_MEMORY_DIVISOR: u64 = 4;
 
 /// Frames up to this size, in bytes, are cut out of a connection's shared read buffer; larger ones
 /// get a buffer of their own, which becomes the log's memory without a copy.
@@ -127,7 +127,7 @@ pub const IN_FLIGHT_REQUESTS_MAX: usize = 64;
 
 /// How long a request counts against `queued.max.requests`, in milliseconds. Beyond it the request
 /// continues uncounted: writes that wait for disk space must not block the request that frees it.
-pub(crate) const QUEUED_REQUEST_MS_MAX: u64 = 5_000;
+pub const QUEUED_REQUEST_MS_MAX: u64 = 5_000;
 
 /// Bytes in memory of unsent replies of one connection, and those that its unanswered fetches ask
 /// for; beyond it the broker starts no further request of it. A single reply may be larger.
@@ -142,11 +142,11 @@ pub const UNSENT_REPLY_BYTES_PER_CORE_MAX: usize = 256 << 20;
 pub const FETCH_BYTES_OVER_LIMIT: usize = 256 << 10;
 
 /// It shrinks to this as the memory for records runs out. Then fetches wait.
-pub(crate) const FETCH_BYTES_SCARCE: usize = 16 << 10;
+pub const FETCH_BYTES_SCARCE: usize = 16 << 10;
 
 /// The bounds of what the kernel, and again TLS, may hold of one connection's responses before it can send them.
-pub(crate) const SEND_QUEUE_BYTES_MIN: usize = 32 << 10;
-pub(crate) const SEND_QUEUE_BYTES_MAX: usize = 4 << 20;
+pub const SEND_QUEUE_BYTES_MIN: usize = 32 << 10;
+pub const SEND_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// With so many bytes of unsent replies no large request of the core starts, except Produce, and connections that have
 /// stopped reading are closed. The records of fetches take at most three quarters of it.
@@ -174,11 +174,11 @@ pub const REQUEST_ELEMENTS_MAX: usize = 200_000;
 
 /// The longest string of the protocol and of coordinator records, in bytes: its length has 15 bits.
 /// A longer id is refused with INVALID_REQUEST, a longer error message is cut.
-pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Bytes of all strings of one request that are not UTF-8. Decoding copies them and can triple their
 /// size. Beyond it the connection is closed, as for any malformed request.
-pub(crate) const MALFORMED_STRINGS_BYTES_MAX: usize = 4 << 20;
+pub const MALFORMED_STRINGS_BYTES_MAX: usize = 4 << 20;
 
 /// How often a request may name a thing whose description is long: a group, a resource, a partition's
 /// producers. Clients name each once; ten bytes that are repeated would cost 100 KB each time. Beyond it
@@ -195,19 +195,19 @@ pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 
 /// What one producer on one partition counts against `ringmain.producer.state.bytes`: its slot in a half-full tree
 /// node, and its remembered batches.
-pub(crate) const PRODUCER_STATE_BYTES: usize = 384;
+pub const PRODUCER_STATE_BYTES: usize = 384;
 
 /// How long a producer must have been idle, in milliseconds, before a full budget evicts its state. By default
 /// Java's producer retries for 2 minutes and librdkafka's for 5.
-pub(crate) const PRODUCER_EVICTION_IDLE_MS_MIN: i64 = 60 * 60 * 1000;
+pub const PRODUCER_EVICTION_IDLE_MS_MIN: i64 = 60 * 60 * 1000;
 
 /// New producers, per core, whose refused first batch is remembered so that a later batch cannot overtake it.
 /// Beyond it, new producers are accepted only at sequence 0 for a minute; others get KAFKA_STORAGE_ERROR and retry.
-pub(crate) const REFUSED_PRODUCERS_PER_CORE_MAX: usize = 65_536;
+pub const REFUSED_PRODUCERS_PER_CORE_MAX: usize = 65_536;
 
 /// Connections, per core and listener, that a node without a quorum tracks in order to send their clients elsewhere.
 /// Beyond it the tracking starts over, and they are sent a moment later.
-pub(crate) const REDIRECTED_CONNECTIONS_MAX: usize = 65_536;
+pub const REDIRECTED_CONNECTIONS_MAX: usize = 65_536;
 
 /// Partitions remembered by all fetch sessions of a shard, about 300 bytes each. Beyond it a full
 /// fetch gets no session, and a session that grows is closed (FETCH_SESSION_ID_NOT_FOUND): both
@@ -220,7 +220,7 @@ pub const FETCH_SESSION_PARTITIONS_PER_SHARD_MAX: usize = 100_000;
 pub const PARTITIONS_OPENED_AT_A_TIME: usize = 32;
 
 /// Index files that a core has open on each disk, to read a page. Further reads wait.
-pub(crate) const INDEX_READS_AT_A_TIME: usize = 16;
+pub const INDEX_READS_AT_A_TIME: usize = 16;
 
 /// Memory for index pages and for entries that are in no file yet, in bytes a core. Beyond it, pages are read again and
 /// entries are saved early.
@@ -266,52 +266,52 @@ pub const MEMBERS_PER_GROUP_MAX: usize = 50_000;
 
 /// Changes of topics that a core remembers for its groups. A group that has missed more between two heartbeats checks all
 /// of its subscriptions.
-pub(crate) const TOPIC_CHANGES_KEPT_MAX: usize = 4096;
+pub const TOPIC_CHANGES_KEPT_MAX: usize = 4096;
 
 /// Partitions in all share sessions of a node, which take 20 bytes each. Beyond it a ShareFetch that adds some gets
 /// SHARE_SESSION_LIMIT_REACHED.
-pub(crate) const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;
+pub const SHARE_SESSION_PARTITIONS_MAX: usize = 500_000;
 
 /// Partitions in one share session, with the same error.
-pub(crate) const SHARE_SESSION_SIZE_MAX: usize = 20_000;
+pub const SHARE_SESSION_SIZE_MAX: usize = 20_000;
 
 /// Memory for the configs of all groups, in bytes: they stay until they are deleted, with or without
 /// their group. Beyond it a change that adds to them gets POLICY_VIOLATION.
-pub(crate) const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;
+pub const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;
 
 /// Memory for all ACLs, in bytes: about 100,000 with names of usual length. Beyond it a new one gets
 /// POLICY_VIOLATION, as for the next two.
-pub(crate) const ACLS_BYTES_MAX: usize = 64 << 20;
+pub const ACLS_BYTES_MAX: usize = 64 << 20;
 
 /// Memory for all SCRAM credentials, in bytes: about 50,000.
-pub(crate) const CREDENTIALS_BYTES_MAX: usize = 32 << 20;
+pub const CREDENTIALS_BYTES_MAX: usize = 32 << 20;
 
 /// Memory for all quotas, in bytes: about 50,000 entities.
-pub(crate) const QUOTAS_BYTES_MAX: usize = 32 << 20;
+pub const QUOTAS_BYTES_MAX: usize = 32 << 20;
 
 /// The ACLs, credentials or quota entities that one request may change, as in Kafka. Beyond it:
 /// POLICY_VIOLATION.
-pub(crate) const SECURITY_CHANGES_PER_REQUEST_MAX: usize = 10_000;
+pub const SECURITY_CHANGES_PER_REQUEST_MAX: usize = 10_000;
 
 /// A compiled pattern of a client, and again its cache of DFA states, in bytes. Compiling does not
 /// yield, and takes time in proportion. Beyond it: INVALID_REGULAR_EXPRESSION, as for the next four.
-pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;
+pub const PATTERN_BYTES_MAX: usize = 4 << 20;
 
 /// Syntax nodes, character ranges and case-folded characters that parsing one pattern may handle.
-pub(crate) const PATTERN_PARSE_STEPS_MAX: usize = 300_000;
+pub const PATTERN_PARSE_STEPS_MAX: usize = 300_000;
 
 /// Syntax nodes of a pattern with its repetitions written out. The compiler visits each, even those
 /// that add nothing to its output.
-pub(crate) const PATTERN_NODES_MAX: usize = 200_000;
+pub const PATTERN_NODES_MAX: usize = 200_000;
 
 /// Depth of a pattern's syntax tree: the compiler recurses.
-pub(crate) const PATTERN_DEPTH_MAX: usize = 250;
+pub const PATTERN_DEPTH_MAX: usize = 250;
 
 /// Processor time for matching one pattern against all names, in milliseconds. It is spent in slices.
-pub(crate) const PATTERN_MATCH_MS_MAX: u64 = 2_000;
+pub const PATTERN_MATCH_MS_MAX: u64 = 2_000;
 
 /// Patterns that a core matches at a time, which bounds their memory. More wait.
-pub(crate) const PATTERNS_MATCHED_AT_A_TIME: usize = 4;
+pub const PATTERNS_MATCHED_AT_A_TIME: usize = 4;
 
 /// Transactions of one partition of `__consumer_offsets` whose coordinator is being asked. Beyond it the
 /// oldest is asked once more when it comes back.
@@ -327,4 +327,16 @@ const _: () = assert!(2 * PIPES_PER_PROCESS_MAX + REMOVED_FILES_MAX < OTHER_FILE
 const _: () = assert!(2 * PARTITIONS_OPENED_AT_A_TIME < OTHER_FILES_PER_CORE);
 
 /// A request waits for followers no longer, whatever its timeout: it holds memory and a permit meanwhile.
-pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(120);
+pub const COMMIT_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// `real`, except on a test's thread with a simulated disk, where little data should reach the limit. The feature alone
+/// cannot decide that: the broker that integration tests start has it too.
+#[inline]
+pub fn small_in_tests<T>(small: T, real: T) -> T {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::testing::has_small_limits() {
+        return small;
+    }
+    drop(small);
+    real
+}

@@ -13,7 +13,7 @@ type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
 /// Keys and values should be cheap to clone.
 #[derive(Clone)]
-pub(crate) struct SharedMap<K, V> {
+pub struct SharedMap<K, V> {
     /// In order; none is empty.
     chunks: Arc<Vec<Chunk<K, V>>>,
 }

@@ -7,7 +7,7 @@ const BYTES_MAX: usize = 512 << 10;
 
 /// A free list of one thread.
 #[derive(Default)]
-pub(crate) struct Spares<T> {
+pub struct Spares<T> {
     values: RefCell<Vec<(T, usize)>>,
     bytes: Cell<usize>,
 }
@@ -30,7 +30,7 @@ impl<T: Default> Spares<T> {
     }
 }
 
-pub(crate) fn capacity_bytes<T>(vector: &Vec<T>) -> usize {
+pub fn capacity_bytes<T>(vector: &Vec<T>) -> usize {
     vector.capacity() * size_of::<T>()
 }
 

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 /// Enough for any topic name.
-pub(crate) const NAME_BYTES_MAX: usize = 256;
+pub const NAME_BYTES_MAX: usize = 256;
 
 /// Whether a character can move the cursor, break a line or reorder text: the C0 and C1 controls,
 /// DEL, the line and paragraph separators, and Unicode's `Bidi_Control` characters.
-pub(crate) fn needs_escape(character: char) -> bool {
+pub fn needs_escape(character: char) -> bool {
     character.is_control()
         || matches!(
             character,
@@ -16,10 +16,7 @@ pub(crate) fn needs_escape(character: char) -> bool {
 }
 
 /// The name that `unknown` was probably meant to be. Near enough is a third of the letters: typing errors, not other words.
-pub(crate) fn nearest_name<'a>(
-    unknown: &str,
-    names: impl Iterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn nearest_name<'a>(unknown: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let chars = unknown.chars().count();
     let distance_max = (chars / 3).max(2);
     names
@@ -32,7 +29,7 @@ pub(crate) fn nearest_name<'a>(
 }
 
 /// The text on one line, with escapes such as `\n` and `\u{1b}`. Applying it again changes nothing.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
         if needs_escape(character) {
@@ -45,11 +42,11 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// A client's name for something, short enough for a log line.
-pub(crate) fn shortened(name: &str) -> Cow<'_, str> {
+pub fn shortened(name: &str) -> Cow<'_, str> {
     shortened_to(name, NAME_BYTES_MAX)
 }
 
-pub(crate) fn shortened_to(text: &str, bytes_max: usize) -> Cow<'_, str> {
+pub fn shortened_to(text: &str, bytes_max: usize) -> Cow<'_, str> {
     let kept = &text[..text.floor_char_boundary(bytes_max)];
     match kept.len() == text.len() {
         true => text.into(),
@@ -58,7 +55,7 @@ pub(crate) fn shortened_to(text: &str, bytes_max: usize) -> Cow<'_, str> {
 }
 
 /// `MessageTooLarge` as `MESSAGE_TOO_LARGE`, which is how Kafka names its errors.
-pub(crate) fn upper_snake_case(camel_case: &str) -> String {
+pub fn upper_snake_case(camel_case: &str) -> String {
     let mut name = String::new();
     for letter in camel_case.chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() {
@@ -70,7 +67,7 @@ pub(crate) fn upper_snake_case(camel_case: &str) -> String {
 }
 
 /// A number with its thousands apart, `12,345`.
-pub(crate) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut shown = String::new();
     for (place, digit) in digits.chars().enumerate() {
@@ -83,13 +80,13 @@ pub(crate) fn grouped(number: u64) -> String {
 }
 
 /// `1 record`, `2 records`.
-pub(crate) fn counted(number: u64, what: &str) -> String {
+pub fn counted(number: u64, what: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {what}{plural}", grouped(number))
 }
 
 /// "a, b and 3 more", for the first names of `count`.
-pub(crate) fn listed(named: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
+pub fn listed(named: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
     let names: Vec<String> = named.into_iter().map(|it| it.to_string()).collect();
     match count - names.len() {
         0 => names.join(", "),
@@ -98,7 +95,7 @@ pub(crate) fn listed(named: impl IntoIterator<Item = impl ToString>, count: usiz
 }
 
 /// `0.83` as `83 %`.
-pub(crate) fn percent(share: f64) -> String {
+pub fn percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
 }
 

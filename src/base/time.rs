@@ -21,7 +21,8 @@ impl TimestampMs {
 
     /// The milliseconds since this time, for a timeout that is checked regularly. A time in the future is moved to
     /// `now`, so a clock that was set back restarts the timeout instead of suspending it.
-    pub(crate) fn clamp_and_age_ms(&mut self, now: Self) -> i64 {
+    #[doc(hidden)]
+    pub fn clamp_and_age_ms(&mut self, now: Self) -> i64 {
         *self = now.min(*self);
         now.0.saturating_sub(self.0)
     }
@@ -34,11 +35,11 @@ impl fmt::Display for TimestampMs {
 }
 
 /// A clock that never jumps, the same on all threads. Only hosts call this.
-pub(crate) fn monotonic_now() -> Duration {
+pub fn monotonic_now() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     START.elapsed()
 }
 
-pub(crate) fn nanoseconds(duration: Duration) -> u64 {
+pub fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

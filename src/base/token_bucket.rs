@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// By default it saves nothing.
 #[derive(Debug, Default)]
-pub(crate) struct TokenBucket {
+pub struct TokenBucket {
     /// An unused rate is saved for so long.
     burst: Duration,
     debt_bytes: f64,

@@ -44,7 +44,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 }
 
 /// Reads `50us`, `500ms`, `30s`, `5m`, `1h30m`, `7d` or `2w`. A day has 24 hours.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let span = text.trim().parse::<Span>().ok();
     span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok())
         .and_then(|it| Duration::try_from(it).ok())
@@ -52,7 +52,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Reads a number of seconds, or a duration with a unit such as `500ms` or `2m`. For clap.
-pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
+pub fn parse_seconds(text: &str) -> Result<f64, String> {
     let number = text.strip_suffix('s').unwrap_or(text).parse();
     number
         .or_else(|_| parse_duration(text).map(|it| it.as_secs_f64()))
@@ -60,7 +60,7 @@ pub(crate) fn parse_seconds(text: &str) -> Result<f64, String> {
 }
 
 /// Bytes in the unit of the same size or just below, for a table.
-pub(crate) fn show_bytes(bytes: u64) -> String {
+pub fn show_bytes(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut size = bytes as f64;
     let mut unit = 0;

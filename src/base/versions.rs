@@ -16,18 +16,18 @@ use serde::{Deserialize, Serialize};
 /// A link commits and lists offsets at their coordinator.
 /// Leaders store the state of share groups, and append dead letters.
 /// In version 4, a follower whose disk fills asks for an upload.
-pub(crate) const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 4 };
+pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 4 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
 /// Level 2 adds links, tiered storage and share groups.
-pub(crate) const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };
+pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };
 /// A release below this level would drop the records of share groups when it rewrites `__consumer_offsets`.
-pub(crate) const SHARE_LEVEL: u16 = 2;
+pub const SHARE_LEVEL: u16 = 2;
 /// The level of metadata that names none.
-pub(crate) const FIRST_METADATA_LEVEL: u16 = 1;
+pub const FIRST_METADATA_LEVEL: u16 = 1;
 
 /// Inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VersionRange {
+pub struct VersionRange {
     pub min: u16,
     pub max: u16,
 }
@@ -36,7 +36,7 @@ pub(crate) struct VersionRange {
 #[error(
     "it speaks peer protocol version {theirs} and this node version {ours}; upgrade the older node, one release at a time"
 )]
-pub(crate) struct NoCommonVersion {
+pub struct NoCommonVersion {
     ours: VersionRange,
     theirs: VersionRange,
 }

@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 
-use super::output::{confirm, print_json, print_lines, print_result};
-use crate::base::compact::SortCompact;
-use crate::base::text::counted;
-use crate::client::{Client, ClientError, Cluster};
-use crate::command::{Column, ConnectArgs, Failure, Listing};
-use crate::security::acl::Acl;
-use crate::security::acl::validation::parse_principal;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::counted;
+use ringmain_client::{Client, ClientError, Cluster};
+use ringmain_security::acl::Acl;
+use ringmain_security::acl::validation::parse_principal;
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::output::{confirm, print_json, print_lines, print_result};
 use selection::Selection;
 
 mod selection;

@@ -1,4 +1,4 @@
-//! `ringmain bench`: runs a benchmark of [`crate::bench`], and prints its results.
+//! `ringmain bench`: runs a benchmark of [`ringmain_tools::bench`], and prints its results.
 
 mod compare;
 
@@ -7,19 +7,19 @@ use std::io::{self, Write};
 use clap::{Args, Subcommand};
 
 use super::Failure;
-use super::output::print_result;
-use crate::bench::page::Page;
-use crate::bench::report::Report;
-use crate::bench::{
-    OutputArgs, TargetArgs, all, consume, disk, end_to_end, host, net, produce, scale,
-};
-use crate::io::backend;
 pub use all::AllArgs;
 pub use consume::ConsumeArgs;
 pub use disk::DiskArgs;
 pub use end_to_end::EndToEndArgs;
 pub use net::NetArgs;
 pub use produce::ProduceArgs;
+use ringmain_io::backend;
+use ringmain_tools::bench::page::Page;
+use ringmain_tools::bench::report::Report;
+use ringmain_tools::bench::{
+    OutputArgs, TargetArgs, all, consume, disk, end_to_end, host, net, produce, scale,
+};
+use ringmain_tools::output::print_result;
 
 /// Benchmark a broker, or this machine's disk and network.
 #[derive(Debug, Args)]

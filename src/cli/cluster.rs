@@ -6,25 +6,26 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::output::print_result;
 use super::reassign::report::running_text;
-use crate::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
-use crate::admin::disk_problems::DiskProblem;
-use crate::admin::remote_problems::RemoteProblem;
-use crate::base::compact::CollectCompact;
-use crate::base::text::{counted, printable};
-use crate::client::broker_settings::{self, BrokerSetting};
-use crate::client::reassignment_progress::{Move, progress};
-use crate::client::reassignments::Reassignments;
-use crate::client::{ClusterInfo, TopicInfo};
-use crate::command::{AdminClient, Column, ConnectArgs, Failure, Listing, tell};
-use crate::config::flush::RelaxedFlush;
-use crate::config::io::IO_BACKEND;
-use crate::config::{flush, zookeeper};
+use crate::cluster::admin::StatusPages;
 use admin::locate;
 use cores::{AdminOffline, Node};
 pub(super) use placement::TopicCores;
 use replication::Replication;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::{counted, printable};
+use ringmain_client::broker_settings::{self, BrokerSetting};
+use ringmain_client::reassignment_progress::{Move, progress};
+use ringmain_client::reassignments::Reassignments;
+use ringmain_client::{ClusterInfo, TopicInfo};
+use ringmain_config::flush::RelaxedFlush;
+use ringmain_config::io::IO_BACKEND;
+use ringmain_config::{flush, zookeeper};
+use ringmain_node::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
+use ringmain_node::admin::disk_problems::DiskProblem;
+use ringmain_node::admin::remote_problems::RemoteProblem;
+use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_tools::output::print_result;
 
 pub(super) mod admin;
 mod can_stop;
@@ -438,7 +439,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{BrokerInfo, PartitionInfo};
+    use ringmain_client::{BrokerInfo, PartitionInfo};
 
     #[test]
     fn partitions_in_trouble_are_told_with_their_reason() {

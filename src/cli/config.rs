@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::output::{print_json, print_line};
 use super::topic::joined;
-use crate::base::compact::CollectCompact;
-use crate::client::broker_configs::Scope;
-use crate::client::configs::{ConfigChange, ConfigSource};
-use crate::client::{BrokerInfo, Cluster};
-use crate::command::options::{ConnectArgs, distinct, parse_broker_setting};
-use crate::command::{Failure, tell};
-use crate::config::families::identity;
-use crate::config::per_core::node_wide_key;
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::broker_configs::Scope;
+use ringmain_client::configs::{ConfigChange, ConfigSource};
+use ringmain_client::{BrokerInfo, Cluster};
+use ringmain_config::families::identity;
+use ringmain_config::per_core::node_wide_key;
+use ringmain_tools::command::options::{ConnectArgs, distinct, parse_broker_setting};
+use ringmain_tools::command::{Failure, tell};
+use ringmain_tools::output::{print_json, print_line};
 
 /// Show and change the settings of running brokers.
 #[derive(Debug, Args)]

@@ -8,11 +8,11 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 
-use crate::client::configs::Resource;
-use crate::client::disks::DescribedDir;
-use crate::client::{BrokerInfo, ClientError, Cluster};
-use crate::command::{Failure, tell};
-use crate::config::dir_moves::CORDONED_DIRS;
+use ringmain_client::configs::Resource;
+use ringmain_client::disks::DescribedDir;
+use ringmain_client::{BrokerInfo, ClientError, Cluster};
+use ringmain_config::dir_moves::CORDONED_DIRS;
+use ringmain_tools::command::{Failure, tell};
 
 /// List the brokers' disks, move replicas off a disk, or give up a failed one.
 #[derive(Debug, Args)]

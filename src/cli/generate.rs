@@ -8,8 +8,8 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use super::Failure;
-use super::output::{Output, print_line};
-use crate::base::text::counted;
+use ringmain_base::text::counted;
+use ringmain_tools::output::{Output, print_line};
 
 /// Print a shell completion script.
 #[derive(Debug, Args)]

@@ -7,17 +7,17 @@ mod list;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::output::{confirm, print_json, print_line, print_result};
-use super::when::{When, parse_when};
-use crate::base::text::counted;
-use crate::client::Cluster;
-use crate::client::groups::description::DescribedGroup;
-use crate::client::groups::share::Positions;
-use crate::client::offset_reset::{self, PlanError, Reset, Target};
-use crate::command::options::{
+use ringmain_base::text::counted;
+use ringmain_client::Cluster;
+use ringmain_client::groups::description::DescribedGroup;
+use ringmain_client::groups::share::Positions;
+use ringmain_client::offset_reset::{self, PlanError, Reset, Target};
+use ringmain_tools::command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions,
 };
-use crate::command::{Column, Failure, Listing};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{confirm, print_json, print_line, print_result};
+use ringmain_tools::when::{When, parse_when};
 
 /// List, describe, reset and delete consumer groups and share groups.
 #[derive(Debug, Args)]

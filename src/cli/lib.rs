@@ -2,15 +2,13 @@
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
 //! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
-//! then what they share: [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times), [`record_json`]
-//! (records as JSON lines), [`reassign`] (moving replicas), and [`crate::command`].
+//! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
+//!
+//! This crate is never optimised. Work for each record belongs in [`ringmain_tools`].
 
 pub mod bench;
 pub mod cluster;
-pub mod consume;
 pub mod group;
-pub mod log;
-pub mod produce;
 pub mod serve;
 pub mod topic;
 pub mod tune;
@@ -21,20 +19,19 @@ mod config;
 mod disk;
 mod generate;
 mod link;
-mod output;
 mod quota;
 mod reassign;
-mod record_json;
 mod tier;
+mod tuning;
 mod user;
-mod when;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-pub use crate::command::Failure;
-use crate::command::{bad_command_line, interrupt, tell};
+use ringmain_tools::command::Failure;
+use ringmain_tools::command::{bad_command_line, interrupt, tell};
+use ringmain_tools::{consume, log, produce};
 
 /// A Kafka-compatible, thread-per-core broker for Linux.
 #[derive(Debug, Parser)]
@@ -134,7 +131,7 @@ mod tests {
     use clap::{Arg, Command, CommandFactory};
 
     use super::Cli;
-    use crate::base::units::parse_seconds;
+    use ringmain_base::units::parse_seconds;
 
     /// Returns how many options it has checked.
     fn check_options(command: &Command) -> usize {

@@ -11,15 +11,15 @@ use clap::{Args, Subcommand, ValueHint};
 use serde_json::json;
 
 use super::Failure;
-use super::output::{Consent, confirm, print_json, print_result};
-use crate::base::text::counted;
-use crate::base::units::parse_bytes;
-use crate::client::Cluster;
-use crate::client::connector::Connector;
-use crate::cluster::links::{LinkSpec, NameFilter};
-use crate::command::options::{ConnectArgs, parse_address};
-use crate::config::client::{ClientProperties, SentProperties};
-use crate::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
+use ringmain_base::text::counted;
+use ringmain_base::units::parse_bytes;
+use ringmain_client::Cluster;
+use ringmain_client::connector::Connector;
+use ringmain_cluster::links::{LinkSpec, NameFilter};
+use ringmain_config::client::{ClientProperties, SentProperties};
+use ringmain_node::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
+use ringmain_tools::command::options::{ConnectArgs, parse_address};
+use ringmain_tools::output::{Consent, confirm, print_json, print_result};
 
 /// Copy a running Kafka or Ringmain cluster into this one, with every offset kept
 #[derive(Debug, Args)]
@@ -451,7 +451,7 @@ impl BothArgs {
 /// The first few names.
 fn listed(names: &[String]) -> String {
     const SHOWN: usize = 8;
-    crate::base::text::listed(names.iter().take(SHOWN), names.len())
+    ringmain_base::text::listed(names.iter().take(SHOWN), names.len())
 }
 
 fn parse_addresses(text: &str) -> Result<String, String> {

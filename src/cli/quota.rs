@@ -6,14 +6,14 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::output::{confirm, print_json, print_lines, print_result};
-use crate::base::compact::CollectCompact;
-use crate::base::text::counted;
-use crate::base::units::{parse_bytes, show_bytes};
-use crate::client::Cluster;
-use crate::client::quotas::{Entity, Limits};
-use crate::command::{Column, ConnectArgs, Failure, Listing};
-use crate::security::quota::{QuotaEntity, QuotaKey};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::counted;
+use ringmain_base::units::{parse_bytes, show_bytes};
+use ringmain_client::Cluster;
+use ringmain_client::quotas::{Entity, Limits};
+use ringmain_security::quota::{QuotaEntity, QuotaKey};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::output::{confirm, print_json, print_lines, print_result};
 
 /// List, set and delete quotas of users, client ids and IP addresses.
 #[derive(Debug, Args)]

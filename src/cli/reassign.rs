@@ -10,13 +10,13 @@ pub(super) mod watch;
 
 use clap::Args;
 
-use crate::base::compact::CollectCompact;
-use crate::base::text::counted;
-use crate::client::Cluster;
-use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition};
-use crate::command::{Failure, tell};
 use planner::{Partition, Plan};
 use report::Report;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::counted;
+use ringmain_client::Cluster;
+use ringmain_client::reassignments::{PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition};
+use ringmain_tools::command::{Failure, tell};
 use snapshot::Snapshot;
 use throttle::Rate;
 

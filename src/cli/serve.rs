@@ -6,20 +6,20 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use ringmain_base::log::{info, warn};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
-use tracing::{info, warn};
 
-use super::output::print_line;
-use crate::cluster::quorum::is_single_node;
-use crate::command::{Failure, one_line, tell};
-use crate::config::io::{IO_BACKEND, IoBackend};
-use crate::config::load::ExtraSources;
-use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
-use crate::io::open_files::OpenFiles;
-use crate::io::{backend, blocks, features, probe};
-use crate::node::{Node, NodeError};
-use crate::observability::logging;
-use crate::tune::sizing::{Fitted, Host};
+use crate::tuning::sizing::{Fitted, Host};
+use ringmain_cluster::quorum::is_single_node;
+use ringmain_config::io::{IO_BACKEND, IoBackend};
+use ringmain_config::load::ExtraSources;
+use ringmain_config::{BrokerConfig, ConfigError, Overrides, Warning};
+use ringmain_io::open_files::OpenFiles;
+use ringmain_io::{backend, blocks, features, probe};
+use ringmain_node::{Node, NodeError};
+use ringmain_observability::logging;
+use ringmain_tools::command::{Failure, one_line, tell};
+use ringmain_tools::output::print_line;
 
 /// Enough to flush the log and to resolve a backtrace.
 const PANIC_REPORT_WAIT_MAX: Duration = Duration::from_secs(10);

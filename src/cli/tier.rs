@@ -9,15 +9,15 @@ use serde::Serialize;
 
 use super::cluster::admin::locate;
 use super::cluster::find_admin;
-use super::output::{Consent, confirm, print_json, print_lines, print_result};
-use crate::admin::tier::{
+use ringmain_base::text::{counted, printable};
+use ringmain_base::units::show_bytes;
+use ringmain_client::Cluster;
+use ringmain_cluster::controller::validate_topic_name;
+use ringmain_node::admin::tier::{
     AdoptRequest, ClaimRequest, Claimed, PartitionStatus, TierStatus, Verified, VerifyRequest,
 };
-use crate::base::text::{counted, printable};
-use crate::base::units::show_bytes;
-use crate::client::Cluster;
-use crate::cluster::controller::validate_topic_name;
-use crate::command::{AdminClient, Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::output::{Consent, confirm, print_json, print_lines, print_result};
 
 /// The node first waits for its store.
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! `ringmain tune`: the options and the output of [`crate::tune`].
+//! `ringmain tune`: the options and the output of [`crate::tuning`].
 
 use std::path::PathBuf;
 
@@ -6,14 +6,14 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Failure;
-use super::output::{print_json, print_line, print_lines, print_result};
-use crate::base::text::counted;
-use crate::base::units::parse_seconds;
-use crate::command::progress::{bar, tell};
-use crate::tune::check::{self, Plan};
-use crate::tune::machine::Machine;
-use crate::tune::profile::{self, Goal};
-use crate::tune::{self, Report, apply};
+use crate::tuning::check::{self, Plan};
+use crate::tuning::machine::Machine;
+use crate::tuning::profile::{self, Goal};
+use crate::tuning::{self, Report, apply};
+use ringmain_base::text::counted;
+use ringmain_base::units::parse_seconds;
+use ringmain_tools::command::progress::{bar, tell};
+use ringmain_tools::output::{print_json, print_line, print_lines, print_result};
 
 /// Check and tune this machine for running a broker.
 #[derive(Debug, Args)]
@@ -198,6 +198,6 @@ fn warn(warning: &str) {
 
 impl BrokerArgs {
     fn plan(self) -> Result<Plan, Failure> {
-        tune::plan(self.config, self.data_dir, self.cores, warn)
+        tuning::plan(self.config, self.data_dir, self.cores, warn)
     }
 }

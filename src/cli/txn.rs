@@ -5,13 +5,13 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 use serde_json::json;
 
-use super::output::{confirm, print_json, print_line, print_lines, print_result};
-use super::when::{parse_time, show_time};
-use crate::base::TimestampMs;
-use crate::base::text::printable;
-use crate::client::transactions::TransactionInfo;
-use crate::client::{Cluster, hanging};
-use crate::command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_base::TimestampMs;
+use ringmain_base::text::printable;
+use ringmain_client::transactions::TransactionInfo;
+use ringmain_client::{Cluster, hanging};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_tools::output::{confirm, print_json, print_line, print_lines, print_result};
+use ringmain_tools::when::{parse_time, show_time};
 
 /// List, describe and abort transactions.
 #[derive(Debug, Args)]

@@ -4,13 +4,13 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::output::{confirm, print_json, print_line, print_lines};
-use crate::base::compact::CollectCompact;
-use crate::client::Cluster;
-use crate::client::users::Credentials;
-use crate::command::{Column, ConnectArgs, Failure, Listing, tell};
-use crate::security::sasl::credential::{ITERATIONS, ScramMechanism};
 use password::PasswordArgs;
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::Cluster;
+use ringmain_client::users::Credentials;
+use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_tools::output::{confirm, print_json, print_line, print_lines};
 
 mod password;
 

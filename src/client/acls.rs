@@ -9,9 +9,9 @@ use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
-use crate::base::compact::SortCompact;
-use crate::protocol::wire::{Reader, WireError};
-use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use ringmain_base::compact::SortCompact;
+use ringmain_protocol::wire::{Reader, WireError};
+use ringmain_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// In a filter, for each of the enums.
 const ANY: i8 = 1;
@@ -24,7 +24,8 @@ const ACLS_PER_REQUEST: usize = 1000;
 
 impl Cluster {
     /// The ACLs that were changed, and the error that stopped the others.
-    pub(crate) fn change_acls(
+    #[doc(hidden)]
+    pub fn change_acls(
         &mut self,
         acls: &[Acl],
         what: &str,
@@ -52,7 +53,8 @@ impl Cluster {
     }
 
     /// Gives the brokers a moment to show a committed change.
-    pub(crate) fn await_acls(&self, acls: &[Acl], should_exist: bool) {
+    #[doc(hidden)]
+    pub fn await_acls(&self, acls: &[Acl], should_exist: bool) {
         if acls.is_empty() {
             return;
         }
@@ -68,7 +70,8 @@ impl Cluster {
 
 impl Client {
     /// All ACLs, in no order.
-    pub(crate) fn acls(&mut self) -> Result<Vec<Acl>, ClientError> {
+    #[doc(hidden)]
+    pub fn acls(&mut self) -> Result<Vec<Acl>, ClientError> {
         const WHAT: &str = "cannot list ACLs";
         let api = ApiKey::DescribeAcls;
         let request = DescribeAclsRequest::default()
@@ -96,7 +99,8 @@ impl Client {
     }
 
     /// A result for each ACL. One that exists already is no error.
-    pub(crate) fn create_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
+    #[doc(hidden)]
+    pub fn create_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
         let api = ApiKey::CreateAcls;
         let creations = acls.iter().map(|acl| {
             AclCreation::default()
@@ -115,7 +119,8 @@ impl Client {
     }
 
     /// Deletes exactly these, with a result for each. One that does not exist is no error.
-    pub(crate) fn delete_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
+    #[doc(hidden)]
+    pub fn delete_acls(&mut self, acls: &[Acl]) -> Result<Vec<Status>, ClientError> {
         let api = ApiKey::DeleteAcls;
         let filters = acls.iter().map(|acl| {
             DeleteAclsFilter::default()

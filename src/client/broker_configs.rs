@@ -6,11 +6,11 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::BrokerInfo;
 use super::retry::Retry;
-use crate::config::families::identity;
+use ringmain_config::families::identity;
 
 /// Whose dynamic settings are meant.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Scope<'a> {
+pub enum Scope<'a> {
     /// Only that broker itself can describe and validate them.
     Broker(&'a BrokerInfo),
     ClusterDefault,
@@ -39,7 +39,8 @@ impl Scope<'_> {
 
 impl Cluster {
     /// A broker's effective settings, or the cluster defaults that are set. In name order.
-    pub(crate) fn broker_configs(
+    #[doc(hidden)]
+    pub fn broker_configs(
         &mut self,
         scope: Scope<'_>,
     ) -> Result<Vec<DescribedConfig>, ClientError> {
@@ -51,7 +52,8 @@ impl Cluster {
     }
 
     /// Applies all changes or none.
-    pub(crate) fn alter_broker_configs(
+    #[doc(hidden)]
+    pub fn alter_broker_configs(
         &mut self,
         scope: Scope<'_>,
         changes: &[ConfigChange],
@@ -64,7 +66,8 @@ impl Cluster {
     }
 
     /// Gives the brokers a moment to apply committed changes, so that the next command sees them.
-    pub(crate) fn await_broker_configs(
+    #[doc(hidden)]
+    pub fn await_broker_configs(
         &mut self,
         scope: Scope<'_>,
         brokers: &[BrokerInfo],

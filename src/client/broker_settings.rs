@@ -8,14 +8,14 @@ use super::metadata::BrokerInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct BrokerSetting {
+pub struct BrokerSetting {
     pub broker: i32,
     pub key: String,
     pub value: String,
 }
 
 /// Leaves out a broker that is slow to respond, and what it does not have or the user may not describe.
-pub(crate) fn find(cluster: &Cluster, brokers: &[BrokerInfo], keys: &[&str]) -> Vec<BrokerSetting> {
+pub fn find(cluster: &Cluster, brokers: &[BrokerInfo], keys: &[&str]) -> Vec<BrokerSetting> {
     let connector = cluster.connector().with_timeout(TIMEOUT);
     let mut found = Vec::new();
     for BrokerInfo { id, address, .. } in brokers {

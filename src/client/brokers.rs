@@ -7,10 +7,10 @@ use super::configs::{ConfigChange, Resource};
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::Status;
-use crate::config::cluster::CORDONED;
+use ringmain_config::cluster::CORDONED;
 
 #[derive(Debug, Clone)]
-pub(crate) struct RegisteredBroker {
+pub struct RegisteredBroker {
     pub id: i32,
     pub rack: Option<String>,
     pub is_fenced: bool,
@@ -18,7 +18,8 @@ pub(crate) struct RegisteredBroker {
 
 impl Client {
     /// Unlike Metadata, it has the fenced ones.
-    pub(crate) fn registered_brokers(&mut self) -> Result<Vec<RegisteredBroker>, ClientError> {
+    #[doc(hidden)]
+    pub fn registered_brokers(&mut self) -> Result<Vec<RegisteredBroker>, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let (status, brokers) =
             self.call_and_read(ApiKey::DescribeCluster, 2, &request, |reader| {
@@ -46,7 +47,8 @@ impl Client {
     }
 
     /// Succeeds if the broker is not registered, so that it can be retried.
-    pub(crate) fn unregister_broker(&mut self, id: i32) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn unregister_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
         self.call_and_read(ApiKey::UnregisterBroker, 0, &request, Status::read)?
             .check(
@@ -55,7 +57,8 @@ impl Client {
             )
     }
 
-    pub(crate) fn is_cordoned(&mut self, id: i32) -> Result<bool, ClientError> {
+    #[doc(hidden)]
+    pub fn is_cordoned(&mut self, id: i32) -> Result<bool, ClientError> {
         match self.config_value(Resource::Broker(id), CORDONED) {
             // Kafka has no such setting, and describes no other broker.
             Err(ClientError::Refused { code, .. }) if code == InvalidRequest.code() => Ok(false),
@@ -63,7 +66,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn set_cordoned(&mut self, id: i32, is_cordoned: bool) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn set_cordoned(&mut self, id: i32, is_cordoned: bool) -> Result<(), ClientError> {
         match self.set_config(
             Resource::Broker(id),
             CORDONED,
@@ -80,7 +84,8 @@ impl Client {
     }
 
     /// Returns once this broker has all metadata that was committed before: an empty change goes through the quorum too.
-    pub(crate) fn sync_metadata(&mut self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn sync_metadata(&mut self) -> Result<(), ClientError> {
         self.alter_configs(
             Resource::BrokerDefault,
             &[],
@@ -88,7 +93,8 @@ impl Client {
         )
     }
 
-    pub(crate) fn config_value(
+    #[doc(hidden)]
+    pub fn config_value(
         &mut self,
         resource: Resource<'_>,
         name: &str,
@@ -101,7 +107,8 @@ impl Client {
     }
 
     /// `None` deletes the setting.
-    pub(crate) fn set_config(
+    #[doc(hidden)]
+    pub fn set_config(
         &mut self,
         resource: Resource<'_>,
         name: &str,

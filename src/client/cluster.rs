@@ -12,8 +12,8 @@ use super::error::ClientError;
 use super::metadata::{BrokerInfo, ClusterInfo, TopicInfo};
 use super::retry::Retry;
 use super::topics::{PartitionSizes, PerPartition};
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::config::client::ClientProperties;
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_config::client::ClientProperties;
 
 #[allow(deprecated)]
 pub use super::compat::patiently;
@@ -73,10 +73,8 @@ impl Cluster {
     }
 
     /// The same with TLS and SASL. A failure of those is not tried on the other brokers.
-    pub(crate) fn connect_with(
-        bootstrap: &str,
-        connector: &Connector,
-    ) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn connect_with(bootstrap: &str, connector: &Connector) -> Result<Self, ClientError> {
         let mut failure = None;
         let addresses = bootstrap_addresses(bootstrap);
         for address in &addresses {
@@ -106,7 +104,8 @@ impl Cluster {
         &self.connector.options
     }
 
-    pub(crate) fn connector(&self) -> &Connector {
+    #[doc(hidden)]
+    pub fn connector(&self) -> &Connector {
         &self.connector
     }
 
@@ -157,7 +156,8 @@ impl Cluster {
     }
 
     /// [`Cluster::patiently`] for what needs the quorum: it also leaves a `home` that cannot reach the controller.
-    pub(crate) fn with_failover<T>(
+    #[doc(hidden)]
+    pub fn with_failover<T>(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
@@ -172,15 +172,14 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn live_brokers(&mut self) -> Result<Vec<BrokerInfo>, ClientError> {
+    #[doc(hidden)]
+    pub fn live_brokers(&mut self) -> Result<Vec<BrokerInfo>, ClientError> {
         Ok(self.metadata(Some(&[]))?.brokers)
     }
 
     /// A setting of any one broker; `None` if it knows no such setting.
-    pub(crate) fn broker_setting(
-        &mut self,
-        name: &str,
-    ) -> Result<Option<ConfigEntry>, ClientError> {
+    #[doc(hidden)]
+    pub fn broker_setting(&mut self, name: &str) -> Result<Option<ConfigEntry>, ClientError> {
         self.with_failover(|cluster| match cluster.live_brokers()?.first() {
             Some(it) => Ok(cluster
                 .broker(&it.address)?
@@ -205,7 +204,8 @@ impl Cluster {
     }
 
     /// Prepares a value that was set aside for another use. `None` if `home` has become unusable.
-    pub(crate) fn reused(mut self) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn reused(mut self) -> Option<Self> {
         self.others.retain(|_, client| client.is_reusable());
         self.home.is_reusable().then_some(self)
     }
@@ -231,14 +231,16 @@ impl Cluster {
     }
 
     /// Asks `home` once, and remembers the brokers.
-    pub(crate) fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
+    #[doc(hidden)]
+    pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
         let info = self.home.metadata(topics)?;
         self.known = info.brokers.iter().map(|it| it.address.clone()).collect();
         Ok(info)
     }
 
     /// Learns the other brokers while `home` can still name them.
-    pub(crate) fn discover(&mut self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn discover(&mut self) -> Result<(), ClientError> {
         if self.known.is_empty() {
             self.metadata(Some(&[]))?;
         }
@@ -379,7 +381,8 @@ impl Cluster {
 
     /// Gives each broker a moment to show the expected partition count (0 without the topic), so that
     /// the next command sees a change through any of them. The change itself is already committed.
-    pub(crate) fn await_metadata(&self, name: &str, is_expected: impl Fn(usize) -> bool) {
+    #[doc(hidden)]
+    pub fn await_metadata(&self, name: &str, is_expected: impl Fn(usize) -> bool) {
         if self.known.len() < 2 {
             return;
         }
@@ -392,10 +395,8 @@ impl Cluster {
     }
 
     /// Gives each known broker a moment to show a committed change. One that fails is skipped.
-    pub(crate) fn await_brokers(
-        &self,
-        is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>,
-    ) {
+    #[doc(hidden)]
+    pub fn await_brokers(&self, is_shown: impl Fn(&mut Client) -> Result<bool, ClientError>) {
         let timeout = self.options().timeout.min(PROPAGATION_WAIT_MAX);
         let connector = self.connector.with_timeout(timeout);
         for mut client in self

@@ -12,12 +12,12 @@ use kafka_protocol::protocol::StrBytes;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{skip_throttle_time, text};
-use crate::base::compact::SortCompact;
-use crate::protocol::wire::WireError;
+use ringmain_base::compact::SortCompact;
+use ringmain_protocol::wire::WireError;
 
 /// What has settings.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Resource<'a> {
+pub enum Resource<'a> {
     Topic(&'a str),
     Broker(i32),
     Loggers(i32),
@@ -68,7 +68,7 @@ pub struct ConfigEntry {
 
 /// A setting with all that DescribeConfigs says about it. Ordered by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DescribedConfig {
+pub struct DescribedConfig {
     pub name: String,
     /// None if it is unset or sensitive.
     pub value: Option<String>,
@@ -79,7 +79,7 @@ pub(crate) struct DescribedConfig {
 
 /// Where a value comes from, highest precedence first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ConfigSource {
+pub enum ConfigSource {
     Topic,
     Broker,
     ClusterDefault,
@@ -134,7 +134,8 @@ impl Client {
         Ok(entries.collect())
     }
 
-    pub(crate) fn describe_configs(
+    #[doc(hidden)]
+    pub fn describe_configs(
         &mut self,
         owner: Resource<'_>,
         names: Option<&[&str]>,
@@ -157,7 +158,8 @@ impl Client {
     }
 
     /// All settings of each topic, or those named, by its name.
-    pub(crate) fn describe_topics_configs(
+    #[doc(hidden)]
+    pub fn describe_topics_configs(
         &mut self,
         topics: &[&str],
         names: Option<&[&str]>,
@@ -175,7 +177,8 @@ impl Client {
 
     /// The topics that have a value of their own for one setting, with that value. Those that the user may not describe
     /// are left out.
-    pub(crate) fn topic_overrides(
+    #[doc(hidden)]
+    pub fn topic_overrides(
         &mut self,
         topics: &[&str],
         name: &str,
@@ -252,10 +255,7 @@ fn read_configs(body: &[u8], version: i16) -> Result<Described, WireError> {
 }
 
 /// DescribeConfigs 1 to 4, with each resource's name.
-pub(crate) fn read_resources(
-    body: &[u8],
-    version: i16,
-) -> Result<Vec<(String, Described)>, WireError> {
+pub fn read_resources(body: &[u8], version: i16) -> Result<Vec<(String, Described)>, WireError> {
     let flexible = version >= 4;
     let mut reader = skip_throttle_time(body, true)?;
     let mut resources = Vec::new();

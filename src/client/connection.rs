@@ -11,9 +11,9 @@ use kafka_protocol::protocol::{Encodable, StrBytes, encode_request_header_into_b
 use super::connector::Connector;
 use super::error::ClientError;
 use super::stream::Stream;
-use crate::protocol::transcode::outgoing_version;
-use crate::protocol::versions::response_header_is_flexible;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_protocol::transcode::outgoing_version;
+use ringmain_protocol::versions::response_header_is_flexible;
+use ringmain_protocol::wire::{Reader, WireError};
 
 mod link;
 mod login;
@@ -442,15 +442,18 @@ impl Client {
     }
 
     /// For a caller that writes and reads frames itself. It must heed [`Self::must_reauthenticate`].
-    pub(crate) fn stream_mut(&mut self) -> &mut Stream {
+    #[doc(hidden)]
+    pub fn stream_mut(&mut self) -> &mut Stream {
         &mut self.stream
     }
 
-    pub(crate) fn stream(&self) -> &Stream {
+    #[doc(hidden)]
+    pub fn stream(&self) -> &Stream {
         &self.stream
     }
 
-    pub(crate) fn client_id(&self) -> &str {
+    #[doc(hidden)]
+    pub fn client_id(&self) -> &str {
         &self.connector.options.client_id
     }
 }
@@ -487,7 +490,7 @@ pub(super) fn encode_frame(
         .map_err(|error| error.to_string())
         .and_then(|()| put_body(&mut frame))
         .map_err(|reason| ClientError::Encode { api, reason })?;
-    crate::protocol::frame::patch_length(&mut frame, 0);
+    ringmain_protocol::frame::patch_length(&mut frame, 0);
     Ok(frame.freeze())
 }
 

@@ -9,13 +9,13 @@ use std::time::Duration;
 use super::connection::{Client, ConnectOptions, host_of};
 use super::error::ClientError;
 use super::stream::Stream;
-use crate::config::client::ClientProperties;
-use crate::security::SecurityError;
-use crate::security::sasl::SaslClient;
-use crate::security::tls::ClientTls;
+use ringmain_config::client::ClientProperties;
+use ringmain_security::SecurityError;
+use ringmain_security::sasl::SaslClient;
+use ringmain_security::tls::ClientTls;
 
 /// Opens connections that need no further log-in, for the console. Its errors are not retried.
-pub(crate) trait Dialer: Send + Sync {
+pub trait Dialer: Send + Sync {
     fn dial(&self, address: &str) -> Result<Stream, String>;
 
     /// Returns when `stream` has input, or fails when the broker is found not to respond.
@@ -23,7 +23,7 @@ pub(crate) trait Dialer: Send + Sync {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Connector {
+pub struct Connector {
     pub options: ConnectOptions,
     tls: Option<Arc<ClientTls>>,
     sasl: Option<Arc<SaslClient>>,
@@ -140,7 +140,7 @@ fn open_socket(address: &str, timeout: Duration) -> Result<TcpStream, ClientErro
 }
 
 /// `timeout` applies to each attempt, and then to each read and write.
-pub(crate) fn connect_to_any(
+pub fn connect_to_any(
     candidates: impl IntoIterator<Item = SocketAddr>,
     timeout: Duration,
 ) -> io::Result<TcpStream> {

@@ -22,8 +22,8 @@ use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
 use super::retry::Retry;
 use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of, topic_name};
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 /// How long a broker may wait for records before it answers with none.
 const FETCH_WAIT_MS_MAX: i32 = 500;
@@ -93,7 +93,8 @@ impl FetchedBatch {
         })
     }
 
-    pub(crate) fn is_transactional(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_transactional(&self) -> bool {
         self.contents.header.attributes.is_transactional()
     }
 
@@ -130,7 +131,8 @@ pub struct ConsumerOptions {
 
 impl Consumer {
     /// Starts to read. Each topic has a leader for each partition of its stretches.
-    pub(crate) fn start_topics(
+    #[doc(hidden)]
+    pub fn start_topics(
         cluster: &mut Cluster,
         topics: &[(&TopicInfo, Vec<Stretch>)],
         options: ConsumerOptions,
@@ -177,7 +179,8 @@ impl Consumer {
     }
 
     /// The topic of the last event, as an index into the list of [`Consumer::start_topics`].
-    pub(crate) fn topic_index(&self) -> usize {
+    #[doc(hidden)]
+    pub fn topic_index(&self) -> usize {
         self.topic_index
     }
 }

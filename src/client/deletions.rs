@@ -17,13 +17,14 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::TopicInfo;
 use super::topics::{PerPartition, topic_name};
-use crate::base::compact::CollectCompact;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::compact::CollectCompact;
+use ringmain_protocol::wire::{Reader, WireError};
 
 impl Cluster {
     /// Deletes the records below an offset in each partition, and adds each new start offset to
     /// `starts`. After an error, `starts` has the partitions that succeeded.
-    pub(crate) fn delete_records(
+    #[doc(hidden)]
+    pub fn delete_records(
         &mut self,
         topic: &TopicInfo,
         before: &BTreeMap<i32, i64>,
@@ -98,7 +99,8 @@ impl Client {
     }
 
     /// Deletes a group's committed offsets in one topic. Ask its coordinator.
-    pub(crate) fn delete_offsets(
+    #[doc(hidden)]
+    pub fn delete_offsets(
         &mut self,
         group: &str,
         topic: &str,

@@ -12,12 +12,12 @@ use super::reassignments::TopicPartition;
 use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
 use super::{Client, ClientError};
-use crate::protocol::dir_details::{DirDetails, TAG};
-use crate::protocol::wire::WireError;
+use ringmain_protocol::dir_details::{DirDetails, TAG};
+use ringmain_protocol::wire::WireError;
 
 /// One result of DescribeLogDirs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct DescribedDir {
+pub struct DescribedDir {
     pub path: String,
     pub error_code: i16,
     pub total_bytes: Option<u64>,
@@ -31,7 +31,8 @@ pub(crate) struct DescribedDir {
 }
 
 impl Client {
-    pub(crate) fn describe_dirs(&mut self) -> Result<Vec<DescribedDir>, ClientError> {
+    #[doc(hidden)]
+    pub fn describe_dirs(&mut self) -> Result<Vec<DescribedDir>, ClientError> {
         let api = ApiKey::DescribeLogDirs;
         let version = self.version(api, 2, 4)?;
         let request = DescribeLogDirsRequest::default()
@@ -48,7 +49,8 @@ impl Client {
     }
 
     /// Asks for moves of replicas to the directory `path`. Returns the error codes of those that are refused.
-    pub(crate) fn move_to_dir(
+    #[doc(hidden)]
+    pub fn move_to_dir(
         &mut self,
         path: &str,
         replicas: &[&TopicPartition],

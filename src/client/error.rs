@@ -6,8 +6,8 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
-use crate::base::text::upper_snake_case;
-use crate::protocol::wire::WireError;
+use ringmain_base::text::upper_snake_case;
+use ringmain_protocol::wire::WireError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -172,7 +172,8 @@ impl ClientError {
         }
     }
 
-    pub(crate) fn no_leader(topic: &str, partition: i32) -> Self {
+    #[doc(hidden)]
+    pub fn no_leader(topic: &str, partition: i32) -> Self {
         let topic = topic.to_owned();
         Self::NoLeader { topic, partition }
     }
@@ -211,7 +212,8 @@ impl ClientError {
     }
 
     /// What is said of a broker that was not named by the person but by the cluster.
-    pub(crate) fn of_advertised(self) -> Self {
+    #[doc(hidden)]
+    pub fn of_advertised(self) -> Self {
         match self {
             _ if self.is_security_failure() => self,
             Self::Resolve { address, reason } => Self::Advertised {

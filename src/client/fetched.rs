@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::base::TopicId;
-use crate::protocol::batch::LOG_OVERHEAD_BYTES;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::TopicId;
+use ringmain_protocol::batch::LOG_OVERHEAD_BYTES;
+use ringmain_protocol::wire::{Reader, WireError};
 
 const FLEXIBLE_FROM: i16 = 12;
 pub(crate) const TOPIC_IDS_FROM: i16 = 13;
@@ -30,7 +30,7 @@ pub struct FetchedPartition {
 
 /// What a response says of the whole request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchHead {
+pub struct FetchHead {
     pub throttle_ms: i32,
     pub error_code: i16,
     /// 0 without a session.

@@ -17,11 +17,11 @@ use super::error::ClientError;
 use super::metadata::address;
 use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
-use crate::base::compact::SortCompact;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::compact::SortCompact;
+use ringmain_protocol::wire::{Reader, WireError};
 
-pub(crate) mod description;
-pub(crate) mod share;
+pub mod description;
+pub mod share;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {
@@ -103,7 +103,8 @@ impl Cluster {
 }
 
 impl Client {
-    pub(crate) fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
+    #[doc(hidden)]
+    pub fn list_groups(&mut self) -> Result<Vec<GroupListing>, ClientError> {
         let version = self.version(ApiKey::ListGroups, 0, 5)?;
         let request = ListGroupsRequest::default();
         let (code, groups) = self.query(ApiKey::ListGroups, version, &request, read_groups)?;

@@ -6,11 +6,11 @@ use serde::Serialize;
 
 use super::transactions::OpenWriter;
 use super::{ClientError, Cluster, TopicInfo};
-use crate::base::TimestampMs;
-use crate::base::compact::CollectCompact;
+use ringmain_base::TimestampMs;
+use ringmain_base::compact::CollectCompact;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct HangingTransaction {
+pub struct HangingTransaction {
     pub topic: String,
     pub partition: i32,
     pub start_offset: i64,
@@ -20,7 +20,7 @@ pub(crate) struct HangingTransaction {
 }
 
 /// Those with no write since `before`. `warn` is told of partitions that are left out.
-pub(crate) fn find(
+pub fn find(
     cluster: &mut Cluster,
     topics: &[TopicInfo],
     before: TimestampMs,
@@ -36,7 +36,7 @@ pub(crate) fn find(
 }
 
 /// Those of the open transactions, each with its topic, that hang. Fails unless every broker responds.
-pub(crate) fn select(
+pub fn select(
     cluster: &mut Cluster,
     mut open: Vec<(String, OpenWriter)>,
 ) -> Result<Vec<HangingTransaction>, ClientError> {
@@ -82,7 +82,7 @@ fn still_open(
 }
 
 /// The open transaction that begins at an offset, for [`Cluster::abort_writer`].
-pub(crate) fn writer_at(
+pub fn writer_at(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     partition: i32,

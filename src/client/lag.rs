@@ -8,11 +8,11 @@ use super::groups::{GroupOffsets, MemberInfo};
 use super::positions::ranges;
 use super::survey::Survey;
 use super::{ClientError, Cluster, TopicInfo};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 /// A group's position in one partition.
 #[derive(Debug)]
-pub(crate) struct PartitionLag {
+pub struct PartitionLag {
     pub topic: String,
     pub partition: i32,
     pub committed: Option<i64>,
@@ -34,7 +34,7 @@ impl PartitionLag {
 }
 
 /// Has the partitions of a share group show the lags of its [`Positions`].
-pub(crate) fn with_share_lags(
+pub fn with_share_lags(
     mut partitions: Vec<PartitionLag>,
     positions: &Positions,
 ) -> Vec<PartitionLag> {
@@ -48,13 +48,13 @@ pub(crate) fn with_share_lags(
 }
 
 /// The sum of the lags that are known.
-pub(crate) fn total<'a>(partitions: impl IntoIterator<Item = &'a PartitionLag>) -> i64 {
+pub fn total<'a>(partitions: impl IntoIterator<Item = &'a PartitionLag>) -> i64 {
     let lags = partitions.into_iter().filter_map(PartitionLag::lag);
     lags.fold(0, i64::saturating_add)
 }
 
 /// How many partitions [`total`] leaves out.
-pub(crate) fn unknown_count(partitions: &[PartitionLag]) -> usize {
+pub fn unknown_count(partitions: &[PartitionLag]) -> usize {
     partitions.iter().filter(|it| it.range.is_none()).count()
 }
 
@@ -84,7 +84,7 @@ impl FromIterator<(i32, Option<(i64, i64)>)> for TopicRanges {
 
 /// Looks up each topic once, however many groups read it.
 #[derive(Debug, Default)]
-pub(crate) struct LagReader {
+pub struct LagReader {
     topics: BTreeMap<String, TopicRanges>,
 }
 
@@ -171,10 +171,7 @@ impl LagReader {
 }
 
 /// The topics in which a group has an offset or an assignment.
-pub(crate) fn topics_of<'a>(
-    members: &'a [MemberInfo],
-    offsets: &'a GroupOffsets,
-) -> BTreeSet<&'a str> {
+pub fn topics_of<'a>(members: &'a [MemberInfo], offsets: &'a GroupOffsets) -> BTreeSet<&'a str> {
     used_partitions(members, offsets)
         .map(|(topic, _)| topic.as_str())
         .collect_compact()

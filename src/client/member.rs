@@ -25,8 +25,8 @@ use super::error::ClientError;
 use super::groups::{GroupOffsets, read_assignment};
 use super::responses::{skip_throttle_time, text};
 use super::retry::Retry;
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::protocol::wire::{Reader, WireError, Writer};
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 const SESSION_TIMEOUT_MS: i32 = 45_000;
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
@@ -54,7 +54,8 @@ pub struct Membership {
 
 impl Membership {
     /// Joins a group; `member_id` is empty, or that of the membership before. Waits for the other members.
-    pub(crate) fn join_topics(
+    #[doc(hidden)]
+    pub fn join_topics(
         cluster: &mut Cluster,
         group: &str,
         topics: &[&str],

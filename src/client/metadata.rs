@@ -9,9 +9,9 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::responses::skip_throttle_time;
 use super::topics::topic_name;
-use crate::base::TopicId;
-use crate::base::compact::SortCompact;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::TopicId;
+use ringmain_base::compact::SortCompact;
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// More than a DNS name has.
 const HOST_BYTES_MAX: usize = 300;
@@ -74,7 +74,8 @@ impl Client {
     }
 
     /// [`Self::metadata`], which also tells the topic, number and leader epoch of each partition.
-    pub(crate) fn metadata_with_epochs(
+    #[doc(hidden)]
+    pub fn metadata_with_epochs(
         &mut self,
         topics: Option<&[&str]>,
         epochs: &mut dyn FnMut(&str, i32, i32),
@@ -97,7 +98,7 @@ impl Client {
 }
 
 /// Metadata 1 to 12.
-pub(crate) fn read_metadata(
+pub fn read_metadata(
     body: &[u8],
     version: i16,
     epochs: &mut dyn FnMut(&str, i32, i32),
@@ -113,7 +114,10 @@ pub(crate) fn read_metadata(
         let rack = reader.read_nullable_string(flexible)?.map(str::to_owned);
         reader.skip_tagged_fields(flexible)?;
         // Each partition gets a copy.
-        let address = address(&crate::base::text::shortened_to(host, HOST_BYTES_MAX), port);
+        let address = address(
+            &ringmain_base::text::shortened_to(host, HOST_BYTES_MAX),
+            port,
+        );
         addresses.insert(id, address.clone());
         info.brokers.push(BrokerInfo { id, address, rack });
     }

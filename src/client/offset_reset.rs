@@ -8,10 +8,10 @@ use super::groups::GroupOffsets;
 use super::positions::{PlaceError, When, offsets_at, ranges};
 use super::topics::all_of;
 use super::{ClientError, Cluster, TopicInfo};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Reset {
+pub struct Reset {
     pub topic: String,
     pub partition: i32,
     pub old_offset: Option<i64>,
@@ -19,7 +19,7 @@ pub(crate) struct Reset {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Target {
+pub enum Target {
     Place(When),
     /// From the committed offset, or from the start without one. Stops at the start and at the end.
     Shift(i64),
@@ -28,7 +28,7 @@ pub(crate) enum Target {
 }
 
 #[derive(Debug)]
-pub(crate) enum PlanError {
+pub enum PlanError {
     /// The start or the end of a partition is not known. The others could be reset without it.
     Unavailable(ClientError),
     Place(PlaceError),
@@ -41,7 +41,7 @@ impl From<PlaceError> for PlanError {
 }
 
 /// The new offsets in `partitions` of a group that has `committed`. Changes nothing.
-pub(crate) fn plan(
+pub fn plan(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     partitions: &[i32],
@@ -77,17 +77,13 @@ pub(crate) fn plan(
 }
 
 /// A group can be reset only while this is 0.
-pub(crate) fn member_count(cluster: &mut Cluster, group: &str) -> Result<usize, ClientError> {
+pub fn member_count(cluster: &mut Cluster, group: &str) -> Result<usize, ClientError> {
     let info = cluster.ask_coordinator(group, |coordinator| coordinator.group(group))?;
     Ok(info.map_or(0, |info| info.members.len()))
 }
 
 /// Returns the number of offsets that were set.
-pub(crate) fn apply(
-    cluster: &mut Cluster,
-    group: &str,
-    resets: &[Reset],
-) -> Result<usize, ClientError> {
+pub fn apply(cluster: &mut Cluster, group: &str, resets: &[Reset]) -> Result<usize, ClientError> {
     let new: GroupOffsets = resets
         .iter()
         .map(|reset| ((reset.topic.clone(), reset.partition), reset.new_offset))

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::topics::{EARLIEST, LATEST, PerPartition, all_of};
 use super::{ClientError, Cluster, TopicInfo};
-use crate::base::TimestampMs;
-use crate::base::compact::CollectCompact;
+use ringmain_base::TimestampMs;
+use ringmain_base::compact::CollectCompact;
 
 /// A place in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum When {
+pub enum When {
     Start,
     End,
     Offset(i64),
@@ -23,7 +23,7 @@ pub(crate) enum When {
 pub(crate) type Ranges = BTreeMap<i32, (i64, i64)>;
 
 /// Where each partition begins and ends at present. [`all_of`] them are [`Ranges`].
-pub(crate) fn ranges(
+pub fn ranges(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     partitions: &[i32],
@@ -43,7 +43,7 @@ pub(crate) fn ranges(
 ///
 /// # Errors
 /// The cluster fails, or a partition has no such offset: then the error says which it has.
-pub(crate) fn offsets_at(
+pub fn offsets_at(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     ranges: &Ranges,
@@ -82,7 +82,7 @@ pub(crate) fn offsets_at(
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PlaceError {
+pub enum PlaceError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(

@@ -1,8 +1,8 @@
 //! Responses to Produce, versions 3 to 12, and to InitProducerId.
 
 use super::responses::skip_throttle_time;
-use crate::base::{ProducerEpoch, ProducerId};
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::{ProducerEpoch, ProducerId};
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// What became of the batch of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub fn read_produce_answer(body: &[u8], version: i16) -> Result<Vec<ProducedPart
 }
 
 /// The same, and the throttle time in milliseconds.
-pub(crate) fn read_produce_answer_with_throttle(
+pub fn read_produce_answer_with_throttle(
     body: &[u8],
     version: i16,
 ) -> Result<(Vec<ProducedPartition>, i32), WireError> {

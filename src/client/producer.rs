@@ -18,11 +18,11 @@ use super::error::ClientError;
 use super::metadata::TopicInfo;
 use super::partitioner::partition_of_key;
 use super::produced::read_producer_id;
-use crate::base::compact::SortCompact;
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{ProducerEpoch, ProducerId, TimestampMs};
-use crate::protocol::batch::Compression;
-use crate::protocol::builder::BatchBuilder;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::builder::BatchBuilder;
 
 mod sender;
 

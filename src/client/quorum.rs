@@ -9,18 +9,19 @@ use serde::Serialize;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::Status;
-use crate::protocol::METADATA_TOPIC;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_protocol::METADATA_TOPIC;
+use ringmain_protocol::wire::{Reader, WireError};
 
 #[derive(Debug, Serialize)]
-pub(crate) struct QuorumInfo {
+pub struct QuorumInfo {
     pub controller: i32,
     pub voters: Vec<i32>,
     pub learners: Vec<i32>,
 }
 
 impl Client {
-    pub(crate) fn describe_quorum(&mut self) -> Result<QuorumInfo, ClientError> {
+    #[doc(hidden)]
+    pub fn describe_quorum(&mut self) -> Result<QuorumInfo, ClientError> {
         let api = ApiKey::DescribeQuorum;
         let topic = TopicData::default()
             .with_topic_name(TopicName(METADATA_TOPIC.into()))
@@ -31,7 +32,8 @@ impl Client {
     }
 
     /// Sends no directory id and no address, which Ringmain knows and Kafka requires.
-    pub(crate) fn set_voter(
+    #[doc(hidden)]
+    pub fn set_voter(
         &mut self,
         node: i32,
         is_voter: bool,

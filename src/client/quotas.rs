@@ -9,17 +9,18 @@ use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 /// Names by entity type, such as `user`; `None` is the default of the type.
-pub(crate) type Entity = BTreeMap<String, Option<String>>;
+pub type Entity = BTreeMap<String, Option<String>>;
 
 /// Limits by key, such as `producer_byte_rate`.
-pub(crate) type Limits = BTreeMap<String, f64>;
+pub type Limits = BTreeMap<String, f64>;
 
 impl Cluster {
     /// As [`Client::alter_quotas`], and gives the brokers a moment to show the change.
-    pub(crate) fn change_quotas(
+    #[doc(hidden)]
+    pub fn change_quotas(
         &mut self,
         entity: &Entity,
         changes: &[(&str, Option<f64>)],
@@ -36,7 +37,8 @@ impl Cluster {
 }
 
 impl Client {
-    pub(crate) fn quotas(&mut self) -> Result<BTreeMap<Entity, Limits>, ClientError> {
+    #[doc(hidden)]
+    pub fn quotas(&mut self) -> Result<BTreeMap<Entity, Limits>, ClientError> {
         let request = DescribeClientQuotasRequest::default().with_strict(false);
         let (status, entries) =
             self.call_and_read(ApiKey::DescribeClientQuotas, 1, &request, |reader| {

@@ -8,13 +8,13 @@ use serde::Serialize;
 use super::reassignments::{Reassignment, Reassignments, TopicPartition};
 use super::topics::PartitionSizes;
 use super::{BrokerInfo, Cluster};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 /// Sizes only show progress, so a broker that is slow to tell them is skipped.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Move {
+pub struct Move {
     pub topic: String,
     pub partition: i32,
     pub from: Vec<i32>,
@@ -42,11 +42,7 @@ impl Move {
     }
 }
 
-pub(crate) fn progress(
-    cluster: &Cluster,
-    brokers: &[BrokerInfo],
-    moves: &Reassignments,
-) -> Vec<Move> {
+pub fn progress(cluster: &Cluster, brokers: &[BrokerInfo], moves: &Reassignments) -> Vec<Move> {
     let involved: BTreeSet<&i32> = moves
         .values()
         .flat_map(|it| it.original.iter().chain(&it.target))
@@ -66,7 +62,7 @@ pub(crate) fn progress(
 }
 
 /// Compares the size of each new replica with that of the partition's largest. `sizes` is by node.
-pub(crate) fn compare(moves: &Reassignments, sizes: &BTreeMap<i32, PartitionSizes>) -> Vec<Move> {
+pub fn compare(moves: &Reassignments, sizes: &BTreeMap<i32, PartitionSizes>) -> Vec<Move> {
     let size = |node: i32, name: &TopicPartition| sizes.get(&node)?.get(name).copied();
     let described = moves.iter().map(|(name, it)| {
         let largest = it

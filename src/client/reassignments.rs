@@ -20,16 +20,16 @@ use super::error::ClientError;
 use super::metadata::read_brokers;
 use super::responses::Status;
 use super::topics::topic_name;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// Keeps a request and its metadata entry well below the brokers' limits.
-pub(crate) const PARTITIONS_PER_REQUEST_MAX: usize = 5_000;
+pub const PARTITIONS_PER_REQUEST_MAX: usize = 5_000;
 
-pub(crate) type TopicPartition = (String, i32);
-pub(crate) type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+pub type TopicPartition = (String, i32);
+pub type Reassignments = BTreeMap<TopicPartition, Reassignment>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Reassignment {
+pub struct Reassignment {
     pub original: Vec<i32>,
     pub target: Vec<i32>,
 }
@@ -44,7 +44,8 @@ impl Reassignment {
 }
 
 impl Client {
-    pub(crate) fn reassignments(&mut self) -> Result<Reassignments, ClientError> {
+    #[doc(hidden)]
+    pub fn reassignments(&mut self) -> Result<Reassignments, ClientError> {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         let (status, running) =
             self.call_and_read(ApiKey::ListPartitionReassignments, 0, &request, |reader| {
@@ -58,7 +59,8 @@ impl Client {
     }
 
     /// Sets each partition's target replicas; `None` cancels. Partitions that no longer exist are skipped.
-    pub(crate) fn reassign(
+    #[doc(hidden)]
+    pub fn reassign(
         &mut self,
         targets: &[(&TopicPartition, Option<&[i32]>)],
     ) -> Result<(), ClientError> {
@@ -90,7 +92,8 @@ impl Client {
     }
 
     /// Returns how many leaders changed. A preferred replica that is not in sync is skipped.
-    pub(crate) fn elect_preferred_leaders(
+    #[doc(hidden)]
+    pub fn elect_preferred_leaders(
         &mut self,
         partitions: &[TopicPartition],
     ) -> Result<usize, ClientError> {

@@ -4,10 +4,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::error::ClientError;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// An error code, which may be 0, and the broker's message.
-pub(crate) struct Status(pub i16, pub Option<String>);
+pub struct Status(pub i16, pub Option<String>);
 
 impl Status {
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {

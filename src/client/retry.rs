@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 /// The default of `retry.backoff.ms` in Kafka's clients.
-pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
+pub const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The deadline and the backoff of one series of attempts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Retry {
+pub struct Retry {
     started: Instant,
     timeout: Duration,
     backoff: Duration,
@@ -16,7 +16,7 @@ pub(crate) struct Retry {
 
 impl Retry {
     /// The timeout runs from now; `Duration::MAX` never expires.
-    pub(crate) fn new(timeout: Duration) -> Self {
+    pub fn new(timeout: Duration) -> Self {
         Self {
             started: Instant::now(),
             timeout,
@@ -31,7 +31,7 @@ impl Retry {
 
     /// Backs off and returns true, or returns false at once if the timeout has expired.
     #[must_use]
-    pub(crate) fn wait(&self) -> bool {
+    pub fn wait(&self) -> bool {
         let has_time = !self.is_expired();
         if has_time {
             self.back_off();
@@ -39,16 +39,16 @@ impl Retry {
         has_time
     }
 
-    pub(crate) fn is_expired(&self) -> bool {
+    pub fn is_expired(&self) -> bool {
         self.started.elapsed() >= self.timeout
     }
 
-    pub(crate) fn back_off(&self) {
+    pub fn back_off(&self) {
         std::thread::sleep(self.backoff);
     }
 
     /// True once, when the attempts have lasted for `delay`: time to tell the user.
-    pub(crate) fn take_notice(&mut self, delay: Duration) -> bool {
+    pub fn take_notice(&mut self, delay: Duration) -> bool {
         self.started.elapsed() >= delay && !std::mem::replace(&mut self.has_notified, true)
     }
 }

@@ -20,12 +20,12 @@ use super::fetched::whole_batches;
 use super::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap, PerTopic, Survey};
 use super::topics::EARLIEST_LOCAL;
 use super::{ClientError, Cluster, TopicInfo};
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::contents::{BatchContents, ContentsError, RecordContents};
 use page::Page;
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
-pub(crate) use forward::Cursor;
-pub(crate) use page::{Field, ScannedRecord};
+pub use forward::Cursor;
+pub use page::{Field, ScannedRecord};
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Fetched and decompressed bytes together.
@@ -40,7 +40,7 @@ const FIRST_FETCH_BYTES: (i32, i32) = (8 << 10, 256 << 10);
 const EMPTY_FETCHES_MAX: u32 = 3;
 
 #[derive(Debug)]
-pub(crate) struct Scanned {
+pub struct Scanned {
     /// Oldest first.
     pub records: Vec<ScannedRecord>,
     /// Records that were compared with the filter.
@@ -53,7 +53,7 @@ pub(crate) struct Scanned {
     pub errors: BTreeMap<i32, String>,
 }
 
-pub(crate) struct Scan<'a> {
+pub struct Scan<'a> {
     survey: Survey<'a>,
     /// Only the partitions that it lists are read.
     topic: &'a TopicInfo,

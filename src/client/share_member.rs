@@ -10,13 +10,13 @@ use kafka_protocol::messages::{ApiKey, GroupId, ShareGroupHeartbeatRequest};
 use super::responses::{Status, read_structs, text};
 use super::topics::topic_name;
 use super::{Client, ClientError, Cluster, TopicInfo};
-use crate::base::{Offset, TopicId};
-use crate::protocol::share::member::VERSION;
-use crate::protocol::share::{
+use ringmain_base::{Offset, TopicId};
+use ringmain_protocol::share::member::VERSION;
+use ringmain_protocol::share::{
     self, AcknowledgeType, AcknowledgementBatch, AcquiredRange, CLOSES_SESSION, FetchLimits, JOINS,
     LEAVES, ShareRequest, ShareResponse,
 };
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// How long one round over all leaders waits for records, in milliseconds.
 const ROUND_WAIT_MS: i32 = 200;
@@ -24,7 +24,7 @@ const FETCH_BYTES_MAX: i32 = 4 << 20;
 
 type Place = (TopicId, i32);
 
-pub(crate) struct ShareMember {
+pub struct ShareMember {
     group: String,
     id: String,
     topics: Vec<TopicInfo>,
@@ -46,7 +46,7 @@ struct Session {
 }
 
 /// The records of one partition that are locked for this member.
-pub(crate) struct Delivery {
+pub struct Delivery {
     /// Among the member's topics.
     pub topic_index: usize,
     pub partition: i32,

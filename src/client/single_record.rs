@@ -9,13 +9,14 @@ use super::produced::read_produce_answer;
 use super::producer::OutgoingRecord;
 use super::topics::{EARLIEST, topic_name};
 use super::{ClientError, Cluster, TopicInfo};
-use crate::protocol::batch::Compression;
-use crate::protocol::builder::BatchBuilder;
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::builder::BatchBuilder;
 
 impl Cluster {
     /// Returns the record's partition and offset. It is sent once: a leader that reports a failure, even the loss of
     /// its leadership, may have stored it.
-    pub(crate) fn produce_one(
+    #[doc(hidden)]
+    pub fn produce_one(
         &mut self,
         topic: &TopicInfo,
         record: &OutgoingRecord<'_>,

@@ -1,6 +1,6 @@
 //! What a link asks a broker of its source, about many topics at once. None of these requests changes anything there.
 
-pub(crate) mod session;
+pub mod session;
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use super::error::ClientError;
 use super::fetched::{FetchHead, FetchedFrom, TOPIC_IDS_FROM, read_fetch_with};
 use super::responses::{read_structs, text};
 use super::topics::topic_name;
-use crate::base::TopicId;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::TopicId;
+use ringmain_protocol::wire::{Reader, WireError};
 use session::FetchSession;
 
 /// The first version with zstd.
@@ -28,7 +28,7 @@ const MANY_GROUPS_FROM: i16 = 8;
 
 /// One partition of a fetch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SourceFetch<'a> {
+pub struct SourceFetch<'a> {
     pub topic: &'a str,
     /// Zero if the source has none.
     pub topic_id: TopicId,
@@ -39,14 +39,14 @@ pub(crate) struct SourceFetch<'a> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchLimits {
+pub struct FetchLimits {
     pub wait_ms: i32,
     pub bytes: i32,
     pub partition_bytes: i32,
 }
 
 #[derive(Debug)]
-pub(crate) struct SourceFetched {
+pub struct SourceFetched {
     pub error_code: i16,
     pub log_start: i64,
     pub high_watermark: i64,
@@ -54,7 +54,7 @@ pub(crate) struct SourceFetched {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SourceOffset {
+pub struct SourceOffset {
     pub topic: String,
     pub partition: i32,
     /// `None` while an open transaction has committed one.
@@ -63,11 +63,12 @@ pub(crate) struct SourceOffset {
 }
 
 /// All that a group has committed, or an error code.
-pub(crate) type Committed = Result<Vec<SourceOffset>, i16>;
+pub type Committed = Result<Vec<SourceOffset>, i16>;
 
 impl Client {
     /// Fetches `read_uncommitted`. One result for each of `wanted`; `None` if the response lacks it.
-    pub(crate) fn fetch_from_source(
+    #[doc(hidden)]
+    pub fn fetch_from_source(
         &mut self,
         wanted: &[SourceFetch<'_>],
         limits: FetchLimits,
@@ -78,7 +79,8 @@ impl Client {
     }
 
     /// Like [`Self::fetch_from_source`], and partitions without news cost no bytes.
-    pub(crate) fn fetch_in_session(
+    #[doc(hidden)]
+    pub fn fetch_in_session(
         &mut self,
         session: &mut FetchSession,
         wanted: &[SourceFetch<'_>],
@@ -126,7 +128,8 @@ impl Client {
     }
 
     /// The offset or the error code of each partition, at a time such as [`super::topics::LATEST`]. Ask their leader.
-    pub(crate) fn source_offsets(
+    #[doc(hidden)]
+    pub fn source_offsets(
         &mut self,
         wanted: &[(&str, i32)],
         time: i64,
@@ -155,7 +158,8 @@ impl Client {
     }
 
     /// One result for each group. With `must_be_stable`, offsets of open transactions are told apart. Ask their coordinator.
-    pub(crate) fn source_group_offsets(
+    #[doc(hidden)]
+    pub fn source_group_offsets(
         &mut self,
         groups: &[&str],
         must_be_stable: bool,
@@ -206,7 +210,7 @@ fn fetch_request(wanted: &[SourceFetch<'_>], limits: FetchLimits, version: i16) 
 }
 
 /// With a result for each of `wanted`.
-pub(crate) fn read_source_fetch(
+pub fn read_source_fetch(
     mut body: BytesMut,
     version: i16,
     wanted: &[SourceFetch<'_>],
@@ -244,7 +248,7 @@ pub(crate) fn read_source_fetch(
 }
 
 /// ListOffsets 2, behind the throttle time.
-pub(crate) fn read_offsets(
+pub fn read_offsets(
     reader: &mut Reader<'_>,
     wanted: &[(&str, i32)],
 ) -> Result<Vec<Result<i64, i16>>, WireError> {
@@ -270,7 +274,7 @@ pub(crate) fn read_offsets(
 }
 
 /// OffsetFetch 8, behind the throttle time: one result for each of `groups`.
-pub(crate) fn read_group_offsets(
+pub fn read_group_offsets(
     reader: &mut Reader<'_>,
     groups: &[&str],
 ) -> Result<Vec<Committed>, WireError> {
@@ -300,7 +304,7 @@ fn read_group(reader: &mut Reader<'_>) -> Result<Committed, WireError> {
             }
             // Each offset gets a copy of the name.
             if (offset >= 0 || !is_stable)
-                && topic.len() <= crate::base::limits::TOPIC_NAME_CHARS_MAX
+                && topic.len() <= ringmain_base::limits::TOPIC_NAME_CHARS_MAX
             {
                 offsets.push(SourceOffset {
                     topic: topic.to_owned(),

@@ -12,13 +12,13 @@ const TLS_BUFFER_BYTES: usize = 256 << 10;
 
 /// What is written over TLS is only certain to be sent after a `flush`.
 #[derive(Debug)]
-pub(crate) enum Stream {
+pub enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream>),
 }
 
 #[derive(Debug)]
-pub(crate) struct TlsStream {
+pub struct TlsStream {
     connection: ClientConnection,
     socket: BufReader<TcpStream>,
 }

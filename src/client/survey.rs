@@ -14,15 +14,15 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Encodable;
 
 use super::{ClientError, Cluster};
-use crate::base::compact::CollectCompact;
-use crate::protocol::wire::WireError;
+use ringmain_base::compact::CollectCompact;
+use ringmain_protocol::wire::WireError;
 
-pub(crate) use groups::{GROUPS_PER_REQUEST_MAX, SurveyedGroup};
-pub(crate) use partitions::{FETCH_BYTES_MAX, FetchPosition, Fetched, PerTopic};
+pub use groups::{GROUPS_PER_REQUEST_MAX, SurveyedGroup};
+pub use partitions::{FETCH_BYTES_MAX, FetchPosition, Fetched, PerTopic};
 
 /// Why something is not known.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Gap {
+pub enum Gap {
     #[error("node {0} does not respond; try again, or see `ringmain cluster status`")]
     Node(i32),
     #[error("it has no leader; `ringmain cluster status` says why")]
@@ -51,9 +51,9 @@ impl Gap {
     }
 }
 
-pub(crate) type Found<T> = Result<T, Gap>;
+pub type Found<T> = Result<T, Gap>;
 
-pub(crate) struct Survey<'a> {
+pub struct Survey<'a> {
     cluster: &'a mut Cluster,
     /// The nodes that are not fenced and have not failed in this survey.
     addresses: BTreeMap<i32, String>,

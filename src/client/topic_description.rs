@@ -7,7 +7,7 @@ use super::survey::Survey;
 use super::{ClientError, Cluster, PartitionInfo, TopicInfo};
 
 #[derive(Debug, Serialize)]
-pub(crate) struct DescribedPartition {
+pub struct DescribedPartition {
     pub partition: i32,
     /// None while it has no leader.
     pub leader: Option<i32>,
@@ -36,7 +36,7 @@ impl DescribedPartition {
     }
 }
 
-pub(crate) fn describe_partitions(
+pub fn describe_partitions(
     cluster: &mut Cluster,
     topic: &TopicInfo,
 ) -> Result<Vec<DescribedPartition>, ClientError> {
@@ -52,7 +52,7 @@ pub(crate) fn describe_partitions(
 }
 
 /// [`describe_partitions`] without waiting for a node that is down.
-pub(crate) fn survey_partitions(
+pub fn survey_partitions(
     survey: &mut Survey<'_>,
     topic: &TopicInfo,
     with_sizes: bool,
@@ -71,7 +71,7 @@ pub(crate) fn survey_partitions(
 }
 
 /// That of the partition with the most replicas.
-pub(crate) fn replication_factor(topic: &TopicInfo) -> usize {
+pub fn replication_factor(topic: &TopicInfo) -> usize {
     let replicas = topic.partitions.iter().map(|it| it.replicas.len());
     replicas.max().unwrap_or(0)
 }

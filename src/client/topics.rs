@@ -16,8 +16,8 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{read_structs, skip_throttle_time};
-use crate::base::compact::CollectCompact;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::compact::CollectCompact;
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// The offset at which a partition begins, as a time of ListOffsets.
 pub const EARLIEST: i64 = -2;
@@ -100,7 +100,8 @@ impl Client {
         self.grow_topic(name, count, timeout_ms, false)
     }
 
-    pub(crate) fn grow_topic(
+    #[doc(hidden)]
+    pub fn grow_topic(
         &mut self,
         name: &str,
         count: i32,
@@ -185,7 +186,8 @@ impl Client {
     }
 
     /// The paths of the directories that the broker reports with an error.
-    pub(crate) fn failed_log_dirs(&mut self) -> Result<Vec<String>, ClientError> {
+    #[doc(hidden)]
+    pub fn failed_log_dirs(&mut self) -> Result<Vec<String>, ClientError> {
         let version = self.version(ApiKey::DescribeLogDirs, 1, 4)?;
         let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
         let body: Bytes = self.call(ApiKey::DescribeLogDirs, version, &request)?;
@@ -196,7 +198,8 @@ impl Client {
     }
 
     /// [`Self::log_dirs`], and whether no directory has usable space.
-    pub(crate) fn log_dirs_and_fullness(&mut self) -> Result<Option<(LogDirs, bool)>, ClientError> {
+    #[doc(hidden)]
+    pub fn log_dirs_and_fullness(&mut self) -> Result<Option<(LogDirs, bool)>, ClientError> {
         let found = self.describe_log_dirs(None)?;
         let is_full = |usable: &[i64]| !usable.is_empty() && usable.iter().all(|it| *it == 0);
         Ok(found.map(|(dirs, usable)| (dirs, is_full(&usable))))
@@ -204,7 +207,8 @@ impl Client {
 
     /// The directories without their partitions, and the usable bytes of each: -1 if it is offline, and
     /// no list before Kafka 3.3.
-    pub(crate) fn log_dir_space(&mut self) -> Result<Option<(LogDirs, Vec<i64>)>, ClientError> {
+    #[doc(hidden)]
+    pub fn log_dir_space(&mut self) -> Result<Option<(LogDirs, Vec<i64>)>, ClientError> {
         self.describe_log_dirs(Some(Vec::new()))
     }
 

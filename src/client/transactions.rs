@@ -17,8 +17,8 @@ use super::groups::KeyType;
 use super::metadata::TopicInfo;
 use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
-use crate::base::compact::SortCompact;
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::compact::SortCompact;
+use ringmain_protocol::wire::{Reader, WireError};
 
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 

@@ -14,17 +14,18 @@ use kafka_protocol::messages::{
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
-use crate::base::compact::CollectCompact;
-use crate::security::sasl::credential::ScramMechanism;
+use ringmain_base::compact::CollectCompact;
+use ringmain_security::sasl::credential::ScramMechanism;
 
 const SALT_BYTES: usize = 32;
 
 /// The iterations of each of a user's credentials.
-pub(crate) type Credentials = BTreeMap<ScramMechanism, u32>;
+pub type Credentials = BTreeMap<ScramMechanism, u32>;
 
 impl Client {
     /// All users, or the one with this name if it exists.
-    pub(crate) fn users(
+    #[doc(hidden)]
+    pub fn users(
         &mut self,
         name: Option<&str>,
     ) -> Result<BTreeMap<String, Credentials>, ClientError> {
@@ -57,7 +58,8 @@ impl Client {
     }
 
     /// Sends the salted password, never the password.
-    pub(crate) fn set_credential(
+    #[doc(hidden)]
+    pub fn set_credential(
         &mut self,
         user: &str,
         mechanism: ScramMechanism,
@@ -80,7 +82,8 @@ impl Client {
     }
 
     /// A credential that does not exist is no error, so that the call can be repeated.
-    pub(crate) fn delete_credential(
+    #[doc(hidden)]
+    pub fn delete_credential(
         &mut self,
         user: &str,
         mechanism: ScramMechanism,

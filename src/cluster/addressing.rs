@@ -4,11 +4,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::NodeId;
-use crate::config::Endpoint;
+use ringmain_base::NodeId;
+use ringmain_config::Endpoint;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Destination {
+pub struct Destination {
     pub address: Endpoint,
     /// `None` for a bootstrap server, which may be any node.
     pub node: Option<NodeId>,
@@ -16,7 +16,7 @@ pub(crate) struct Destination {
 
 /// Who a node is. From peer protocol version 3, its controller listener says so on each connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Greeting {
+pub struct Greeting {
     pub node: NodeId,
     /// `None` until it has joined a cluster.
     pub cluster_id: Option<String>,

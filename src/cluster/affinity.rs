@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use super::pools::{CoreLayout, PoolIndex};
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
 /// Traffic is judged in windows that last this long and have this many requests with records, at least. With fewer
 /// requests, a producer that picks partitions at random would seem to have one owner.
@@ -45,7 +45,7 @@ const RETURN_GAP_PERCENT: u8 = 40;
 
 /// Where a connection is.
 #[derive(Clone, Copy)]
-pub(crate) struct Position<'a> {
+pub struct Position<'a> {
     pub layout: &'a CoreLayout,
     pub listener_pool: PoolIndex,
     pub here: ShardId,
@@ -74,7 +74,7 @@ impl Position<'_> {
 
 /// The state of one connection. It moves with it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Affinity {
+pub struct Affinity {
     accepted_by: ShardId,
     window_start: Duration,
     /// The destination that the last windows agree on, and their number.
@@ -222,7 +222,7 @@ fn main_owner(bytes: &[u64]) -> Option<ShardId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::pools::tests::layout;
+    use crate::pools::tests::layout;
 
     fn at(layout: &CoreLayout, here: ShardId) -> Position<'_> {
         Position {

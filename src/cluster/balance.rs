@@ -5,7 +5,7 @@
 #[allow(deprecated)]
 pub use super::compat::plan;
 use super::pools::ShardSet;
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
 /// A core with less to do than this part of its time keeps its partitions.
 const BUSY_MIN: f64 = 0.5;
@@ -40,7 +40,7 @@ pub struct Advice<Partition> {
 
 /// A partition on this node.
 #[derive(Debug, Clone)]
-pub(crate) struct Placed<Partition> {
+pub struct Placed<Partition> {
     pub partition: Partition,
     pub owner: ShardId,
     /// The shards that it may run on.
@@ -50,7 +50,7 @@ pub(crate) struct Placed<Partition> {
 
 /// Of a partition that a pool has moved.
 #[derive(Debug, Clone)]
-pub(crate) struct Displaced {
+pub struct Displaced {
     /// It returns there when it may.
     pub origin: ShardId,
     /// Among which its owner was chosen. When they change, it is chosen again.
@@ -71,7 +71,7 @@ impl<Partition> Placed<Partition> {
 
 /// Chooses an owner for each partition that needs one, which may be its present one: the shard with the fewest
 /// partitions of its topic, then with the fewest of all.
-pub(crate) fn place<Partition>(
+pub fn place<Partition>(
     topics: &[Vec<Placed<Partition>>],
     shard_count: usize,
 ) -> Vec<(&Placed<Partition>, ShardId)> {
@@ -111,7 +111,7 @@ pub(crate) fn place<Partition>(
 }
 
 /// The moves that are worth it, each for the load as it is after the ones before. `may_run` takes a core's place.
-pub(crate) fn even_out<Partition: Copy>(
+pub fn even_out<Partition: Copy>(
     mut cores: Vec<CoreLoad<Partition>>,
     may_run: impl Fn(&Partition, usize) -> bool,
 ) -> Vec<Advice<Partition>> {

@@ -18,7 +18,7 @@ use super::{
     BrokerImage, Command, ControlHandle, ControllerContext, ControllerError, ControllerErrorKind,
     MetadataImage, Reply, TopicImage,
 };
-use crate::base::{NodeId, TopicId};
+use ringmain_base::{NodeId, TopicId};
 
 /// Operators set log levels by this name.
 const LOGGER: &str = "ringmain::cluster::control";
@@ -72,7 +72,7 @@ where
                 let kind = ControllerErrorKind::StorageError;
                 group.refuse(&kind.with(error.to_string()));
                 if error.is_refusal() {
-                    tracing::warn!(target: LOGGER, %error, "a change of the metadata was refused");
+                    ringmain_base::log::warn!(target: LOGGER, %error, "a change of the metadata was refused");
                     continue;
                 }
                 return Err(error);
@@ -85,10 +85,10 @@ where
         if store.is_snapshot_due() || ends_group_configs {
             match store.snapshot(&image) {
                 Ok(()) => {
-                    tracing::debug!(target: LOGGER, version = image.version(), "metadata snapshot written");
+                    ringmain_base::log::debug!(target: LOGGER, version = image.version(), "metadata snapshot written");
                 }
                 Err(error) if error.is_refusal() => {
-                    tracing::warn!(target: LOGGER, %error, "no metadata snapshot was written");
+                    ringmain_base::log::warn!(target: LOGGER, %error, "no metadata snapshot was written");
                 }
                 Err(error) => return Err(error),
             }
@@ -233,9 +233,9 @@ mod tests {
     use futures_lite::future::{block_on, zip};
 
     use super::*;
-    use crate::cluster::store::sim::{Faults, SimFiles};
-    use crate::cluster::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
-    use crate::cluster::{Defaults, control_channel};
+    use crate::store::sim::{Faults, SimFiles};
+    use crate::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
+    use crate::{Defaults, control_channel};
 
     #[test]
     fn the_identity_is_made_once_and_kept() {

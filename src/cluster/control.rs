@@ -21,18 +21,18 @@ use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, FeatureUpdate, Reply,
 };
 use super::quorum::{QuorumDescription, QuorumRequest};
-use crate::base::NodeId;
-use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
-use crate::io::ring::across_threads;
-use crate::security::image::SecurityChange;
-use crate::security::sasl::credential::UserCredential;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use ringmain_io::ring::across_threads;
+use ringmain_security::image::SecurityChange;
+use ringmain_security::sasl::credential::UserCredential;
+use ringmain_storage::log_manager::PartitionKey;
 
 mod batch;
 
 #[allow(deprecated)]
 pub use super::compat::run;
-pub(crate) use batch::{Batch, Request};
+pub use batch::{Batch, Request};
 
 /// The commands that may wait. Beyond it, [`ControlHandle::submit`] waits.
 pub(super) const QUEUED_COMMANDS_MAX: usize = 1024;
@@ -43,7 +43,8 @@ type Answer<T = Reply> = Result<T, ControllerError>;
 pub struct ControlReceiver(flume::Receiver<Request>);
 
 impl ControlReceiver {
-    pub(crate) fn requests(&self) -> &flume::Receiver<Request> {
+    #[doc(hidden)]
+    pub fn requests(&self) -> &flume::Receiver<Request> {
         &self.0
     }
 }
@@ -66,7 +67,8 @@ impl ControlHandle {
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub(crate) async fn alter_group_configs(
+    #[doc(hidden)]
+    pub async fn alter_group_configs(
         &self,
         edits: GroupEdits,
         validate_only: bool,
@@ -81,7 +83,8 @@ impl ControlHandle {
 
     /// Changes ACLs, credentials or quotas. Resolves as [`ControlHandle::submit`] does. A change that is in effect already
     /// succeeds, so a batch that is decided again after an unknown outcome gives the same answer.
-    pub(crate) async fn alter_security(
+    #[doc(hidden)]
+    pub async fn alter_security(
         &self,
         changes: Vec<SecurityChange>,
         validate_only: bool,
@@ -100,19 +103,22 @@ impl ControlHandle {
     }
 
     /// Resolves when the shards' image has all changes that any node had acknowledged before the call.
-    pub(crate) async fn await_current_image(&self) -> Answer<()> {
+    #[doc(hidden)]
+    pub async fn await_current_image(&self) -> Answer<()> {
         self.alter_security(Vec::new(), false).await.map(drop)
     }
 
     /// Stores the users that have no credential yet, once in a cluster's life. An empty list does not count as that once.
     /// Resolves as [`ControlHandle::submit`] does.
-    pub(crate) async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
+    #[doc(hidden)]
+    pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
         self.call(|reply| Request::StoreInitialUsers(users, reply))
             .await
     }
 
     /// `None` asks for all partitions. Resolves as [`ControlHandle::submit`] does.
-    pub(crate) async fn elect_leaders(
+    #[doc(hidden)]
+    pub async fn elect_leaders(
         &self,
         kind: ElectionType,
         partitions: Option<BTreeSet<PartitionKey>>,
@@ -126,25 +132,25 @@ impl ControlHandle {
     }
 
     /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
-    pub(crate) async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
+    #[doc(hidden)]
+    pub async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {
         self.call(|reply| Request::Reassign(request, reply)).await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub(crate) async fn change_tiers(&self, request: TierRequest) -> Answer<()> {
+    #[doc(hidden)]
+    pub async fn change_tiers(&self, request: TierRequest) -> Answer<()> {
         self.call(|reply| Request::Tiers(request, reply)).await
     }
 
     /// Resolves as [`ControlHandle::submit`] does.
-    pub(crate) async fn change_link(
-        &self,
-        name: String,
-        command: LinkCommand,
-    ) -> Answer<LinkReply> {
+    #[doc(hidden)]
+    pub async fn change_link(&self, name: String, command: LinkCommand) -> Answer<LinkReply> {
         self.call(|reply| Request::Link(name, command, reply)).await
     }
 
-    pub(crate) async fn unregister_broker(&self, node: NodeId) -> Answer<()> {
+    #[doc(hidden)]
+    pub async fn unregister_broker(&self, node: NodeId) -> Answer<()> {
         self.call(|reply| Request::Unregister(node, reply)).await
     }
 
@@ -163,7 +169,8 @@ impl ControlHandle {
     }
 
     /// Resolves with the leader's view after the request. A change is committed by then.
-    pub(crate) async fn ask_quorum(&self, request: QuorumRequest) -> Answer<QuorumDescription> {
+    #[doc(hidden)]
+    pub async fn ask_quorum(&self, request: QuorumRequest) -> Answer<QuorumDescription> {
         self.call(|reply| Request::Quorum(request, reply)).await
     }
 

@@ -13,9 +13,9 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::identity::{DataDirectoryError, IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use super::store::has_records;
-use crate::storage::core_folders;
-use crate::storage::names::{is_folder_aside, parse_file_name, parse_partition_folder};
-use crate::storage::partition_files::PARTITION_METADATA;
+use ringmain_storage::core_folders;
+use ringmain_storage::names::{is_folder_aside, parse_file_name, parse_partition_folder};
+use ringmain_storage::partition_files::PARTITION_METADATA;
 
 const KAFKA_IDENTITY_FILE_NAME: &str = "meta.properties";
 
@@ -58,12 +58,12 @@ enum Refusal {
 
 /// Accepts a directory that is missing, holds no broker's data, or is Ringmain's and has its
 /// identity and metadata.
-pub(crate) fn check_directory(path: &Path) -> Result<(), DataDirectoryError> {
+pub fn check_directory(path: &Path) -> Result<(), DataDirectoryError> {
     inspect(path).map_err(|refusal| refusal.of(path))
 }
 
 /// The same for one of several directories, which need not have the metadata.
-pub(crate) fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
+pub fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
     match inspect(path) {
         Ok(()) | Err(Refusal::NoMetadata(_)) => Ok(()),
         Err(refusal) => Err(refusal.of(path)),
@@ -111,7 +111,7 @@ fn inspect(path: &Path) -> Result<(), Refusal> {
 }
 
 /// The canonical form that `path` will have once its missing components are created.
-pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     for component in &std::path::absolute(path)? {
         if component == ".." {

@@ -16,12 +16,12 @@ use super::image::tiers::{TIER_LEVEL, TierChange};
 use super::image::{Overrides, PartitionChange, PartitionImage, Registration, ReplicaStates};
 use super::links::LinkChange;
 use super::records::MetadataRecord;
-use crate::base::versions::FIRST_METADATA_LEVEL;
-use crate::base::versions::SHARE_LEVEL;
-use crate::base::{NodeId, TopicId};
-use crate::protocol::versions::SHARE_VERSION;
-use crate::security::image::SecurityChange;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::versions::FIRST_METADATA_LEVEL;
+use ringmain_base::versions::SHARE_LEVEL;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_protocol::versions::SHARE_VERSION;
+use ringmain_security::image::SecurityChange;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// One change of the metadata image; it takes one offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,18 +8,19 @@ mod partitions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tracing::{Level, enabled, info};
+use ringmain_base::log::info;
+use tracing::{Level, enabled};
 
 use super::controller::active::Changes;
 use super::controller::draft::{Drafts, PartitionOutcome};
 use super::entries::MetadataEntry;
 use super::image::{MetadataImage, Overrides};
 use super::records::MetadataRecord;
-use crate::base::compact::CollectCompact;
-use crate::base::text::shortened;
-use crate::base::{NodeId, TopicId};
-use crate::config::secrets::logged_value;
-use crate::observability::logging;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::shortened;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_config::secrets::logged_value;
+use ringmain_observability::logging;
 
 const TARGET: &str = "events::metadata";
 

@@ -18,7 +18,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use crate::base::{NodeId, TopicId};
+use ringmain_base::{NodeId, TopicId};
 
 use super::directory_check::check_directory;
 use super::store::files::{MetadataFiles, RealFiles, publish_file};
@@ -29,10 +29,10 @@ pub use super::compat::DataDirectory;
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
 /// Format 2 with backlog files. A directory gets it before its first one.
-pub(crate) const BACKLOG_FORMAT_VERSION: u32 = 3;
+pub const BACKLOG_FORMAT_VERSION: u32 = 3;
 /// Format 3 for one of a node's several directories, of which only one has the metadata.
-pub(crate) const SEVERAL_DIRS_FORMAT_VERSION: u32 = 4;
-pub(crate) const IDENTITY_FILE_NAME: &str = "ringmain.json";
+pub const SEVERAL_DIRS_FORMAT_VERSION: u32 = 4;
+pub const IDENTITY_FILE_NAME: &str = "ringmain.json";
 pub(super) const LOCK_FILE_NAME: &str = ".lock";
 
 /// Who lives in the directory. Made at the first start, never changed.
@@ -98,7 +98,7 @@ pub enum DataDirectoryError {
 
 /// Creates the directory where it is missing and locks it; the lock goes with the file. Another broker's directory, or
 /// one whose identity or metadata is lost, is refused unchanged.
-pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDirectoryError> {
+pub fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDirectoryError> {
     check_directory(path)?;
     if path.is_dir() {
         // An unreadable identity is refused before the lock file is written.
@@ -110,7 +110,7 @@ pub(crate) fn lock_for_node(path: &Path, node_id: NodeId) -> Result<File, DataDi
 }
 
 /// What [`lock_for_node`] refuses by reading alone.
-pub(crate) fn check_for_node(path: &Path, node_id: NodeId) -> Result<(), DataDirectoryError> {
+pub fn check_for_node(path: &Path, node_id: NodeId) -> Result<(), DataDirectoryError> {
     check_directory(path)?;
     match path.is_dir() {
         true => check_node(path, node_id),
@@ -132,7 +132,7 @@ fn check_node(path: &Path, node_id: NodeId) -> Result<(), DataDirectoryError> {
 }
 
 /// Creates and locks a directory that the caller has checked.
-pub(crate) fn lock_checked(path: &Path) -> Result<File, DataDirectoryError> {
+pub fn lock_checked(path: &Path) -> Result<File, DataDirectoryError> {
     create_directory(path)?;
     lock_directory(path)
 }
@@ -221,7 +221,7 @@ pub fn read_identity(directory: &Path) -> Result<Option<Identity>, DataDirectory
 }
 
 /// Whether the directory has format 4.
-pub(crate) fn is_one_of_several(directory: &Path) -> bool {
+pub fn is_one_of_several(directory: &Path) -> bool {
     matches!(
         read_identity_file(&RealFiles, directory),
         Ok(Some((_, SEVERAL_DIRS_FORMAT_VERSION)))
@@ -229,7 +229,7 @@ pub(crate) fn is_one_of_several(directory: &Path) -> bool {
 }
 
 /// Makes releases that know no backlog refuse the directory. Blocks.
-pub(crate) fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
+pub fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
     // It had that format before its shards started. The lock below must not tie disks together.
     let found = read_identity_file(&RealFiles, directory).map_err(io::Error::other)?;
     if matches!(found, Some((_, SEVERAL_DIRS_FORMAT_VERSION))) {
@@ -249,7 +249,7 @@ pub(crate) fn raise_format_for_backlog(directory: &Path) -> io::Result<()> {
 }
 
 /// The way back. The caller holds the lock, and has durably removed all markers and backlog files.
-pub(crate) fn lower_format_without_backlog(directory: &Path) -> io::Result<()> {
+pub fn lower_format_without_backlog(directory: &Path) -> io::Result<()> {
     match read_identity_file(&RealFiles, directory).map_err(io::Error::other)? {
         Some((identity, BACKLOG_FORMAT_VERSION)) => {
             write_identity(&RealFiles, directory, &identity, DATA_FORMAT_VERSION)
@@ -268,7 +268,7 @@ pub(super) fn read_identity_on(
     Ok(found.map(|(identity, format)| (identity, format.min(DATA_FORMAT_VERSION))))
 }
 
-pub(crate) fn read_identity_file(
+pub fn read_identity_file(
     files: &impl MetadataFiles,
     directory: &Path,
 ) -> Result<Option<(Identity, u32)>, DataDirectoryError> {
@@ -317,7 +317,7 @@ pub(crate) fn read_identity_file(
     )))
 }
 
-pub(crate) fn write_identity(
+pub fn write_identity(
     files: &impl MetadataFiles,
     directory: &Path,
     identity: &Identity,

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::shared_map::SharedMap;
-use crate::base::versions::FIRST_METADATA_LEVEL;
-use crate::base::versions::SHARE_LEVEL;
-use crate::base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
-use crate::protocol::versions::SHARE_VERSION;
-use crate::security::image::SecurityImage;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::versions::FIRST_METADATA_LEVEL;
+use ringmain_base::versions::SHARE_LEVEL;
+use ringmain_base::{LeaderEpoch, NodeId, PartitionIndex, ProducerId, TopicId};
+use ringmain_protocol::versions::SHARE_VERSION;
+use ringmain_security::image::SecurityImage;
+use ringmain_storage::log_manager::PartitionKey;
 
 use super::entries::MetadataEntry;
 use super::links::{LinkChange, Links};
@@ -25,13 +25,13 @@ use super::records::MetadataRecord;
 
 mod changes;
 mod reassignment;
-pub(crate) mod recent;
+pub mod recent;
 mod replication;
-pub(crate) mod tiers;
+pub mod tiers;
 mod topics;
 
 pub(crate) use reassignment::Reassignment;
-pub(crate) use replication::{
+pub use replication::{
     ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER, PartitionChange, Registration, ReplicaStates,
 };
 
@@ -88,14 +88,16 @@ impl TopicImage {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    pub(crate) fn key(&self, partition: PartitionIndex) -> PartitionKey {
+    #[doc(hidden)]
+    pub fn key(&self, partition: PartitionIndex) -> PartitionKey {
         PartitionKey {
             topic_id: self.id,
             partition,
         }
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = PartitionKey> {
+    #[doc(hidden)]
+    pub fn keys(&self) -> impl Iterator<Item = PartitionKey> {
         (0..)
             .take(self.partitions.len())
             .map(|index| self.key(index))
@@ -202,12 +204,14 @@ impl MetadataImage {
         }
     }
 
-    pub(crate) fn links(&self) -> &Links {
+    #[doc(hidden)]
+    pub fn links(&self) -> &Links {
         &self.links
     }
 
     /// ACLs, SCRAM credentials and quotas.
-    pub(crate) fn security(&self) -> &SecurityImage {
+    #[doc(hidden)]
+    pub fn security(&self) -> &SecurityImage {
         &self.security
     }
 
@@ -221,7 +225,7 @@ impl MetadataImage {
         &self.cluster_id
     }
 
-    /// Which formats of entries all nodes can read; see [`crate::base::versions`].
+    /// Which formats of entries all nodes can read; see [`ringmain_base::versions`].
     pub(crate) fn metadata_level(&self) -> u16 {
         self.metadata_level
     }
@@ -279,13 +283,15 @@ impl MetadataImage {
     }
 
     /// The configs that were set for a group; empty where none were.
-    pub(crate) fn group_overrides(&self, group: &str) -> &Overrides {
+    #[doc(hidden)]
+    pub fn group_overrides(&self, group: &str) -> &Overrides {
         static NONE: Overrides = Overrides::new();
         self.group_overrides.get(group).map_or(&NONE, |it| it)
     }
 
     /// The groups that have configs, by id.
-    pub(crate) fn configured_groups(&self) -> impl Iterator<Item = (&str, &Overrides)> {
+    #[doc(hidden)]
+    pub fn configured_groups(&self) -> impl Iterator<Item = (&str, &Overrides)> {
         let groups = self.group_overrides.iter();
         groups.map(|(group, overrides)| (&**group, &**overrides))
     }
@@ -309,7 +315,8 @@ impl MetadataImage {
         stored.unwrap_or_else(|| if is_offered() { SHARE_VERSION.max } else { 0 })
     }
 
-    pub(crate) fn has_stored_feature(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn has_stored_feature(&self, name: &str) -> bool {
         self.feature_levels.contains_key(name)
     }
 
@@ -434,7 +441,7 @@ impl MetadataImage {
                 let mut topic = TopicImage::clone(&*self.existing_topic(*id)?);
                 topic.overrides = overrides.clone();
                 self.put_topic(topic)?;
-                if !crate::config::tier::is_tiered(overrides) {
+                if !ringmain_config::tier::is_tiered(overrides) {
                     self.end_tiering(*id);
                 }
                 self.prune_replica_states(Some(*id));

@@ -1,34 +1,36 @@
 //! What the cluster knows of itself: topics, partitions, brokers, settings, producer ids.
 //!
 //! In reading order: the image and the records that change it; the controller, which decides;
-//! the quorum, which makes decisions durable; the control plane, which ties them together.
+//! the quorum, which makes decisions durable; the control plane, which ties them together. [`tier`] is the object store
+//! that the nodes share.
 //!
 //! Deliberately absent: record bytes, sockets, and any other way to change an image than
 //! [`MetadataImage::apply`](image::MetadataImage::apply) and its counterpart for [`entries`].
 
 pub mod entries;
 pub mod image;
-pub(crate) mod links;
+pub mod links;
 pub mod records;
-pub(crate) mod reports;
+pub mod reports;
 
-pub(crate) mod affinity;
+pub mod affinity;
 pub mod balance;
 pub mod controller;
-pub(crate) mod packing;
-pub mod placement;
-pub(crate) mod pools;
+pub mod packing;
+pub mod pools;
 
-pub(crate) mod directory_check;
+pub mod directory_check;
 pub mod identity;
-pub(crate) mod log_dirs;
-pub(crate) mod quorum;
+pub mod log_dirs;
+pub mod quorum;
 pub mod store;
 
-pub(crate) mod addressing;
+pub mod addressing;
 pub mod control;
 mod events;
-pub(crate) mod plane;
+pub mod plane;
+
+pub mod tier;
 
 mod compat;
 
@@ -40,6 +42,7 @@ pub use controller::{
 pub use image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 pub use placement::shard_of;
 pub use records::MetadataRecord;
+pub use ringmain_base::placement;
 
 #[cfg(fuzzing)]
 pub use quorum::fuzzing;

@@ -10,19 +10,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::shared_map::SharedMap;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
-use crate::config::client::SentProperties;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use ringmain_config::client::SentProperties;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Promotion raises a partition's leader epoch to this, and no mirror gets there by elections. So a batch tells by
 /// itself whether a link or a client wrote it, to every replica and in every recovery.
-pub(crate) const PROMOTED_EPOCH: LeaderEpoch = LeaderEpoch(1_000_000_000);
+pub const PROMOTED_EPOCH: LeaderEpoch = LeaderEpoch(1_000_000_000);
 
 /// What the user has asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct LinkSpec {
+pub struct LinkSpec {
     /// `HOST:PORT[,HOST:PORT...]`
     pub source: String,
     pub client: SentProperties,
@@ -38,7 +38,7 @@ pub(crate) struct LinkSpec {
 /// Patterns that match whole names. Without `include`, all names are included.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NameFilter {
+pub struct NameFilter {
     pub include: Vec<String>,
     pub exclude: Vec<String>,
 }
@@ -73,7 +73,7 @@ impl NameFilter {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Link {
+pub struct Link {
     pub spec: LinkSpec,
     pub source_cluster_id: String,
     /// All topics were to be promoted, so the link ends with its last mirror.
@@ -101,7 +101,7 @@ impl Link {
 /// A topic that a link has created. It stays for as long as the topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Mirror {
+pub struct Mirror {
     /// `None` once the link is deleted.
     pub link: Option<String>,
     /// Zero if the source has no topic ids.
@@ -121,7 +121,7 @@ pub(crate) struct Mirror {
 /// Release 0.2.0 refuses a new field, but keeps negative numbers and ignores them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<i32>", into = "Vec<i32>")]
-pub(crate) struct Skipping {
+pub struct Skipping {
     /// After `link resume --skip`.
     pub once: BTreeSet<PartitionIndex>,
     /// Those that have never been caught up. They skip deleted records, but no missed tombstone.
@@ -131,7 +131,7 @@ pub(crate) struct Skipping {
 
 /// Whether a partition has yet to catch up for the first time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum FirstCopy {
+pub enum FirstCopy {
     /// It counts as running while the log has never had a record.
     #[default]
     Unknown,
@@ -178,7 +178,7 @@ impl From<Skipping> for Vec<i32> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum Phase {
+pub enum Phase {
     Copying,
     /// Mirrors of one `request` are sealed together.
     Draining {
@@ -197,7 +197,7 @@ pub(crate) enum Phase {
 /// Why a partition is copied no further until `link resume`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum Stop {
+pub enum Stop {
     #[error(
         "the source has truncated its log below offset {end}, where this copy ends; keep the copy with `link failover --topic`, or delete the topic here to copy it again"
     )]
@@ -219,7 +219,7 @@ pub(crate) enum Stop {
 /// A leader's word that a partition takes no more batches, and that all of it is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Seal {
+pub struct Seal {
     pub leader_epoch: LeaderEpoch,
     /// Of what was copied. The markers of the aborted transactions follow.
     pub end: Offset,
@@ -262,7 +262,7 @@ impl Mirror {
 /// As the metadata log stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum LinkChange {
+pub enum LinkChange {
     LinkReplaced { name: String, link: Box<Link> },
     LinkRemoved(String),
     MirrorReplaced { id: TopicId, mirror: Mirror },
@@ -270,7 +270,7 @@ pub(crate) enum LinkChange {
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Links {
+pub struct Links {
     links: Arc<BTreeMap<String, Arc<Link>>>,
     mirrors: SharedMap<TopicId, Arc<Mirror>>,
 }

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::ops::Add;
 use std::time::Duration;
 
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
 /// Between two [probes](Packing::probe) of a host.
-pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two [rounds](Packing::round).
-pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 const WINDOW_MIN: Duration = Duration::from_secs(10);
 const WINDOW_MAX: Duration = Duration::from_secs(20 * 60);
@@ -48,7 +48,7 @@ const BURST_FACTOR: f64 = 2.0;
 
 /// Shares of what one core has.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Load {
+pub struct Load {
     pub cpu: f64,
     /// Of the fullest budget. The tail cache counts as full if it holds one second of writes.
     pub memory: f64,
@@ -81,7 +81,7 @@ impl Add for Load {
 
 /// A host since its last probe.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Probe {
+pub struct Probe {
     pub load: Load,
     /// The share of the time in which it had work, whether or not it had the CPU.
     pub runnable: f64,
@@ -91,7 +91,7 @@ pub(crate) struct Probe {
 
 /// Why the cores in use have changed.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Change {
+pub enum Change {
     /// With the sum of the cores' peaks.
     Packed(Load),
     /// With the load of the host and its guests.
@@ -100,7 +100,7 @@ pub(crate) enum Change {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub struct Limits {
     /// By shard. Only cores of the same class are packed together.
     pub classes: Vec<usize>,
     pub in_use_min: usize,
@@ -135,14 +135,14 @@ impl Group {
 
 /// What a round has led to.
 #[derive(Debug, Default)]
-pub(crate) struct Round {
+pub struct Round {
     pub change: Option<Change>,
     /// A window has ended without a spread, or the shortest one since the node was packed. So the guests' partitions may go to their hosts.
     pub is_calm: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Packing {
+pub struct Packing {
     limits: Limits,
     /// By host.
     groups: BTreeMap<ShardId, Group>,

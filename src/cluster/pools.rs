@@ -7,33 +7,33 @@
 
 #[cfg(test)]
 pub(crate) mod tests;
-pub(crate) mod warnings;
+pub mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::TopicImage;
-use crate::base::compact::CollectCompact;
-use crate::base::{PartitionIndex, ShardId};
-use crate::config::alter::BrokerScope;
-use crate::config::pools::{PINNED, PoolSettings, pool_of_topic};
-use crate::config::{BrokerConfig, Entries, format_cores};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{PartitionIndex, ShardId};
+use ringmain_config::alter::BrokerScope;
+use ringmain_config::pools::{PINNED, PoolSettings, pool_of_topic};
+use ringmain_config::{BrokerConfig, Entries, format_cores};
 
 /// Ascending.
-pub(crate) type ShardSet = Arc<[ShardId]>;
+pub type ShardSet = Arc<[ShardId]>;
 
 /// The index of a pool in its [`CoreLayout`]; `None` stands for the ordinary cores.
 pub(crate) type PoolIndex = Option<usize>;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Pool {
+pub struct Pool {
     pub name: String,
     pub shards: ShardSet,
     pub listeners: Vec<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct CoreLayout {
+pub struct CoreLayout {
     /// By shard.
     cores: Vec<usize>,
     pool_by_shard: Vec<PoolIndex>,
@@ -269,7 +269,7 @@ impl CoreLayout {
 }
 
 /// Refuses dynamic `entries` that add an error on this node. One that is there already must not block other changes.
-pub(crate) fn check_change(
+pub fn check_change(
     config: &BrokerConfig,
     scope: BrokerScope,
     entries: &Entries,

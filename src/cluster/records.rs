@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{NodeId, ProducerId, TopicId};
+use ringmain_base::{NodeId, ProducerId, TopicId};
 
 use super::image::{BrokerImage, Overrides, PartitionImage};
 

@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::base::{LeaderEpoch, NodeId, Offset};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Rises with each registration of a node, so with each start of its process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct BrokerEpoch(pub i64);
+pub struct BrokerEpoch(pub i64);
 
 /// Random for each start of a process, which recognizes its own registration by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Incarnation(pub u64);
+pub struct Incarnation(pub u64);
 
 /// A leader's request for another ISR (Kafka's AlterPartition). It has no response: the leader repeats it until an
 /// image has a higher partition epoch, which the controller raises for a refusal too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IsrChange {
+pub struct IsrChange {
     pub key: PartitionKey,
     pub leader: NodeId,
     pub leader_epoch: LeaderEpoch,
@@ -30,7 +30,7 @@ pub(crate) struct IsrChange {
 
 /// Where a replica's log ends. The greater one is the more complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct LogEnd {
+pub struct LogEnd {
     /// Of the last record.
     pub epoch: LeaderEpoch,
     pub offset: Offset,
@@ -38,7 +38,7 @@ pub(crate) struct LogEnd {
 
 /// The replicas of a node that need the controller's attention. Sent with the registration and each heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicaReport {
+pub struct ReplicaReport {
     /// Could not be opened.
     pub offline: Vec<PartitionKey>,
     /// Are open, but have batches that cannot be read.
@@ -65,7 +65,7 @@ pub(crate) type DamagedReplicas = BTreeSet<(NodeId, PartitionKey)>;
 
 /// What a node knows of the metadata quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct QuorumContact {
+pub struct QuorumContact {
     /// When it last heard from the quorum. After a session timeout of silence, only a current image renews it.
     pub at: Duration,
     /// So many voters refuse connections that no controller can exist.
@@ -74,7 +74,7 @@ pub(crate) struct QuorumContact {
 
 impl ReplicaReport {
     /// Adds the report of another core.
-    pub(crate) fn merge(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         self.offline.extend(other.offline);
         self.damaged.extend(other.damaged);
         self.is_disk_full |= other.is_disk_full;

@@ -16,7 +16,7 @@ use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{InvalidValue, Kind};
 use super::{listener_keys, memory, per_core, providers, security_rules, units};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 #[cfg(test)]
 mod tests;
@@ -235,7 +235,7 @@ fn apply_changes(
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Operation<'a> {
+pub enum Operation<'a> {
     Set(&'a str),
     Delete,
     Append(&'a str),
@@ -243,9 +243,7 @@ pub(crate) enum Operation<'a> {
 }
 
 /// The checks that Kafka makes before it looks at single settings.
-pub(crate) fn checked_operations(
-    changes: &[Change],
-) -> Result<Vec<(&str, Operation<'_>)>, AlterError> {
+pub fn checked_operations(changes: &[Change]) -> Result<Vec<(&str, Operation<'_>)>, AlterError> {
     check_duplicates(changes.iter().map(|change| change.name.as_str()))?;
     let deletes = |change: &&Change| change.operation == 1;
     check_nulls(

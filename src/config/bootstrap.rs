@@ -14,7 +14,7 @@ use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Reader};
 use super::listeners::{client_listeners, controller_addresses, controller_listener};
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 pub(super) const SERVERS: &str = "controller.quorum.bootstrap.servers";
 

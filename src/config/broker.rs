@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::base::NodeId;
+use ringmain_base::NodeId;
 
 use super::cluster::ClusterConfig;
 use super::cores::CoreSelection;
@@ -16,7 +16,7 @@ use super::pinned::PinnedPartition;
 use super::topic::{TopicConfig, TopicDefaults};
 use super::transactions::TransactionsConfig;
 
-pub(crate) const ADMIN_LISTENER: &str = "ringmain.admin.listener";
+pub const ADMIN_LISTENER: &str = "ringmain.admin.listener";
 
 /// What the broker runs with. Every field is derived from the layers in `settings`; the
 /// documentation of each is its row in the table. `None` in a limit is "no limit".
@@ -172,7 +172,8 @@ impl BrokerConfig {
     }
 
     /// The same broker with sizes that were derived from its host, as if its file had them.
-    pub(crate) fn with_static(&self, derived: &Entries) -> Self {
+    #[doc(hidden)]
+    pub fn with_static(&self, derived: &Entries) -> Self {
         let mut settings = self.settings.clone();
         settings.static_entries.extend(derived.clone());
         self.with_settings(settings)
@@ -180,7 +181,8 @@ impl BrokerConfig {
     }
 
     /// The same broker with the port that its admin server has bound, by which commands find that.
-    pub(crate) fn with_admin_port(self, port: u16) -> Self {
+    #[doc(hidden)]
+    pub fn with_admin_port(self, port: u16) -> Self {
         if self.admin.port == port {
             return self;
         }
@@ -204,7 +206,8 @@ impl BrokerConfig {
     }
 
     /// One for each disk; never empty. `data_dir` is the first, and in a running node the one with the metadata.
-    pub(crate) fn log_dirs(&self) -> Vec<PathBuf> {
+    #[doc(hidden)]
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
         let text = self.settings.static_entries.get("log.dirs");
         // From the command line it is one path, commas and all.
         let is_one_path = text.is_some_and(|it| **it == *self.data_dir.to_string_lossy());
@@ -214,7 +217,8 @@ impl BrokerConfig {
         }
     }
 
-    pub(crate) fn metadata_log_dir(&self) -> Option<PathBuf> {
+    #[doc(hidden)]
+    pub fn metadata_log_dir(&self) -> Option<PathBuf> {
         let text = Reader(|name: &str| self.settings.value(name)).text("metadata.log.dir")?;
         Some(text.trim())
             .filter(|it| !it.is_empty())
@@ -222,31 +226,37 @@ impl BrokerConfig {
     }
 
     /// False on a dedicated controller.
-    pub(crate) fn has_broker_role(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_broker_role(&self) -> bool {
         super::cluster::has_broker_role(&self.settings)
     }
 
-    pub(crate) fn has_controller_role(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_controller_role(&self) -> bool {
         super::cluster::has_controller_role(&self.settings)
     }
 
     /// In the order of `listeners`; empty only on a dedicated controller.
-    pub(crate) fn client_listeners(&self) -> Vec<ClientListener> {
+    #[doc(hidden)]
+    pub fn client_listeners(&self) -> Vec<ClientListener> {
         client_listeners(&self.settings).expect("`from_settings` checked the listeners")
     }
 
     /// Parses the settings on each call: keep the result.
-    pub(crate) fn cluster(&self) -> ClusterConfig {
+    #[doc(hidden)]
+    pub fn cluster(&self) -> ClusterConfig {
         ClusterConfig::from_settings(&self.settings, self.node_id)
             .expect("`from_settings` checked the cluster settings")
     }
 
     /// How many shards there are, unless there is a pinned one on each core.
-    pub(crate) fn unpinned_shards(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn unpinned_shards(&self) -> Option<usize> {
         Some(self.unsigned("ringmain.shards")).filter(|count| *count > 0)
     }
 
-    pub(crate) fn backlog_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn backlog_bytes(&self) -> u64 {
         self.unsigned("ringmain.backlog.bytes")
     }
 
@@ -255,53 +265,65 @@ impl BrokerConfig {
     }
 
     /// In bytes per second; `None` for the default, which is no limit.
-    pub(crate) fn throttled_rate(&self, setting: &str) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn throttled_rate(&self, setting: &str) -> Option<u64> {
         Some(self.unsigned(setting)).filter(|rate| *rate < i64::MAX as u64)
     }
 
-    pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn scrub_bytes_per_second(&self) -> u64 {
         self.unsigned("ringmain.scrub.bytes.per.second")
     }
 
-    pub(crate) fn scrub_interval(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn scrub_interval(&self) -> Duration {
         Duration::from_millis(self.unsigned("ringmain.scrub.interval.ms"))
     }
 
-    pub(crate) fn log_dir_io_timeout(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn log_dir_io_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("ringmain.log.dir.io.timeout.ms"))
     }
 
     /// A timeout that the operator has set holds for a frozen file system too.
-    pub(crate) fn waits_for_frozen_dirs(&self) -> bool {
+    #[doc(hidden)]
+    pub fn waits_for_frozen_dirs(&self) -> bool {
         !self.settings.is_explicit("ringmain.log.dir.io.timeout.ms")
     }
 
-    pub(crate) fn log_dir_failure_timeout(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn log_dir_failure_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("log.dir.failure.timeout.ms"))
     }
 
-    pub(crate) fn offsets_commit_timeout(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn offsets_commit_timeout(&self) -> Duration {
         Duration::from_millis(self.unsigned("offsets.commit.timeout.ms"))
     }
 
-    pub(crate) fn consumer_assignment_interval_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn consumer_assignment_interval_ms(&self) -> u64 {
         self.unsigned("group.consumer.assignment.interval.ms")
     }
 
-    pub(crate) fn offsets_load_buffer_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn offsets_load_buffer_bytes(&self) -> usize {
         self.unsigned("offsets.load.buffer.size")
     }
 
-    pub(crate) fn transactions_load_buffer_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn transactions_load_buffer_bytes(&self) -> usize {
         self.unsigned("transaction.state.log.load.buffer.size")
     }
 
-    pub(crate) fn metadata_bytes_between_snapshots(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn metadata_bytes_between_snapshots(&self) -> u64 {
         self.unsigned("metadata.log.max.record.bytes.between.snapshots")
     }
 
     /// The part of the deduplication buffer that keys may fill, across all cores.
-    pub(crate) fn cleaner_key_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cleaner_key_bytes(&self) -> usize {
         let reader = Reader(|name: &str| self.settings.value(name));
         let factor = reader.double("log.cleaner.io.buffer.load.factor");
         let factor = if factor > 0.0 { factor.min(1.0) } else { 1.0 };

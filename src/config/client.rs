@@ -32,7 +32,7 @@ const TYPOS_MAX: usize = 2;
 
 /// Holds secrets, so it has no `Debug`.
 #[derive(Clone, Default)]
-pub(crate) struct ClientProperties {
+pub struct ClientProperties {
     pub protocol: SecurityProtocol,
     entries: Entries,
     sent_files: Option<SentFiles>,
@@ -41,7 +41,7 @@ pub(crate) struct ClientProperties {
 /// Client properties for a broker to use, with the stores that they name, so that it reads no file.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SentProperties {
+pub struct SentProperties {
     entries: Entries,
     /// In base64, by path.
     files: BTreeMap<String, String>,

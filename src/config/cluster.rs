@@ -17,14 +17,14 @@ use super::listeners::{
     implicit_controller_listener, security_protocol,
 };
 use super::security::SecurityProtocol;
-use crate::base::NodeId;
-use crate::base::versions::{METADATA_LEVELS, VersionRange};
+use ringmain_base::NodeId;
+use ringmain_base::versions::{METADATA_LEVELS, VersionRange};
 
 #[cfg(test)]
 mod tests;
 
 pub(super) const VOTERS: &str = "controller.quorum.voters";
-pub(crate) const CORDONED: &str = "ringmain.cordoned";
+pub const CORDONED: &str = "ringmain.cordoned";
 const SELECTOR: &str = "replica.selector.class";
 const RACK_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const PROTOCOL: &str = "security.inter.broker.protocol";
@@ -43,7 +43,7 @@ const TIMER_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// All of it is fixed at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClusterConfig {
+pub struct ClusterConfig {
     /// In the configured order; empty on a single node. Once a cluster has formed, its log decides who votes.
     pub voters: Vec<(NodeId, Endpoint)>,
     /// Empty on a single node, and if `voters` is not.
@@ -75,32 +75,32 @@ pub(crate) struct ClusterConfig {
 
 /// What the coordinators' topics should have, given enough brokers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct InternalTopics {
+pub struct InternalTopics {
     pub offsets_replicas: usize,
     pub transactions_replicas: usize,
     pub transactions_min_in_sync: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ControllerListener {
+pub struct ControllerListener {
     pub bind: Endpoint,
     /// Where peers connect. For a voter it is its entry in the voter list.
     pub advertised: Endpoint,
 }
 
 impl ClusterConfig {
-    pub(crate) fn is_clustered(&self) -> bool {
+    pub fn is_clustered(&self) -> bool {
         self.controller_listener.is_some()
     }
 
     /// Whether this node is its only bootstrap server, and so needs nobody to form a cluster.
-    pub(crate) fn is_standalone(&self) -> bool {
+    pub fn is_standalone(&self) -> bool {
         let own = self.controller_listener.as_ref();
         own.is_some_and(|own| self.bootstrap_servers == std::slice::from_ref(&own.advertised))
     }
 
     /// Fills in the port of a controller listener that `listeners` leaves out.
-    pub(crate) fn set_bound_controller_port(&mut self, port: u16) {
+    pub fn set_bound_controller_port(&mut self, port: u16) {
         if let Some(own) = self
             .controller_listener
             .as_mut()
@@ -111,7 +111,7 @@ impl ClusterConfig {
     }
 
     /// The setting that leads this node to the quorum, for messages.
-    pub(crate) fn quorum_setting(&self) -> &'static str {
+    pub fn quorum_setting(&self) -> &'static str {
         match self.bootstrap_servers.is_empty() {
             true => VOTERS,
             false => bootstrap::SERVERS,
@@ -265,7 +265,7 @@ fn voters(
 }
 
 /// As a value of `controller.quorum.voters`.
-pub(crate) fn format_voters(voters: &[(NodeId, Endpoint)]) -> String {
+pub fn format_voters(voters: &[(NodeId, Endpoint)]) -> String {
     let entries = voters.iter().map(|(id, address)| format!("{id}@{address}"));
     entries.collect::<Vec<_>>().join(",")
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 /// The largest core number taken: more than any machine has, and small enough that a range
 /// cannot fill the memory.
@@ -95,7 +95,7 @@ pub fn format_cores(cores: &[usize]) -> String {
 }
 
 /// `core 3`, `cores 0-3`
-pub(crate) fn core_list(cores: &[usize]) -> String {
+pub fn core_list(cores: &[usize]) -> String {
     let plural = if cores.len() == 1 { "" } else { "s" };
     format!("core{plural} {}", format_cores(cores))
 }

@@ -9,7 +9,7 @@ use super::layers::{BrokerSettings, Entries, Source};
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 #[cfg(test)]
 mod tests;
@@ -101,7 +101,7 @@ pub fn describe_cluster_default(
 }
 
 /// A key with a variable part, such as a listener's name.
-pub(crate) struct DescribedFamilySetting {
+pub struct DescribedFamilySetting {
     pub key: String,
     /// Under the name without the prefix.
     pub described: DescribedSetting,
@@ -110,7 +110,7 @@ pub(crate) struct DescribedFamilySetting {
 }
 
 /// The keys with a variable part that somebody has set, by name.
-pub(crate) fn describe_families(
+pub fn describe_families(
     broker: &BrokerSettings,
     scope: BrokerScope,
 ) -> Vec<DescribedFamilySetting> {

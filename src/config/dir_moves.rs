@@ -5,14 +5,14 @@ use std::path::{Path, absolute};
 use super::layers::Reader;
 use super::{BrokerConfig, Entries};
 
-pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
+pub const CORDONED_DIRS: &str = "cordoned.log.dirs";
 /// A broker's own dynamic setting, by which the controller knows that it has no directory for new replicas.
-pub(crate) const ALL_DIRS_CORDONED: &str = "ringmain.log.dirs.cordoned";
-pub(crate) const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+pub const ALL_DIRS_CORDONED: &str = "ringmain.log.dirs.cordoned";
+pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The value of `cordoned.log.dirs` (KIP-1066): paths, or `*` for all directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct CordonedDirs(Vec<String>);
+pub struct CordonedDirs(Vec<String>);
 
 impl CordonedDirs {
     pub fn parse(text: &str) -> Self {
@@ -33,7 +33,7 @@ fn is_same(entry: &str, dir: &Path) -> bool {
     absolute(entry).is_ok_and(|entry| absolute(dir).is_ok_and(|dir| dir == entry))
 }
 
-pub(crate) fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
+pub fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
     match are_cordoned {
         true => entries.insert(ALL_DIRS_CORDONED.to_owned(), "true".to_owned()),
         false => entries.remove(ALL_DIRS_CORDONED),
@@ -41,14 +41,16 @@ pub(crate) fn set_all_dirs_cordoned(entries: &mut Entries, are_cordoned: bool) {
 }
 
 impl BrokerConfig {
-    pub(crate) fn cordoned_dirs(&self) -> CordonedDirs {
+    #[doc(hidden)]
+    pub fn cordoned_dirs(&self) -> CordonedDirs {
         let entries = Reader(|name: &str| self.settings.value(name)).list(CORDONED_DIRS);
         CordonedDirs::parse(&entries.join(","))
     }
 
     /// # Errors
     /// `cordoned.log.dirs` names something that is not a data directory of this broker.
-    pub(crate) fn check_cordoned_dirs(&self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_cordoned_dirs(&self) -> Result<(), String> {
         let (cordoned, dirs) = (self.cordoned_dirs(), self.log_dirs());
         let is_unknown = |entry: &&String| !dirs.iter().any(|dir| is_same(entry, dir));
         match cordoned.0.iter().find(is_unknown) {

@@ -2,7 +2,7 @@
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
-pub(crate) struct Decoded {
+pub struct Decoded {
     /// Without a byte order mark. Every line ends in `\n`.
     pub text: String,
     /// The encoding is a guess: any bytes are valid Latin-1.
@@ -10,7 +10,7 @@ pub(crate) struct Decoded {
 }
 
 /// Reads UTF-8, UTF-16 and Latin-1. The error completes a sentence about the file.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, String> {
+pub fn decode(bytes: &[u8]) -> Result<Decoded, String> {
     let (encoding, bom_length) = match bytes {
         [0xFF, 0xFE, 0, 0, ..]
         | [0, 0, 0xFE, 0xFF, ..]

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use rustix::net::sockopt::ipv6_v6only;
 use serde::{Deserialize, Serialize};
 
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 /// A host name or address and a TCP port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,7 +39,8 @@ impl Endpoint {
     }
 
     /// The addresses to connect to, in the order to try them; at least one. Blocks while a name is looked up.
-    pub(crate) fn resolve_all(&self) -> io::Result<Vec<SocketAddr>> {
+    #[doc(hidden)]
+    pub fn resolve_all(&self) -> io::Result<Vec<SocketAddr>> {
         let addresses = ipv4_first((self.host.as_str(), self.port).to_socket_addrs()?);
         match addresses.is_empty() {
             true => Err(io::Error::other("the host has no address")),

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use super::endpoint::parse_listeners;
 use super::listener_keys::ListenerKey;
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 const PREFIX: &str = "KAFKA_";
 pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";

@@ -22,7 +22,7 @@ fn family_of(key: &str) -> Option<&'static Family> {
 }
 
 /// The row of any broker key.
-pub(crate) fn setting_of(key: &str) -> Option<&'static Setting> {
+pub fn setting_of(key: &str) -> Option<&'static Setting> {
     table::broker_setting(key).or_else(|| member_setting(key))
 }
 
@@ -32,7 +32,7 @@ pub(super) fn member_setting(key: &str) -> Option<&'static Setting> {
 }
 
 /// Equal for two spellings of one key.
-pub(crate) fn identity(key: &str) -> String {
+pub fn identity(key: &str) -> String {
     family_of(key).map_or_else(|| key.to_owned(), |it| (it.identity)(key))
 }
 

@@ -8,7 +8,7 @@ use super::error::Problem;
 use super::table::Setting;
 use super::units;
 use super::value::{Kind, Value};
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 /// One setting as the file gives it.
 #[derive(Debug)]

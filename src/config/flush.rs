@@ -3,19 +3,19 @@
 
 use serde::Serialize;
 
-pub(crate) const BROKER_KEY: &str = "log.flush.interval.messages";
-pub(crate) const TOPIC_KEY: &str = "flush.messages";
+pub const BROKER_KEY: &str = "log.flush.interval.messages";
+pub const TOPIC_KEY: &str = "flush.messages";
 
 const CONSEQUENCE: &str = "records are acknowledged before fsync, and a power cut can lose them";
 const TOPICS_NAMED_MAX: usize = 5;
 
 /// For a value of either key.
-pub(crate) fn is_relaxed(value: &str) -> bool {
+pub fn is_relaxed(value: &str) -> bool {
     value.trim().parse::<i64>().is_ok_and(|it| it > 1)
 }
 
 /// `None` unless this setting of a broker or topic turns off fsync before acknowledgement.
-pub(crate) fn warning(key: &str, value: &str) -> Option<String> {
+pub fn warning(key: &str, value: &str) -> Option<String> {
     ([BROKER_KEY, TOPIC_KEY].contains(&key) && is_relaxed(value)).then(|| {
         format!(
             "`{key}` is {}, so {CONSEQUENCE}; the default of 1 fsyncs before every acknowledgement",
@@ -26,7 +26,7 @@ pub(crate) fn warning(key: &str, value: &str) -> Option<String> {
 
 /// Where a cluster acknowledges before fsync.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct RelaxedFlush {
+pub struct RelaxedFlush {
     /// By their default for topics.
     pub brokers: Vec<i32>,
     /// By a setting of their own.

@@ -12,7 +12,7 @@ use super::table::{Setting, broker_setting, is_internal};
 use super::value::Value;
 
 /// AlterConfigs: the given entries replace all that the group has.
-pub(crate) fn replace(
+pub fn replace(
     broker: &BrokerSettings,
     given: &[(String, Option<String>)],
 ) -> Result<Altered, AlterError> {
@@ -21,7 +21,7 @@ pub(crate) fn replace(
 }
 
 /// IncrementalAlterConfigs on a group that has the `current` entries.
-pub(crate) fn alter(
+pub fn alter(
     broker: &BrokerSettings,
     current: &Entries,
     changes: &[Change],
@@ -41,7 +41,7 @@ pub(crate) fn alter(
 
 /// The values in force, with the broker's settings as synonyms. A group's own value is the first synonym and has
 /// the source "default": the caller marks it.
-pub(crate) fn describe(
+pub fn describe(
     broker: &BrokerSettings,
     overrides: &Entries,
     names: Option<&[String]>,
@@ -72,7 +72,7 @@ pub(crate) fn describe(
 }
 
 /// The group's own value of an int config.
-pub(crate) fn integer(overrides: &Entries, name: &str) -> Option<i32> {
+pub fn integer(overrides: &Entries, name: &str) -> Option<i32> {
     own_value(overrides, name)?.as_integer()?.try_into().ok()
 }
 

@@ -2,12 +2,12 @@
 
 use super::BrokerConfig;
 
-pub(crate) const KEY: &str = "ringmain.initial.topics";
+pub const KEY: &str = "ringmain.initial.topics";
 
 const POLICIES: [&str; 2] = ["compact", "delete"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct InitialTopic {
+pub struct InitialTopic {
     pub name: String,
     pub partitions: Option<i32>,
     pub replication_factor: Option<i16>,
@@ -16,7 +16,8 @@ pub(crate) struct InitialTopic {
 
 impl BrokerConfig {
     /// Each entry, or the warning that it is malformed. The controller checks names and policies.
-    pub(crate) fn initial_topics(&self) -> Vec<Result<InitialTopic, String>> {
+    #[doc(hidden)]
+    pub fn initial_topics(&self) -> Vec<Result<InitialTopic, String>> {
         parse(
             self.settings
                 .static_entries

@@ -5,11 +5,11 @@ use std::fmt;
 use super::BrokerConfig;
 use super::layers::{Entries, Reader};
 
-pub(crate) const IO_BACKEND: &str = "ringmain.io.backend";
+pub const IO_BACKEND: &str = "ringmain.io.backend";
 
 /// How executors reach sockets and files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IoBackend {
+pub enum IoBackend {
     IoUring,
     Epoll,
 }
@@ -31,7 +31,8 @@ impl fmt::Display for IoBackend {
 
 impl BrokerConfig {
     /// Records the choice, so that DescribeConfigs, status and metrics show it.
-    pub(crate) fn with_io_backend(&self, backend: IoBackend) -> Self {
+    #[doc(hidden)]
+    pub fn with_io_backend(&self, backend: IoBackend) -> Self {
         self.with_static(&Entries::from([(
             IO_BACKEND.to_owned(),
             backend.to_string(),
@@ -39,7 +40,8 @@ impl BrokerConfig {
     }
 
     /// `None` for `auto`, until the broker has chosen.
-    pub(crate) fn io_backend(&self) -> Option<IoBackend> {
+    #[doc(hidden)]
+    pub fn io_backend(&self) -> Option<IoBackend> {
         let text = Reader(|name: &str| self.settings.value(name)).text(IO_BACKEND)?;
         [IoBackend::IoUring, IoBackend::Epoll]
             .into_iter()

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-pub(crate) const KEY: &str = "sasl.jaas.config";
+pub const KEY: &str = "sasl.jaas.config";
 
 /// A broker's section of a file. It may have a listener's name as a prefix.
 pub(super) const SECTION: &str = "KafkaServer";
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-pub(crate) struct LoginEntry {
+pub struct LoginEntry {
     pub module: String,
     pub options: BTreeMap<String, String>,
 }
@@ -20,7 +20,7 @@ pub(crate) struct LoginEntry {
 type Sections = BTreeMap<String, Vec<LoginEntry>>;
 
 /// The value of [`KEY`].
-pub(crate) fn parse_entry(text: &str) -> Result<LoginEntry, &'static str> {
+pub fn parse_entry(text: &str) -> Result<LoginEntry, &'static str> {
     let mut tokens = Tokens(text.chars().peekable());
     let mut parse = || {
         let Some(Token::Text(module)) = tokens.read()? else {

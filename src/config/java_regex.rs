@@ -18,7 +18,7 @@ const VERTICAL_SPACE: &str = r"\x{a}-\x{d}\x{85}\x{2028}\x{2029}";
 const HORIZONTAL_SPACE: &str =
     r"\x{9}\x{20}\x{a0}\x{1680}\x{180e}\x{2000}-\x{200a}\x{202f}\x{205f}\x{3000}";
 
-pub(crate) struct JavaRegex {
+pub struct JavaRegex {
     /// Anchored at both ends.
     whole: Regex,
     anywhere: Regex,
@@ -28,7 +28,7 @@ pub(crate) struct JavaRegex {
 
 /// The search was given up, so whether the pattern matches is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TooSlow;
+pub struct TooSlow;
 
 /// The position of the match, then that of each group.
 type Groups = Vec<Option<Range<usize>>>;

@@ -63,7 +63,8 @@ impl fmt::Debug for BrokerSettings {
 
 impl BrokerSettings {
     /// Settings without dynamic entries.
-    pub(crate) fn from_static(static_entries: Entries) -> Self {
+    #[doc(hidden)]
+    pub fn from_static(static_entries: Entries) -> Self {
         Self {
             static_entries,
             ..Self::default()

@@ -17,7 +17,7 @@ pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 /// A listener that serves Kafka's protocol: any that `controller.listener.names` does not name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClientListener {
+pub struct ClientListener {
     pub name: String,
     pub bind: Endpoint,
     pub advertised: Option<Endpoint>,
@@ -124,7 +124,8 @@ fn check_no_client_listener(settings: &BrokerSettings) -> Result<(), Problem> {
 }
 
 impl super::BrokerConfig {
-    pub(crate) fn controller_listener_name(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn controller_listener_name(&self) -> Option<String> {
         controller_listener_name(&self.settings)
     }
 }
@@ -396,7 +397,7 @@ fn protocol_of(listener: &str, map: &str) -> Option<String> {
 }
 
 /// The protocol of a listener that [`client_listeners`] or [`controller_listener`] has accepted.
-pub(crate) fn security_protocol(settings: &BrokerSettings, listener: &str) -> SecurityProtocol {
+pub fn security_protocol(settings: &BrokerSettings, listener: &str) -> SecurityProtocol {
     protocol_of(listener, &text(settings, PROTOCOL_MAP))
         .and_then(|name| SecurityProtocol::from_name(&name))
         .unwrap_or_default()

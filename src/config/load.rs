@@ -27,7 +27,7 @@ use super::{
     units,
 };
 
-pub(crate) use files::read_bytes;
+pub use files::read_bytes;
 
 /// What the command line says; each of its settings goes before the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct Overrides {
 
 /// The sources of settings that [`Overrides`] lacks.
 #[derive(Default)]
-pub(crate) struct ExtraSources {
+pub struct ExtraSources {
     /// The arguments of `--override`, in their order.
     pub assignments: Vec<String>,
     /// The process's environment.
@@ -67,7 +67,8 @@ impl BrokerConfig {
     }
 
     /// `is_single_node` tells whether a data directory holds a cluster of one node.
-    pub(crate) fn load_with(
+    #[doc(hidden)]
+    pub fn load_with(
         overrides: Overrides,
         extra: &ExtraSources,
         is_single_node: impl Fn(&Path) -> bool,

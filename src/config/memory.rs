@@ -11,13 +11,13 @@ use super::broker::BrokerConfig;
 use super::core_keys::{COORDINATOR, CoreKey, NETWORK_IN, PRODUCER_STATE, TAIL_CACHE};
 use super::layers::{BrokerSettings, Entries, Reader};
 use super::per_core::Overrides;
-use crate::base::limits::{
+use ringmain_base::limits::{
     INDEX_CACHE_BYTES, NOTED_KEYS_BYTES_MAX, QUEUED_BATCH_BYTES_PER_CORE_MAX,
     UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
 
-pub(crate) const MEMORY: &str = "ringmain.memory.bytes";
-pub(crate) const COMMIT_LOG: &str = "ringmain.commit.log.bytes";
+pub const MEMORY: &str = "ringmain.memory.bytes";
+pub const COMMIT_LOG: &str = "ringmain.commit.log.bytes";
 const REQUEST: &str = "socket.request.max.bytes";
 const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
 
@@ -52,7 +52,7 @@ const INTERNAL_FACTOR_MIN: f64 = 1.0 / 128.0;
 
 /// A shard's budgets that are no settings, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct InternalBudgets {
+pub struct InternalBudgets {
     pub index_cache: usize,
     pub noted_keys: usize,
     pub queued_batches: usize,
@@ -61,12 +61,14 @@ pub(crate) struct InternalBudgets {
 
 impl BrokerConfig {
     /// `None` until the broker's startup has resolved the default.
-    pub(crate) fn memory_bytes(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> Option<u64> {
         Some(number(&self.settings, MEMORY)).filter(|bytes| *bytes > 0)
     }
 
     /// They get what the static budgets leave, and keep their size while the broker runs.
-    pub(crate) fn internal_budgets(&self, shards: usize) -> InternalBudgets {
+    #[doc(hidden)]
+    pub fn internal_budgets(&self, shards: usize) -> InternalBudgets {
         let factor = self.internal_factor(shards);
         let shrunk = |bytes: usize| (bytes as f64 * factor) as usize;
         InternalBudgets {
@@ -78,7 +80,8 @@ impl BrokerConfig {
     }
 
     /// Says so if the budgets in force exceed the memory, and exceed those of `before`.
-    pub(crate) fn memory_excess(&self, before: &Self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn memory_excess(&self, before: &Self) -> Option<String> {
         let (memory, shards) = (self.memory_bytes()?, self.settings.running_cores()?.len());
         let configured = configured_bytes(&self.settings, shards);
         let internal = (INTERNAL_BYTES as f64 * self.internal_factor(shards)) as u64;
@@ -122,13 +125,13 @@ pub(super) fn check_growth(
 }
 
 /// The most shards that work in so much memory; may be 0.
-pub(crate) fn shards_max(memory_bytes: u64) -> usize {
+pub fn shards_max(memory_bytes: u64) -> usize {
     let shards = for_shards(memory_bytes) / (SHARD_BYTES + SHARD_BUDGET_BYTES_MIN);
     usize::try_from(shards).unwrap_or(usize::MAX)
 }
 
 /// The least memory for these settings, once [`shrunk_defaults`] are among them.
-pub(crate) fn needed_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
+pub fn needed_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
     let internal = (INTERNAL_BYTES as f64 * INTERNAL_FACTOR_MIN) as u64;
     let budgets = configured_bytes(settings, shards).saturating_add(internal);
     whole_bytes(budgets.max(SHARD_BUDGET_BYTES_MIN), shards)
@@ -144,11 +147,7 @@ fn ample_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
 }
 
 /// Values for the budgets that are not set and whose defaults do not fit.
-pub(crate) fn shrunk_defaults(
-    settings: &BrokerSettings,
-    memory_bytes: u64,
-    shards: usize,
-) -> Entries {
+pub fn shrunk_defaults(settings: &BrokerSettings, memory_bytes: u64, shards: usize) -> Entries {
     let share = share_bytes(memory_bytes, shards);
     let with_factor = |factor: f64| {
         let mut shrunk = settings.clone();

@@ -17,7 +17,7 @@ pub(super) const LISTENER_LIMITS: [&str; 2] = [MAX, RATE];
 
 /// The limits that can change at runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ConnectionLimits {
+pub struct ConnectionLimits {
     pub total: usize,
     pub per_ip: usize,
     pub by_address: BTreeMap<IpAddr, usize>,
@@ -32,14 +32,14 @@ pub(crate) struct ConnectionLimits {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ListenerLimits {
+pub struct ListenerLimits {
     pub total: Option<usize>,
     /// At least 1.
     pub per_second: Option<u32>,
 }
 
 impl ConnectionLimits {
-    pub(crate) fn from_settings(settings: &BrokerSettings) -> Self {
+    pub fn from_settings(settings: &BrokerSettings) -> Self {
         let reader = Reader(|name: &str| settings.value(name));
         let mut limits = Self {
             total: reader.unsigned(MAX),
@@ -117,7 +117,7 @@ impl ConnectionLimits {
 /// The limits that are fixed at startup. Each is `None` unless set to a positive value: Kafka's
 /// defaults would turn off TCP buffer autotuning and make the cores share a lock for each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct NetworkLimits {
+pub struct NetworkLimits {
     pub queued_requests: Option<usize>,
     pub queued_bytes: Option<usize>,
     pub listen_backlog: Option<usize>,
@@ -126,7 +126,7 @@ pub(crate) struct NetworkLimits {
 }
 
 impl NetworkLimits {
-    pub(crate) fn from_settings(settings: &BrokerSettings) -> Self {
+    pub fn from_settings(settings: &BrokerSettings) -> Self {
         let reader = Reader(|name: &str| settings.value(name));
         let explicit = |name| {
             let value = usize::try_from(reader.integer(name)).ok()?;
@@ -143,7 +143,8 @@ impl NetworkLimits {
 }
 
 impl BrokerConfig {
-    pub(crate) fn moves_connections(&self) -> bool {
+    #[doc(hidden)]
+    pub fn moves_connections(&self) -> bool {
         Reader(|name: &str| self.settings.value(name))
             .boolean("ringmain.placement.connections.enable")
     }

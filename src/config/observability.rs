@@ -7,7 +7,7 @@ use super::layers::Reader;
 
 /// The most label sets that `/metrics` shows of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MetricsLimits {
+pub struct MetricsLimits {
     pub topics: usize,
     pub partitions: usize,
     /// Pairs of a group and a topic.
@@ -15,20 +15,21 @@ pub(crate) struct MetricsLimits {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     Text,
     Json,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct ConsoleConfig {
+pub struct ConsoleConfig {
     pub allow_remote: bool,
     /// In lower case.
     pub allowed_hosts: Vec<String>,
 }
 
 impl BrokerConfig {
-    pub(crate) fn metrics_limits(&self) -> MetricsLimits {
+    #[doc(hidden)]
+    pub fn metrics_limits(&self) -> MetricsLimits {
         let reader = Reader(|name: &str| self.settings.value(name));
         MetricsLimits {
             topics: reader.unsigned("ringmain.metrics.max.topics"),
@@ -37,7 +38,8 @@ impl BrokerConfig {
         }
     }
 
-    pub(crate) fn log_format(&self) -> LogFormat {
+    #[doc(hidden)]
+    pub fn log_format(&self) -> LogFormat {
         let reader = Reader(|name: &str| self.settings.value(name));
         match reader.text("ringmain.log.format") {
             Some(format) if format.eq_ignore_ascii_case("json") => LogFormat::Json,
@@ -46,21 +48,24 @@ impl BrokerConfig {
     }
 
     /// `None` if slow requests are not logged.
-    pub(crate) fn slow_request_threshold(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn slow_request_threshold(&self) -> Option<Duration> {
         let reader = Reader(|name: &str| self.settings.value(name));
         Some(reader.unsigned("ringmain.log.slow.request.ms"))
             .filter(|ms| *ms > 0)
             .map(Duration::from_millis)
     }
 
-    pub(crate) fn shutdown_timeout(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn shutdown_timeout(&self) -> Option<Duration> {
         let reader = Reader(|name: &str| self.settings.value(name));
         Some(reader.unsigned("ringmain.shutdown.timeout.ms"))
             .filter(|ms| *ms > 0)
             .map(Duration::from_millis)
     }
 
-    pub(crate) fn console(&self) -> ConsoleConfig {
+    #[doc(hidden)]
+    pub fn console(&self) -> ConsoleConfig {
         let reader = Reader(|name: &str| self.settings.value(name));
         let hosts = reader.list("ringmain.console.allowed.hosts");
         ConsoleConfig {

@@ -16,7 +16,7 @@ use super::cores::{CoreSelection, format_cores};
 use super::layers::{BrokerSettings, Entries, Reader, Source};
 use super::table::{self, Setting};
 use super::value::InvalidValue;
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 #[cfg(test)]
 mod tests;
@@ -29,7 +29,7 @@ const FITTED_KEYS: &str = "ringmain.fitted.keys";
 /// One setting as a core has it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct EffectiveSetting {
+pub struct EffectiveSetting {
     /// The node-wide key, such as `ringmain.poll.us`.
     pub name: String,
     pub value: u64,
@@ -41,7 +41,7 @@ pub(crate) struct EffectiveSetting {
 
 /// What a shard applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CoreConfig {
+pub struct CoreConfig {
     pub poll: Duration,
     pub tail_cache_bytes: usize,
     pub direct_bytes: usize,
@@ -52,7 +52,8 @@ pub(crate) struct CoreConfig {
 
 impl BrokerConfig {
     /// The settings that can differ between cores, by name, as `core` has them.
-    pub(crate) fn effective_settings(&self, core: usize) -> Vec<EffectiveSetting> {
+    #[doc(hidden)]
+    pub fn effective_settings(&self, core: usize) -> Vec<EffectiveSetting> {
         let overrides = Overrides::of(&self.settings);
         let fitted = self.settings.static_entries.get(FITTED_KEYS);
         let is_fitted = |key| fitted.is_some_and(|keys| keys.split(',').any(|it| it == key));
@@ -76,7 +77,8 @@ impl BrokerConfig {
     }
 
     /// Parses the settings on each call: keep the result.
-    pub(crate) fn of_core(&self, core: usize) -> CoreConfig {
+    #[doc(hidden)]
+    pub fn of_core(&self, core: usize) -> CoreConfig {
         let overrides = Overrides::of(&self.settings);
         let value = |name| overrides.listing(name, core).map(|it| it.1);
         let bytes = |name, node_wide| value(name).map_or(node_wide, |it| it as usize);
@@ -91,7 +93,8 @@ impl BrokerConfig {
     }
 
     /// The same broker on these cores, ascending. Unpinned shards count as cores 0 and up.
-    pub(crate) fn on_cores(&self, cores: &[usize]) -> Self {
+    #[doc(hidden)]
+    pub fn on_cores(&self, cores: &[usize]) -> Self {
         self.with_static(&Entries::from([(
             FITTED_CORES.to_owned(),
             format_cores(cores),
@@ -99,7 +102,8 @@ impl BrokerConfig {
     }
 
     /// [`Self::with_static`], with the entries marked as fitted to the host.
-    pub(crate) fn with_fitted(&self, fitted: &Entries) -> Self {
+    #[doc(hidden)]
+    pub fn with_fitted(&self, fitted: &Entries) -> Self {
         let keys: Vec<&str> = fitted.keys().map(String::as_str).collect();
         let mut entries = fitted.clone();
         entries.insert(FITTED_KEYS.to_owned(), keys.join(","));
@@ -109,7 +113,8 @@ impl BrokerConfig {
 
 impl BrokerSettings {
     /// The cores that this node runs on, ascending; `None` before [`BrokerConfig::on_cores`].
-    pub(crate) fn running_cores(&self) -> Option<Vec<usize>> {
+    #[doc(hidden)]
+    pub fn running_cores(&self) -> Option<Vec<usize>> {
         match CoreSelection::parse(self.static_entries.get(FITTED_CORES)?) {
             Ok(CoreSelection::List(cores)) => Some(cores),
             _ => None,
@@ -117,7 +122,8 @@ impl BrokerSettings {
     }
 
     /// A sentence for each key of `entries` that lists a core which this node lacks.
-    pub(crate) fn missing_cores(&self, entries: &Entries) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn missing_cores(&self, entries: &Entries) -> Vec<String> {
         let Some(running) = self.running_cores() else {
             return Vec::new();
         };
@@ -138,7 +144,7 @@ impl BrokerSettings {
 }
 
 /// `ringmain.poll.us` for `ringmain.core.0-3.poll.us`, and `None` for a key without a list of cores.
-pub(crate) fn node_wide_key(key: &str) -> Option<&'static str> {
+pub fn node_wide_key(key: &str) -> Option<&'static str> {
     Some(CoreKey::parse(key)?.setting.name)
 }
 

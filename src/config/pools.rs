@@ -11,10 +11,10 @@ use super::table::{Setting, settings};
 use super::value::{InvalidValue, Value};
 
 /// The topic setting.
-pub(crate) const TOPIC_POOL: &str = "ringmain.pool";
-pub(crate) const PINNED: &str = "ringmain.placement.pinned";
+pub const TOPIC_POOL: &str = "ringmain.pool";
+pub const PINNED: &str = "ringmain.placement.pinned";
 
-pub(crate) const CORES_MIN: &str = "ringmain.placement.cores.min";
+pub const CORES_MIN: &str = "ringmain.placement.cores.min";
 const PREFIX: &str = "ringmain.pool.";
 const NAME_BYTES_MAX: usize = 64;
 const NAME_RULE: &str = "a pool's name has 1 to 64 lower-case letters, digits, `_` and `-`";
@@ -43,7 +43,7 @@ pub(super) const FAMILY: Family = Family {
 };
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PoolSettings {
+pub struct PoolSettings {
     /// Ascending. Without any, the node does not have the pool.
     pub cores: Vec<usize>,
     /// In upper case.
@@ -51,7 +51,7 @@ pub(crate) struct PoolSettings {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PoolKey {
+pub enum PoolKey {
     Cores,
     Listeners,
 }
@@ -110,12 +110,12 @@ fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
 }
 
 /// The pool that a topic with these settings of its own asks for.
-pub(crate) fn pool_of_topic(overrides: &Entries) -> Option<&str> {
+pub fn pool_of_topic(overrides: &Entries) -> Option<&str> {
     Some(overrides.get(TOPIC_POOL)?.trim()).filter(|name| !name.is_empty())
 }
 
 /// The pools by name, from entries of which later ones override earlier ones. Invalid entries are skipped.
-pub(crate) fn from_entries<'a>(
+pub fn from_entries<'a>(
     entries: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> BTreeMap<String, PoolSettings> {
     let mut pools = BTreeMap::<String, PoolSettings>::new();
@@ -144,7 +144,8 @@ fn parse_cores_min(text: &str) -> Option<usize> {
 }
 
 impl BrokerConfig {
-    pub(crate) fn cores_in_use_min(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cores_in_use_min(&self) -> usize {
         let text = self
             .settings
             .layers()
@@ -155,7 +156,8 @@ impl BrokerConfig {
 }
 
 impl BrokerSettings {
-    pub(crate) fn pools(&self) -> BTreeMap<String, PoolSettings> {
+    #[doc(hidden)]
+    pub fn pools(&self) -> BTreeMap<String, PoolSettings> {
         let entries = self.layers().into_iter().rev().flat_map(|(_, it)| it);
         from_entries(entries.map(|(key, text)| (key.as_str(), text.as_str())))
     }
@@ -164,7 +166,7 @@ impl BrokerSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{families, table};
+    use crate::{families, table};
 
     #[test]
     fn bad_keys_and_values_are_refused_with_the_rule() {

@@ -6,10 +6,7 @@ const DEFAULT_FACTOR: &str = "default.replication.factor";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 /// Each setting that a cluster of so many brokers cannot satisfy, with a warning. Defaults are left out.
-pub(crate) fn unsatisfied(
-    settings: &BrokerSettings,
-    brokers: usize,
-) -> Vec<(&'static str, String)> {
+pub fn unsatisfied(settings: &BrokerSettings, brokers: usize) -> Vec<(&'static str, String)> {
     const FEWER_COPIES: &str = "`acks=all` is acknowledged with fewer copies";
     const FEWER_REPLICAS: &str = "the internal topic gets fewer replicas";
     let number = |key| Reader(|name: &str| settings.value(name)).integer(key);

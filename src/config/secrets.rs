@@ -5,9 +5,9 @@ use std::fmt;
 use super::layers::Entries;
 use super::table;
 use super::value::Kind;
-use crate::base::text::shortened;
+use ringmain_base::text::shortened;
 
-pub(crate) const HIDDEN: &str = "[hidden]";
+pub const HIDDEN: &str = "[hidden]";
 
 /// Whether the key's value is a secret. The key may have a prefix, or be misspelled.
 pub(super) fn is_secret(key: &str) -> bool {
@@ -24,7 +24,7 @@ pub(super) fn is_secret(key: &str) -> bool {
 }
 
 /// Whether text that should be public assigns a secret, as after a stray backslash or an unclosed quote.
-pub(crate) fn assigns_secret(text: &str) -> bool {
+pub fn assigns_secret(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let is_followed_by = |word: &str, separators: &[char]| {
         let mut rests = text.split(word).skip(1);
@@ -58,7 +58,7 @@ pub(super) fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
 }
 
 /// The value of a topic's, group's or broker's setting as the log may show it.
-pub(crate) fn logged_value(key: &str, value: &str) -> String {
+pub fn logged_value(key: &str, value: &str) -> String {
     let is_broker_key =
         table::topic_setting(key).is_none() && table::group::ROWS.iter().all(|it| it.name != key);
     match is_broker_key && (is_secret(key) || assigns_secret(value)) {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use super::layers::{BrokerSettings, Entries};
 use super::table;
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
-pub(crate) const LISTENER_PREFIX: &str = "listener.name.";
-pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
-pub(crate) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-pub(crate) const OAUTH_MODULE: &str =
+pub const LISTENER_PREFIX: &str = "listener.name.";
+pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+pub const OAUTH_MODULE: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 
 /// A value of `sasl.jaas.config`.
@@ -33,7 +33,7 @@ pub(super) fn jaas_entry<'a>(
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum SecurityProtocol {
+pub enum SecurityProtocol {
     #[default]
     Plaintext,
     Ssl,
@@ -81,7 +81,7 @@ impl fmt::Display for SecurityProtocol {
 /// Looks a key up under each prefix, then without one, then in the table's defaults. It holds
 /// secrets, so it has no `Debug`.
 #[derive(Clone)]
-pub(crate) struct SecuritySettings {
+pub struct SecuritySettings {
     entries: Entries,
     /// The most specific first; the last is empty.
     prefixes: Vec<String>,

@@ -7,14 +7,14 @@ use super::layers::{BrokerSettings, Entries, Reader};
 
 /// `share.auto.offset.reset`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OffsetReset {
+pub enum OffsetReset {
     Earliest,
     Latest,
     ByDurationMs(i64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ShareConfig {
+pub struct ShareConfig {
     pub session_timeout_ms: u32,
     pub heartbeat_interval_ms: i32,
     pub members_max: usize,
@@ -30,7 +30,7 @@ pub(crate) struct ShareConfig {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DeadLetterConfig {
+pub struct DeadLetterConfig {
     pub topic: String,
     pub copies_records: bool,
     pub required_prefix: String,
@@ -110,7 +110,7 @@ pub(super) fn out_of_bounds(settings: &BrokerSettings) -> Vec<(String, String)> 
     warnings
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl ShareConfig {
     pub fn with(overrides: &[(&str, &str)]) -> Self {
         let overrides = overrides

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::*;
-use crate::base::NodeId;
+use ringmain_base::NodeId;
 
 fn load(text: &str) -> Result<(BrokerConfig, Vec<Warning>), ConfigError> {
     load_with(text, Overrides::default())

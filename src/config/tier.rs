@@ -10,10 +10,10 @@ use super::error::Problem;
 use super::layers::{BrokerSettings, Entries, Reader};
 use super::topic::TopicDefaults;
 use super::value::Value;
-pub(crate) use credentials::Credentials;
+pub use credentials::Credentials;
 
-pub(crate) const URL: &str = "ringmain.tier.url";
-pub(crate) const ENABLE: &str = "remote.storage.enable";
+pub const URL: &str = "ringmain.tier.url";
+pub const ENABLE: &str = "remote.storage.enable";
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 const CACHE: &str = "ringmain.tier.cache.bytes";
@@ -23,7 +23,7 @@ const KMS_KEY: &str = "ringmain.tier.s3.sse.kms.key.id";
 const REGION: &str = "ringmain.tier.s3.region";
 
 /// Their coordinators read them from the local log, and a restore leaves them out.
-pub(crate) const INTERNAL_TOPICS: [&str; 3] = [
+pub const INTERNAL_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
@@ -33,7 +33,7 @@ pub(crate) const INTERNAL_TOPICS: [&str; 3] = [
 const UPLOAD_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, Clone)]
-pub(crate) struct StoreConfig {
+pub struct StoreConfig {
     /// It holds no secret.
     pub url: String,
     pub location: Location,
@@ -42,13 +42,13 @@ pub(crate) struct StoreConfig {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Location {
+pub enum Location {
     Directory(PathBuf),
     S3(Box<S3Config>),
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct S3Config {
+pub struct S3Config {
     pub bucket: String,
     /// Without a slash at either end; may be empty.
     pub prefix: String,
@@ -81,7 +81,7 @@ pub(super) fn has_store(settings: &BrokerSettings) -> bool {
 }
 
 /// No message repeats a value: a URL may hold a secret by mistake.
-pub(crate) fn location(settings: &BrokerSettings) -> Result<Option<Location>, Problem> {
+pub fn location(settings: &BrokerSettings) -> Result<Option<Location>, Problem> {
     let Some(url) = text(settings, URL) else {
         let is_enabled = Reader(|name: &str| settings.value(name)).boolean(SYSTEM_ENABLE);
         let is_wanted = is_enabled || text(settings, ENDPOINT).is_some();
@@ -180,11 +180,11 @@ fn http_url(settings: &BrokerSettings, key: &'static str) -> Result<Option<Strin
         return Ok(None);
     };
     let url = url.trim_end_matches('/').to_ascii_lowercase();
-    let is_bare = |it: reqwest::Url| it.path() == "/" && it.host().is_some();
+    let is_bare = |it: url::Url| it.path() == "/" && it.host().is_some();
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
     let authority = url.strip_prefix("https://").or(url.strip_prefix("http://"));
     if !authority.is_some_and(|it| it.bytes().all(is_legal))
-        || !reqwest::Url::parse(&url).is_ok_and(is_bare)
+        || !url::Url::parse(&url).is_ok_and(is_bare)
     {
         let sentence = "must be https://HOST[:PORT] or http://HOST[:PORT], without credentials, a bucket or a path";
         return Err(Problem::unusable(key, sentence));
@@ -194,7 +194,7 @@ fn http_url(settings: &BrokerSettings, key: &'static str) -> Result<Option<Strin
 
 /// The node's settings for its work with the store. Some change while it runs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TierTuning {
+pub struct TierTuning {
     pub task_interval: Duration,
     pub sweep_interval: Duration,
     pub catalog_interval: Duration,
@@ -205,7 +205,8 @@ pub(crate) struct TierTuning {
 
 impl BrokerConfig {
     /// `None` without tiered storage.
-    pub(crate) fn object_store(&self, shards: usize) -> Option<StoreConfig> {
+    #[doc(hidden)]
+    pub fn object_store(&self, shards: usize) -> Option<StoreConfig> {
         let location = location(&self.settings).ok()??;
         let memory_bytes = self.memory_bytes().unwrap_or(u64::MAX);
         Some(StoreConfig {
@@ -217,19 +218,22 @@ impl BrokerConfig {
     }
 
     /// Of each shard. By default all of them take at most half of the memory that has no other budget.
-    pub(crate) fn tier_cache_bytes(&self, shards: usize) -> usize {
+    #[doc(hidden)]
+    pub fn tier_cache_bytes(&self, shards: usize) -> usize {
         let bytes: u64 = Reader(|name: &str| self.settings.value(name)).unsigned(CACHE);
         let share = self.memory_bytes().map(|it| it / 8 / shards.max(1) as u64);
         let share = share.filter(|_| !self.settings.is_explicit(CACHE));
         usize::try_from(bytes.min(share.unwrap_or(bytes))).unwrap_or(usize::MAX)
     }
 
-    pub(crate) fn remote_fetch_wait(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn remote_fetch_wait(&self) -> Duration {
         let reader = Reader(|name: &str| self.settings.value(name));
         Duration::from_millis(reader.unsigned("remote.fetch.max.wait.ms"))
     }
 
-    pub(crate) fn tier_tuning(&self) -> TierTuning {
+    #[doc(hidden)]
+    pub fn tier_tuning(&self) -> TierTuning {
         let reader = Reader(|name: &str| self.settings.value(name));
         let duration = |name: &str| Duration::from_millis(reader.unsigned(name));
         TierTuning {
@@ -244,7 +248,8 @@ impl BrokerConfig {
     }
 
     /// For a topic with these entries of its own; `None` unless it is tiered, and this node has a store.
-    pub(crate) fn tier_config(&self, overrides: &Entries) -> Option<TierConfig> {
+    #[doc(hidden)]
+    pub fn tier_config(&self, overrides: &Entries) -> Option<TierConfig> {
         let is_tiered = is_tiered(overrides) && self.topic_defaults.has_object_store();
         is_tiered.then(|| TierConfig {
             skips_uploaded: Reader(|name: &str| self.settings.value(name))
@@ -258,7 +263,7 @@ impl BrokerConfig {
 
 /// What is in force for the replicas of a tiered topic. `None` is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct TierConfig {
+pub struct TierConfig {
     pub local_retention_ms: Option<u64>,
     pub local_retention_bytes: Option<u64>,
     pub is_copy_disabled: bool,
@@ -301,12 +306,12 @@ fn is_true(overrides: &Entries, name: &str) -> bool {
 }
 
 /// Brokers have no default for it, so a topic's own entries tell.
-pub(crate) fn is_tiered(overrides: &Entries) -> bool {
+pub fn is_tiered(overrides: &Entries) -> bool {
     is_true(overrides, ENABLE)
 }
 
 /// KIP-950: switching tiering off deletes what was uploaded, which must be asked for.
-pub(crate) fn check_change(topic: &str, before: &Entries, after: &Entries) -> Result<(), String> {
+pub fn check_change(topic: &str, before: &Entries, after: &Entries) -> Result<(), String> {
     if is_tiered(after) && INTERNAL_TOPICS.contains(&topic) {
         return Err(format!("The internal topic {topic} cannot be tiered."));
     }

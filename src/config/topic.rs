@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::layers::{BrokerSettings, Entries, Reader};
 use super::table;
 use super::value::Value;
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 /// The value of each topic setting where the topic has none of its own.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,7 +39,8 @@ impl TopicDefaults {
     }
 
     /// `max.decompressed.message.bytes` of a topic with these entries of its own.
-    pub(crate) fn record_bytes_max(&self, overrides: &Entries) -> u32 {
+    #[doc(hidden)]
+    pub fn record_bytes_max(&self, overrides: &Entries) -> u32 {
         Reader(|name: &str| self.effective(name, overrides))
             .unsigned("max.decompressed.message.bytes")
     }

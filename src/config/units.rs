@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::families;
 use super::table::{self, Setting};
 use super::value::{InvalidValue, Kind, Value};
-use crate::base::units::{parse_bytes, parse_duration};
+use ringmain_base::units::{parse_bytes, parse_duration};
 
 /// What a setting counts, by the end of its name.
 #[derive(Debug, Clone, Copy)]
@@ -32,12 +32,12 @@ const UNITS: [(&str, Unit); 12] = [
 ];
 
 /// For our commands and console, which convert for Kafka's keys too. Unknown keys are left to the broker.
-pub(crate) fn plain_topic_value(key: &str, text: &str) -> Result<String, InvalidValue> {
+pub fn plain_topic_value(key: &str, text: &str) -> Result<String, InvalidValue> {
     table::topic_setting(key).map_or_else(|| Ok(text.to_owned()), |it| plain(key, it, text))
 }
 
 /// As [`plain_topic_value`].
-pub(crate) fn plain_broker_value(key: &str, text: &str) -> Result<String, InvalidValue> {
+pub fn plain_broker_value(key: &str, text: &str) -> Result<String, InvalidValue> {
     families::setting_of(key).map_or_else(|| Ok(text.to_owned()), |it| plain(key, it, text))
 }
 

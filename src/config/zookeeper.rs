@@ -3,18 +3,19 @@
 use super::BrokerConfig;
 use super::layers::Reader;
 
-pub(crate) const IGNORED: &str = "ringmain.zookeeper.ignored";
+pub const IGNORED: &str = "ringmain.zookeeper.ignored";
 
 /// Settings stand between backticks.
-pub(crate) const ACTION: &str = "Other brokers with the same ZooKeeper are separate clusters, with their own topics and records. \
+pub const ACTION: &str = "Other brokers with the same ZooKeeper are separate clusters, with their own topics and records. \
     To form one cluster, list the nodes in `controller.quorum.voters`; to run alone, remove `zookeeper.connect`.";
 
-pub(crate) fn summary(node_id: i32) -> String {
+pub fn summary(node_id: i32) -> String {
     format!("Node {node_id} ignores zookeeper.connect and runs alone")
 }
 
 impl BrokerConfig {
-    pub(crate) fn ignores_zookeeper(&self) -> bool {
+    #[doc(hidden)]
+    pub fn ignores_zookeeper(&self) -> bool {
         Reader(|name: &str| self.settings.value(name)).boolean(IGNORED)
     }
 }

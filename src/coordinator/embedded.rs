@@ -6,9 +6,9 @@ use std::borrow::Cow;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Text;
-use crate::base::PartitionIndex;
-use crate::protocol::utf8;
-use crate::protocol::wire::{Reader, WireError, Writer};
+use ringmain_base::PartitionIndex;
+use ringmain_protocol::utf8;
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 /// Topics by name, with some of their partitions.
 pub type NamedPartitions = Vec<(Text, Vec<PartitionIndex>)>;

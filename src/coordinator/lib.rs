@@ -34,10 +34,10 @@ pub mod group;
 pub mod machine;
 pub mod memory;
 pub mod messages;
-pub(crate) mod notices;
+pub mod notices;
 pub mod offsets;
 pub mod records;
-pub(crate) mod share;
+pub mod share;
 pub mod transaction;
 
 use std::sync::Arc;

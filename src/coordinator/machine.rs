@@ -3,7 +3,7 @@
 mod committing;
 mod compat;
 mod consumers;
-pub(crate) mod input;
+pub mod input;
 mod migrating;
 mod progress;
 mod shares;
@@ -31,12 +31,12 @@ use super::offsets::Offsets;
 use super::records::{GroupMetadata, Record};
 use super::share::group::ShareGroup;
 use super::{GroupError, Text};
-use crate::base::limits::{GROUP_RECORD_BYTES_MAX, GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
-use crate::base::{TimestampMs, TopicId};
 use input::{Effects, Origin, Subscriber};
+use ringmain_base::limits::{GROUP_RECORD_BYTES_MAX, GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
+use ringmain_base::{TimestampMs, TopicId};
 use transactions::Transactions;
 
-pub(crate) use progress::GroupProgress;
+pub use progress::GroupProgress;
 
 /// Kafka's settings of groups, by their names there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct ConsumerSettings {
 }
 
 /// What can be set for each group while the broker runs.
-pub(crate) trait GroupConfigs {
+pub trait GroupConfigs {
     /// `None` for a group without configs of its own.
     fn settings(&self, group: &str) -> Option<GroupSettings>;
     /// `consumer.assignment.interval.ms`, or the broker's default for it.
@@ -162,7 +162,8 @@ impl GroupCoordinator {
     }
 
     /// A host calls this before each event.
-    pub(crate) fn set_age(&mut self, age: Duration) {
+    #[doc(hidden)]
+    pub fn set_age(&mut self, age: Duration) {
         self.age = age;
     }
 
@@ -172,11 +173,13 @@ impl GroupCoordinator {
     }
 
     /// Group configs from now on. They apply to a member from its next heartbeat.
-    pub(crate) fn set_configs(&mut self, configs: Rc<dyn GroupConfigs>) {
+    #[doc(hidden)]
+    pub fn set_configs(&mut self, configs: Rc<dyn GroupConfigs>) {
         self.configs = Some(configs);
     }
 
-    pub(crate) fn settings_of(&self, group: &str) -> Rc<GroupSettings> {
+    #[doc(hidden)]
+    pub fn settings_of(&self, group: &str) -> Rc<GroupSettings> {
         let own = self.configs.as_ref().and_then(|it| it.settings(group));
         own.map_or_else(|| Rc::clone(&self.settings), Rc::new)
     }
@@ -274,7 +277,8 @@ impl GroupCoordinator {
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next
     /// event.
-    pub(crate) fn decide(&mut self, now: TimestampMs, event: Event, origin: Origin) -> Effects {
+    #[doc(hidden)]
+    pub fn decide(&mut self, now: TimestampMs, event: Event, origin: Origin) -> Effects {
         let mut out = Effects::default();
         match event {
             Event::Request { from, request } => {

@@ -21,7 +21,8 @@ impl MemoryBudget {
     }
 
     /// What is stored stays, even if it exceeds the new size.
-    pub(crate) fn resize(&self, bytes_max: usize) {
+    #[doc(hidden)]
+    pub fn resize(&self, bytes_max: usize) {
         self.bytes_max.set(bytes_max);
     }
 

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::consumer::Partitions;
 use super::records::{CommittedOffset, Record};
 use super::{GroupError, Text};
-use crate::base::{PartitionIndex, ProducerSession, ShardId};
+use ringmain_base::{PartitionIndex, ProducerSession, ShardId};
 
 /// Who waits for a reply. The host knows how to reach them; each gets exactly one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -163,9 +163,10 @@ pub struct CommitRequest {
     pub transaction: Option<Transaction>,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl CommitRequest {
-    pub(crate) fn plain(membership: Membership, offsets: Vec<OffsetToCommit>) -> Self {
+    #[doc(hidden)]
+    pub fn plain(membership: Membership, offsets: Vec<OffsetToCommit>) -> Self {
         Self {
             membership,
             retention_ms: None,
@@ -195,9 +196,10 @@ pub struct OffsetToCommit {
     pub metadata: Text,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl OffsetToCommit {
-    pub(crate) fn plain(topic: &str, partition: i32, offset: i64) -> Self {
+    #[doc(hidden)]
+    pub fn plain(topic: &str, partition: i32, offset: i64) -> Self {
         Self {
             topic: topic.into(),
             partition,

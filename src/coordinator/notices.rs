@@ -2,11 +2,11 @@
 //! none while a log is replayed.
 
 use super::Text;
-use crate::base::ProducerSession;
+use ringmain_base::ProducerSession;
 
 /// A rebalance has begun.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rebalance {
+pub struct Rebalance {
     pub group: Text,
     /// `classic` or `consumer`.
     pub protocol: &'static str,
@@ -19,7 +19,7 @@ pub(crate) struct Rebalance {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RebalanceReason {
+pub enum RebalanceReason {
     MemberJoined,
     MemberLeft,
     SessionTimeout,
@@ -53,7 +53,7 @@ impl RebalanceReason {
 
 /// A producer's epoch has ended without its asking.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fencing {
+pub struct Fencing {
     pub transactional_id: Text,
     pub producer: ProducerSession,
     pub reason: FencingReason,
@@ -61,7 +61,7 @@ pub(crate) struct Fencing {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FencingReason {
+pub enum FencingReason {
     NewProducer,
     TransactionTimeout,
 }

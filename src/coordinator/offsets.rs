@@ -13,8 +13,8 @@ use std::time::Duration;
 use super::messages::{FetchedTopic, TopicPartitions};
 use super::records::CommittedOffset;
 use super::{GroupError, Text};
-use crate::base::{PartitionIndex, ProducerId, ProducerSession, TimestampMs, TopicId};
-use crate::protocol::marker::TransactionResult;
+use ringmain_base::{PartitionIndex, ProducerId, ProducerSession, TimestampMs, TopicId};
+use ringmain_protocol::marker::TransactionResult;
 
 /// What an offset costs beside its metadata, in bytes.
 pub const OFFSET_OVERHEAD_BYTES: usize = 160;
@@ -107,7 +107,8 @@ impl Offsets {
     }
 
     /// The offset that was written last, with its transaction if it is pending.
-    pub(crate) fn newest(
+    #[doc(hidden)]
+    pub fn newest(
         &self,
         topic: &str,
         partition: PartitionIndex,
@@ -176,7 +177,8 @@ impl Offsets {
     }
 
     /// Takes the offset of a record, at the coordinator's `age`. It displaces those of another topic of the same name.
-    pub(crate) fn replay(
+    #[doc(hidden)]
+    pub fn replay(
         &mut self,
         (topic, partition): (&Text, PartitionIndex),
         topic_id: Option<TopicId>,

@@ -21,8 +21,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::Text;
 use super::consumer::ConsumerRecord;
 use super::machine::input::Origin;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs, TopicId};
-use crate::protocol::wire::{Reader, WireError, Writer};
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ProducerSession, TimestampMs, TopicId};
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 /// One record: what is known of a key from now on, or that it is forgotten.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub struct CommittedOffset {
 const LINKED_OFFSET_EPOCH: LeaderEpoch = LeaderEpoch(i32::MIN);
 
 /// The group, topic and partition of an offset that a link has copied.
-pub(crate) type LinkedKey = (String, String, PartitionIndex);
+pub type LinkedKey = (String, String, PartitionIndex);
 
 /// The leader epoch field of a committed offset's record.
 pub(super) fn stored_epoch(epoch: LeaderEpoch, origin: &Origin) -> LeaderEpoch {
@@ -77,7 +77,8 @@ impl CommittedOffset {
     }
 
     /// The leader epoch that clients are told.
-    pub(crate) fn client_epoch(&self) -> i32 {
+    #[doc(hidden)]
+    pub fn client_epoch(&self) -> i32 {
         stored_epoch(self.leader_epoch, &Origin::Client).0
     }
 }

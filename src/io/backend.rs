@@ -3,13 +3,13 @@
 use std::sync::OnceLock;
 
 use super::probe::{self, ProbeError};
-use crate::config::io::IoBackend;
+use ringmain_config::io::IoBackend;
 
 static CHOSEN: OnceLock<IoBackend> = OnceLock::new();
 
 /// The outcome of [`choose`].
 #[derive(Debug)]
-pub(crate) struct Choice {
+pub struct Choice {
     pub backend: IoBackend,
     /// Why an automatic choice is not io_uring.
     pub obstacle: Option<ProbeError>,
@@ -29,7 +29,7 @@ impl Choice {
 ///
 /// # Errors
 /// io_uring is required and cannot be had.
-pub(crate) fn choose(required: Option<IoBackend>, executors: usize) -> Result<Choice, ProbeError> {
+pub fn choose(required: Option<IoBackend>, executors: usize) -> Result<Choice, ProbeError> {
     super::memlock::plan(executors);
     let (backend, obstacle) = match required {
         Some(IoBackend::Epoll) => (IoBackend::Epoll, None),
@@ -41,13 +41,13 @@ pub(crate) fn choose(required: Option<IoBackend>, executors: usize) -> Result<Ch
 }
 
 /// Whether so many executors could run on io_uring. It chooses nothing.
-pub(crate) fn probe_for(executors: usize) -> Result<(), ProbeError> {
+pub fn probe_for(executors: usize) -> Result<(), ProbeError> {
     super::memlock::plan(executors);
     probe::probe_io_uring()
 }
 
 /// The backend of new executors. A process that has not chosen gets the automatic one.
-pub(crate) fn current() -> IoBackend {
+pub fn current() -> IoBackend {
     *CHOSEN.get_or_init(|| automatic().0)
 }
 

@@ -18,10 +18,10 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use super::disk::Space;
 use super::features::FALLOCATE;
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// The file's size is a multiple of this.
-pub(crate) const STEP_BYTES: u64 = 256 << 10;
+pub const STEP_BYTES: u64 = 256 << 10;
 
 /// Each part has so much for small files, or one part in so many of the file system where that is less.
 const BASE_BYTES_MAX: u64 = 8 << 20;
@@ -32,14 +32,14 @@ const NEED_PART: u64 = 8;
 
 /// What a core needs beyond the base.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Need {
+pub struct Need {
     pub startup_bytes: u64,
     pub working_bytes: u64,
 }
 
 /// Shared by the cores of a data directory.
 #[derive(Debug)]
-pub(crate) struct Ballast {
+pub struct Ballast {
     path: PathBuf,
     /// By core; `None` until it has started.
     needs: Mutex<Vec<Option<Need>>>,
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_file_is_made_once_all_cores_have_started_and_deletions_leave_a_part() {
-        let dir = crate::io::test_dir();
+        let dir = crate::test_dir();
         let ballast = Ballast::new(dir.path().join("ballast"), 2);
         for core in 0..2 {
             assert!(!ballast.path.exists());

@@ -8,7 +8,7 @@
 mod compat;
 mod memory;
 mod queue;
-pub(crate) mod sweep;
+pub mod sweep;
 
 use std::fs::{self, File};
 use std::io;
@@ -22,11 +22,11 @@ use hdrhistogram::Histogram;
 
 use super::features::is_unsupported;
 use super::ring::Call;
-use crate::base::limits::DISK_BLOCK_BYTES;
 #[allow(deprecated)]
 pub use compat::{DiskBenchError, measure};
 use memory::{Block, Memory};
 use queue::Queue;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 /// How the whole file is written and read: what devices do best.
 pub const WHOLE_FILE: Pieces = Pieces {
@@ -41,7 +41,7 @@ pub const FLUSHED_WRITE_BYTES: [usize; 4] = [4 << 10, 16 << 10, 128 << 10, 1 << 
 /// The part of the file that flushed writes go round, in bytes: written before.
 const FLUSHED_REGION_BYTES: u64 = 64 << 20;
 /// The smallest scratch file, in bytes.
-pub(crate) const FILE_BYTES_MIN: u64 = FLUSHED_REGION_BYTES;
+pub const FILE_BYTES_MIN: u64 = FLUSHED_REGION_BYTES;
 
 /// How a sequential transfer is cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,8 @@ pub struct Transfer {
 
 impl Transfer {
     /// Of transfers that ran one after the other.
-    pub(crate) fn sum(parts: &[Self]) -> Self {
+    #[doc(hidden)]
+    pub fn sum(parts: &[Self]) -> Self {
         Self {
             bytes: parts.iter().map(|it| it.bytes).sum(),
             took: parts.iter().map(|it| it.took).sum(),
@@ -107,27 +108,27 @@ pub struct FlushedWrites {
 }
 
 /// A file for direct I/O that has no name: it goes with the process, however that ends.
-pub(crate) struct Scratch {
+pub struct Scratch {
     file: File,
     /// Only these are read: a file system answers for unwritten extents without the device.
     written_bytes: u64,
 }
 
 impl Scratch {
-    pub(crate) fn create(dir: &Path) -> io::Result<Self> {
+    pub fn create(dir: &Path) -> io::Result<Self> {
         Ok(Self {
             file: open_unnamed(dir).or_else(|_| create_and_unlink(dir))?,
             written_bytes: 0,
         })
     }
 
-    pub(crate) fn written_bytes(&self) -> u64 {
+    pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
 
     /// Fills the file and runs the plan on a thread of its own. The sequential write and read each
     /// end early after `pass_time`.
-    pub(crate) fn measure(
+    pub fn measure(
         &mut self,
         plan: &DiskPlan,
         pass_time: Option<Duration>,
@@ -215,7 +216,7 @@ fn run_steps(
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Access {
+pub enum Access {
     Read,
     Write,
     /// With an fsync after each queue depth of writes. A single write has RWF_DSYNC instead, like the commit log's,
@@ -247,7 +248,7 @@ struct Device {
 }
 
 /// A file on the file system of `dir` that never appears in `dir`.
-pub(crate) fn open_unnamed(dir: &Path) -> io::Result<File> {
+pub fn open_unnamed(dir: &Path) -> io::Result<File> {
     File::options()
         .read(true)
         .write(true)
@@ -429,7 +430,7 @@ fn check(result: i32, wanted: usize) -> io::Result<()> {
 }
 
 /// Nanoseconds up to ten minutes with three digits: beyond it, ten minutes.
-pub(crate) fn new_histogram() -> Histogram<u64> {
+pub fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, 600_000_000_000, 3)
         .unwrap_or_else(|_| unreachable!("the bounds are constants that hdrhistogram takes"))
 }

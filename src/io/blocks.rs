@@ -15,7 +15,7 @@ use bytes::Bytes;
 use offset_allocator::{Allocation, Allocator};
 use rustix::mm::{Advice, MapFlags, ProtFlags};
 
-use crate::base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 mod streaming;
 #[cfg(test)]
@@ -81,7 +81,8 @@ impl BlockPool {
     }
 
     /// New blocks come from a region of this size. Those that are in use stay where they are.
-    pub(crate) fn resize(&self, bytes_max: usize) {
+    #[doc(hidden)]
+    pub fn resize(&self, bytes_max: usize) {
         self.bytes_max.set(bytes_max);
         if let Some(Some(region)) = self.region.take().get() {
             self.retired.borrow_mut().push(Arc::downgrade(region));
@@ -140,7 +141,7 @@ thread_local! {
 }
 
 /// See [`BlockPool::trim`].
-pub(crate) fn trim_read_pool() {
+pub fn trim_read_pool() {
     READ_POOL.with(BlockPool::trim);
 }
 

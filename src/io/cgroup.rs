@@ -9,7 +9,7 @@ use procfs_core::{FromRead, ProcessCGroups};
 /// The tightest limits of the process's groups and of their visible ancestors. `None` is no limit, or none that can be
 /// read.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct CgroupLimits {
+pub struct CgroupLimits {
     pub cpus: Option<f64>,
     pub memory_bytes: Option<u64>,
 }
@@ -32,7 +32,7 @@ impl CgroupLimits {
 
 /// The tightest CPU quota of some process. Processes with equal ones share it.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct CpuQuota {
+pub struct CpuQuota {
     pub group: PathBuf,
     pub cpus: f64,
 }

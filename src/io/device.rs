@@ -45,7 +45,7 @@ const STALL_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Shared by all threads.
 #[derive(Debug)]
-pub(crate) struct Device {
+pub struct Device {
     timeout: Duration,
     failure: OnceLock<String>,
     /// Counts the completions that show that the device responds.
@@ -149,7 +149,7 @@ impl Device {
         }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn set_stalled(&self, is_stalled: bool) {
         match is_stalled {
             true => self.stall_at(&self.progress, self.progress.count()),
@@ -212,7 +212,7 @@ impl Device {
 }
 
 /// Runs blocking work on a thread of its own, which is left behind if it takes longer than `timeout`.
-pub(crate) fn within<T: Send + 'static>(
+pub fn within<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
@@ -232,7 +232,7 @@ fn no_response(time: Duration) -> String {
 }
 
 /// Whether the device or its file system is at fault, and not a file, a permission or a lack of space.
-pub(crate) fn is_device_error(error: &io::Error) -> bool {
+pub fn is_device_error(error: &io::Error) -> bool {
     matches!(
         errno_of(error),
         Some(Errno::IO | Errno::ROFS | Errno::NODEV | Errno::NXIO | Errno::UCLEAN | Errno::NOTCONN)

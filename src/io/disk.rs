@@ -2,7 +2,7 @@
 //! and by a simulation ([`sim`](super::sim_disk)) that loses what was not flushed.
 //!
 //! Everything is direct: positions, lengths and buffers of writes are multiples of
-//! [`DISK_BLOCK_BYTES`](crate::base::limits::DISK_BLOCK_BYTES).
+//! [`DISK_BLOCK_BYTES`](ringmain_base::limits::DISK_BLOCK_BYTES).
 
 use std::future::Future;
 use std::io;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::executor;
 use super::pace::ReadThrottle;
 use super::splice::SpliceSource;
-use crate::base::TimestampMs;
+use ringmain_base::TimestampMs;
 
 /// Work that runs beside its starter on the same executor.
 pub type LocalTask = Pin<Box<dyn Future<Output = ()>>>;
@@ -50,7 +50,8 @@ pub struct Space {
 
 impl Space {
     /// Of the file system that has `path`. It blocks, so a shard uses [`Disk::space`].
-    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn of(path: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(path)?;
         Ok(Self {
             total_bytes: found.f_blocks.saturating_mul(found.f_frsize),

@@ -14,13 +14,13 @@ struct PathError {
 }
 
 /// Keeps the error's kind too.
-pub(crate) fn with_path(path: &Path, source: io::Error) -> io::Error {
+pub fn with_path(path: &Path, source: io::Error) -> io::Error {
     let path = path.to_owned();
     io::Error::new(source.kind(), PathError { path, source })
 }
 
 /// The errno of the system call that caused the error, however often that was wrapped.
-pub(crate) fn errno_of(error: &io::Error) -> Option<Errno> {
+pub fn errno_of(error: &io::Error) -> Option<Errno> {
     let mut cause: &(dyn Error + 'static) = error;
     loop {
         cause = match cause.downcast_ref::<io::Error>() {

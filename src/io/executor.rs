@@ -28,8 +28,8 @@ use watchdog::{OnStall, Pulse};
 
 use super::backend;
 use super::runtime::{RealRuntime, Runtime};
-use crate::config::io::IoBackend;
-use crate::observability::ExecutorUsage;
+use ringmain_config::io::IoBackend;
+use ringmain_observability::ExecutorUsage;
 
 mod dormancy;
 mod epoll;
@@ -40,17 +40,19 @@ mod times;
 mod watchdog;
 
 pub(super) use dormancy::count_turn;
-pub(crate) use dormancy::is_dormant;
+pub use dormancy::is_dormant;
 pub use running::{Named, TaskName, named, named_as};
 pub(super) use timers::Timers;
 pub use timers::sleep;
-pub(crate) use timers::tick;
-pub(crate) use times::thread_delay;
+pub use timers::tick;
+pub use times::thread_delay;
 pub use watchdog::Stall;
-pub(crate) use watchdog::was_paused_within;
+pub use watchdog::was_paused_within;
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
-pub mod tests;
+mod tests;
 
 /// How long a task queue may run before other queues and the ring get their turn. The runtime's
 /// own 100 ms would make a message to a busy core wait that long; 1 ms makes the early park that
@@ -147,7 +149,7 @@ where
 }
 
 /// Like [`spawn_pinned`]. An executor that is not pinned runs on any core of the calling thread.
-pub(crate) fn spawn<G, F, T>(
+pub fn spawn<G, F, T>(
     settings: ExecutorSettings,
     is_pinned: bool,
     make: G,
@@ -429,7 +431,7 @@ fn spawn_task<T: 'static>(future: LocalFuture<T>) -> Task<T> {
 
 /// [`spawn_local`] with one allocation less, for tasks that start with each request. Each use compiles the runtime's
 /// code for a task again.
-pub(crate) fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
+pub fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     if !is_glommio() {
         return spawn_local(future);
     }
@@ -438,7 +440,7 @@ pub(crate) fn spawn_unboxed<T: 'static>(future: impl Future<Output = T> + 'stati
 }
 
 /// On this executor.
-pub(crate) fn started_tasks() -> u64 {
+pub fn started_tasks() -> u64 {
     STARTED_TASKS.get()
 }
 
@@ -472,7 +474,7 @@ thread_local! {
 }
 
 /// Replaces this executor's [`ExecutorSettings::poll`].
-pub(crate) fn set_polling_time(time: Duration) {
+pub fn set_polling_time(time: Duration) {
     POLLING_TIME.set(time);
 }
 

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use ringmain_base::log::warn;
 use rustix::io::Errno;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-use tracing::warn;
 
 use super::error::errno_of;
 
@@ -69,7 +69,7 @@ pub(super) fn is_unsupported(errno: Errno) -> bool {
 }
 
 /// The cores that the calling thread may use, ascending. If the kernel does not tell, as many as are online.
-pub(crate) fn allowed_cores() -> Vec<usize> {
+pub fn allowed_cores() -> Vec<usize> {
     match core_affinity::get_core_ids() {
         Some(cores) => cores.into_iter().map(|it| it.id).collect(),
         None => (0..std::thread::available_parallelism().map_or(1, usize::from)).collect(),
@@ -84,7 +84,7 @@ pub(super) fn has_affinity() -> bool {
 }
 
 /// Confines the calling thread, and those that it starts later. Does nothing where threads may not choose their cores.
-pub(crate) fn confine_to(cores: &[usize]) -> io::Result<()> {
+pub fn confine_to(cores: &[usize]) -> io::Result<()> {
     let mut set = CpuSet::new();
     for core in cores.iter().filter(|it| **it < CpuSet::MAX_CPU) {
         set.set(*core);

@@ -11,7 +11,7 @@ use super::disk::Disk;
 use super::reading_disk::ReadingDisk;
 
 /// The kernel's file system, or the disks of the cluster simulation.
-pub(crate) trait Folders: 'static {
+pub trait Folders: 'static {
     type Reader: Disk;
 
     /// Runs storage code that only reads `dir`.
@@ -33,7 +33,7 @@ pub(crate) trait Folders: 'static {
     ) -> io::Result<T>;
 }
 
-pub(crate) struct RealFolders;
+pub struct RealFolders;
 
 impl Folders for RealFolders {
     type Reader = ReadingDisk;

@@ -5,12 +5,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// An empty set keeps no more slots.
 const IDLE_SLOTS_MAX: usize = 1024;
 
-pub(crate) struct FutureSet<F> {
+pub struct FutureSet<F> {
     slots: Vec<(Pin<Box<Option<F>>>, Waker)>,
     free: Vec<usize>,
     due: Vec<usize>,
@@ -82,7 +82,7 @@ impl<F: Future> FutureSet<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::local::oneshot;
+    use crate::local::oneshot;
 
     #[test]
     fn a_future_that_waits_holds_up_no_other_and_slots_are_reused() {

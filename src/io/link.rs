@@ -23,7 +23,7 @@ const HEADER_BYTES: f64 = 52.0;
 const FRAMING_BYTES: f64 = 38.0;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Link {
+pub struct Link {
     pub interface: String,
     /// `None` for a virtual interface, and for one that is down.
     pub megabits_per_second: Option<u32>,
@@ -32,19 +32,19 @@ pub(crate) struct Link {
 
 impl Link {
     /// The interface of this host that has the address. `None` for the loopback interface.
-    pub(crate) fn with_address(address: IpAddr) -> Option<Self> {
+    pub fn with_address(address: IpAddr) -> Option<Self> {
         let mut all = addresses().into_iter();
         let found = all.find(|it| it.address == address.to_canonical() && !it.is_loopback)?;
         Some(Self::read(&found.interface))
     }
 
     /// The interface through which this host reaches another. Sends nothing.
-    pub(crate) fn towards(peer: SocketAddr) -> Option<Self> {
+    pub fn towards(peer: SocketAddr) -> Option<Self> {
         Self::with_address(source_address(peer)?)
     }
 
     /// All interfaces that have an address, except loopback.
-    pub(crate) fn all() -> Vec<Self> {
+    pub fn all() -> Vec<Self> {
         let mut links: Vec<Self> = Vec::new();
         for it in addresses() {
             let is_link_local = matches!(it.address, IpAddr::V6(ip) if ip.is_unicast_link_local());
@@ -57,7 +57,7 @@ impl Link {
     }
 
     /// The TCP payload that fits the link speed, in each direction.
-    pub(crate) fn bytes_per_second(&self) -> Option<f64> {
+    pub fn bytes_per_second(&self) -> Option<f64> {
         let mtu = f64::from(self.mtu);
         let payload_share = (mtu - HEADER_BYTES) / (mtu + FRAMING_BYTES);
         Some((f64::from(self.megabits_per_second?) * 1e6 / 8.0 * payload_share).round())
@@ -85,7 +85,7 @@ impl Link {
 }
 
 /// Whether traffic to the address stays in this host, as it does for any of the host's own addresses.
-pub(crate) fn is_loopback(address: IpAddr) -> bool {
+pub fn is_loopback(address: IpAddr) -> bool {
     let address = address.to_canonical();
     address.is_loopback()
         || address.is_unspecified()

@@ -34,7 +34,7 @@ pub async fn begin<'a, T: 'a>(future: impl Future<Output = T> + 'a) -> Begun<'a,
 }
 
 /// Runs futures together, and returns their results in order. For a few dozen: each wakeup polls all that are not done.
-pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
+pub async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut futures: Vec<_> = futures.map(|it| (Box::pin(it), None)).collect();
     std::future::poll_fn(|context| {
         for (future, output) in futures.iter_mut().filter(|it| it.1.is_none()) {
@@ -355,7 +355,8 @@ impl Semaphore {
         self.0.free()
     }
 
-    pub(crate) fn held(&self) -> usize {
+    #[doc(hidden)]
+    pub fn held(&self) -> usize {
         self.0.held.get()
     }
 
@@ -364,7 +365,8 @@ impl Semaphore {
     }
 
     /// Permits that are held stay valid. If they exceed the new capacity, others wait until enough have come back.
-    pub(crate) fn set_capacity(&self, capacity: usize) {
+    #[doc(hidden)]
+    pub fn set_capacity(&self, capacity: usize) {
         self.0.capacity.set(capacity);
         self.0.grant();
     }

@@ -73,7 +73,7 @@ fn choose(executors: usize, limit_bytes: Option<u64>, page_bytes: u64) -> RingSi
 }
 
 /// The lowest limit with which so many executors start on any kernel, in bytes.
-pub(crate) fn needed_bytes(executors: usize) -> u64 {
+pub fn needed_bytes(executors: usize) -> u64 {
     let [.., smallest] = RING_SIZES;
     total_bytes(executors, smallest, page_size() as u64).max(MEMLOCK_BYTES_MIN)
 }

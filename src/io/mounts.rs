@@ -8,12 +8,12 @@ use procfs_core::process::{MountInfo, MountInfos};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 /// Its number in `/proc/self/mountinfo`.
-pub(crate) fn mount_id(path: &Path) -> io::Result<u64> {
+pub fn mount_id(path: &Path) -> io::Result<u64> {
     Ok(rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
 }
 
 /// Why a power cut loses what was fsynced on a mount of this process, if it does.
-pub(crate) fn why_not_durable(mount_id: u64) -> Option<&'static str> {
+pub fn why_not_durable(mount_id: u64) -> Option<&'static str> {
     let mounts = MountInfos::from_file("/proc/self/mountinfo").ok()?.0;
     let mount = mounts
         .iter()
@@ -23,7 +23,7 @@ pub(crate) fn why_not_durable(mount_id: u64) -> Option<&'static str> {
 }
 
 /// `mounts` are all that are visible, oldest first.
-pub(crate) fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'static str> {
+pub fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'static str> {
     let is_in_memory = |mount: &MountInfo| matches!(mount.fs_type.as_str(), "tmpfs" | "ramfs");
     if is_in_memory(mount) {
         return Some("held in memory only");
@@ -44,7 +44,7 @@ pub(crate) fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'
         .then_some("an overlay whose upper layer is held in memory only")
 }
 
-pub(crate) fn lacks_barriers(mount: &MountInfo) -> bool {
+pub fn lacks_barriers(mount: &MountInfo) -> bool {
     mount.super_options.contains_key("nobarrier") || option(mount, "barrier") == Some("0")
 }
 

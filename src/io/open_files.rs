@@ -1,7 +1,7 @@
 //! How the files that the process may open are shared out, so that no kind of them takes what another
 //! needs.
 
-use crate::base::limits::{
+use ringmain_base::limits::{
     OPEN_CONNECTIONS_MIN, OPEN_SEGMENTS_PER_PROCESS_MAX, OTHER_FILES_PER_CORE,
     OTHER_FILES_PER_PROCESS,
 };
@@ -14,7 +14,7 @@ const CONTROL_CONNECTIONS_MAX: usize = 1024;
 
 /// The connections of admin HTTP, and also those of the controller listener that have not logged in. `limit` is the
 /// process's, `None` for "unlimited".
-pub(crate) fn control_connections_max(limit: Option<u64>) -> usize {
+pub fn control_connections_max(limit: Option<u64>) -> usize {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     let limit = limit.unwrap_or(usize::MAX);
     let share = (limit / 16).clamp(CONTROL_CONNECTIONS_MIN, CONTROL_CONNECTIONS_MAX);
@@ -23,7 +23,7 @@ pub(crate) fn control_connections_max(limit: Option<u64>) -> usize {
 }
 
 /// The process's soft limit; `None` for "unlimited".
-pub(crate) fn process_limit() -> Option<u64> {
+pub fn process_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
 
@@ -43,7 +43,8 @@ pub struct OpenFiles {
 
 impl OpenFiles {
     /// The segments that the cores' caches keep open, beside those of responses.
-    pub(crate) fn cached_segments_max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn cached_segments_max(&self) -> usize {
         self.segments_max.min(3 * shared_files_max(process_limit()))
     }
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use super::device::Device;
 use super::executor;
-use crate::base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
+use ringmain_base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
 
 mod compat;
 #[cfg(test)]
@@ -56,12 +56,14 @@ static ONLY_DISK: DiskPace = DiskPace(Mutex::new(None));
 pub struct ReadThrottle(pub(super) Option<Arc<Device>>);
 
 impl ReadThrottle {
-    pub(crate) async fn before_read(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub async fn before_read(&self, bytes: usize) {
         DiskPace::of(self.0.as_ref()).before_read(bytes).await;
     }
 
     /// See [`DiskPace::burst_bytes`].
-    pub(crate) fn burst_bytes(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn burst_bytes(&self) -> Option<usize> {
         DiskPace::of(self.0.as_ref()).burst_bytes()
     }
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 
-use crate::base::limits::{
+use ringmain_base::limits::{
     IDLE_PIPES_PER_EXECUTOR_MAX, PIPE_BYTES, PIPES_PER_EXECUTOR_MAX, PIPES_PER_PROCESS_MAX,
 };
 

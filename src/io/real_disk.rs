@@ -18,11 +18,11 @@ use super::disk::{Disk, OpenMode, Space, is_gone, list_plain_files};
 use super::error::with_path;
 use super::executor;
 use super::workers::{self, Lane};
-use crate::base::TimestampMs;
 pub(super) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile};
 pub(super) use removed::FreeSpaceThread;
 use removed::Removed;
+use ringmain_base::TimestampMs;
 pub use shared::RealShared;
 
 mod buffered;
@@ -62,12 +62,14 @@ impl RealDisk {
         Self { device }
     }
 
-    pub(crate) fn device(&self) -> Option<&Arc<Device>> {
+    #[doc(hidden)]
+    pub fn device(&self) -> Option<&Arc<Device>> {
         self.device.as_ref()
     }
 
     /// Runs blocking work that may change files on this disk.
-    pub(crate) async fn run_blocking<T: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {

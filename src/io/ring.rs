@@ -49,9 +49,9 @@ use std::time::{Duration, Instant};
 
 use super::executor;
 use super::local::{Notify, Permit, Semaphore};
-use crate::observability::RingUsage;
 use bell::Bell;
 use reactor::Reactor;
+use ringmain_observability::RingUsage;
 use state::State;
 
 pub use bell::across_threads;
@@ -101,7 +101,7 @@ pub fn usage() -> RingUsage {
 }
 
 /// How often another thread has woken this executor.
-pub(crate) fn wakeups() -> u64 {
+pub fn wakeups() -> u64 {
     CURRENT.with_borrow(|ring| ring.as_ref().map_or(0, |ring| ring.bell.wakeups()))
 }
 

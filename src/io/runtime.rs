@@ -12,12 +12,12 @@ use super::device::Device;
 use super::disk::{Disk, Spawn};
 use super::executor::{self, TimedOut};
 use super::real_disk::RealDisk;
-use crate::base::TimestampMs;
-use crate::base::time::monotonic_now;
-use crate::observability::logging;
+use ringmain_base::TimestampMs;
+use ringmain_base::time::monotonic_now;
+use ringmain_observability::logging;
 
 /// The functions without a comment are those of [`executor`].
-pub(crate) trait Runtime: 'static {
+pub trait Runtime: 'static {
     type Disk: Disk;
     type Task<T: 'static>: Task<T>;
 
@@ -62,12 +62,12 @@ pub(crate) trait Runtime: 'static {
 }
 
 /// Awaiting gives its output, and dropping ends it.
-pub(crate) trait Task<T>: Future<Output = T> + Unpin + 'static {
+pub trait Task<T>: Future<Output = T> + Unpin + 'static {
     fn detach(self);
 }
 
 /// The executor of the calling thread.
-pub(crate) struct RealRuntime;
+pub struct RealRuntime;
 
 impl Runtime for RealRuntime {
     type Disk = RealDisk;

@@ -27,8 +27,8 @@ use rand_xoshiro::SplitMix64;
 
 use super::disk::{Disk, DiskFile, OpenMode, Space};
 use super::splice::SpliceSource;
-use crate::base::limits::DISK_BLOCK_BYTES;
 use image::{ChangeKind, Dir, File, Inode, NameChanges, ROOT, SimState, apply, names, set_name};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 mod image;
 
@@ -76,6 +76,8 @@ impl SimDisk {
     }
 
     fn with_inodes(seed: u64, inodes: Vec<Inode>) -> Self {
+        #[cfg(any(test, feature = "testing"))]
+        ringmain_base::testing::use_small_limits();
         Self {
             state: Arc::new(Mutex::new(SimState {
                 random: SimRandom::new(seed),
@@ -132,8 +134,8 @@ impl SimDisk {
     }
 
     /// What reads of files have taken from the device so far, in bytes of whole blocks.
-    #[cfg(test)]
-    pub(crate) fn read_bytes(&self) -> u64 {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn read_bytes(&self) -> u64 {
         self.lock().read_bytes
     }
 
@@ -154,14 +156,14 @@ impl SimDisk {
     }
 
     /// Lets overwrites fail on a full disk too, as on btrfs, or on XFS after a reflink copy.
-    #[cfg(test)]
-    pub(crate) fn set_copies_on_write(&self, copies: bool) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn set_copies_on_write(&self, copies: bool) {
         self.lock().copies_on_write = copies;
     }
 
     /// What [`Disk::space`] reports until the next crash or kill. Writes do not depend on it.
-    #[cfg(test)]
-    pub(crate) fn report_free_bytes(&self, bytes: u64) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn report_free_bytes(&self, bytes: u64) {
         self.lock().free_bytes = bytes;
     }
 
@@ -178,13 +180,13 @@ impl SimDisk {
     }
 
     /// From now on a flush completes only when its handle from [`Self::take_held_flushes`] is dropped.
-    #[cfg(test)]
-    pub(crate) fn hold_flushes(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn hold_flushes(&self) {
         self.lock().held_flushes = Some(Vec::new());
     }
 
-    #[cfg(test)]
-    pub(crate) fn take_held_flushes(&self) -> Vec<flume::Sender<()>> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn take_held_flushes(&self) -> Vec<flume::Sender<()>> {
         self.lock()
             .held_flushes
             .as_mut()
@@ -192,8 +194,8 @@ impl SimDisk {
             .unwrap_or_default()
     }
 
-    #[cfg(test)]
-    pub(crate) fn forget_fetches(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn forget_fetches(&self) {
         self.lock().fetched_bytes.clear();
     }
 
@@ -590,10 +592,8 @@ pub struct SimFile {
 
 impl SimFile {
     /// Reads extents as a follower gets them. It checks their CRCs, so unlike a consumer's they may be cut later.
-    #[cfg(test)]
-    pub(crate) async fn read_as_follower(
-        extents: Vec<super::disk::Extent<Self>>,
-    ) -> io::Result<Bytes> {
+    #[cfg(any(test, feature = "testing"))]
+    pub async fn read_as_follower(extents: Vec<super::disk::Extent<Self>>) -> io::Result<Bytes> {
         use super::disk::Extent;
         let mut all = Vec::new();
         for extent in extents {

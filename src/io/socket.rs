@@ -20,7 +20,7 @@ use rustix::pipe::{SpliceFlags, splice};
 
 use super::pipe::PipeReader;
 use super::ring::{self, Watch};
-use crate::config::network::NetworkLimits;
+use ringmain_config::network::NetworkLimits;
 
 /// Connections that the kernel may hold between two calls of `accept`.
 pub const LISTEN_BACKLOG: i32 = 4096;
@@ -60,7 +60,8 @@ impl BoundListener {
     }
 
     /// Closes the connections that wait to be accepted.
-    pub(crate) fn close_pending(&self) {
+    #[doc(hidden)]
+    pub fn close_pending(&self) {
         for _ in 0..LISTEN_BACKLOG {
             if net::accept(&self.0).is_err() {
                 return;
@@ -69,7 +70,8 @@ impl BoundListener {
     }
 
     /// Sets the buffer sizes that connections inherit, and this listener's share of the backlog.
-    pub(crate) fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn limited(self, limits: &NetworkLimits, listeners: usize) -> io::Result<Self> {
         if let Some(bytes) = limits.send_buffer_bytes {
             net::sockopt::set_socket_send_buffer_size(&self.0, bytes)?;
         }
@@ -168,7 +170,8 @@ pub struct Socket {
 
 impl Socket {
     /// Connects to another node. The caller bounds the time.
-    pub(crate) async fn connect(address: SocketAddr) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         let descriptor = tcp_socket(address)?;
         match net::connect(&descriptor, &address) {
             Ok(()) | Err(Errno::INPROGRESS) => {}
@@ -181,7 +184,8 @@ impl Socket {
     }
 
     /// Has the kernel end the connection when the peer's host acknowledges nothing for `timeout`, also while idle.
-    pub(crate) fn detect_dead_peer(&self, timeout: Duration) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn detect_dead_peer(&self, timeout: Duration) -> io::Result<()> {
         const PROBE_INTERVAL: Duration = Duration::from_secs(2);
         net::sockopt::set_socket_keepalive(self, true)?;
         net::sockopt::set_tcp_keepidle(self, PROBE_INTERVAL)?;
@@ -191,7 +195,8 @@ impl Socket {
     }
 
     /// The next byte, without consuming it; `None` at the peer's end.
-    pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
+    #[doc(hidden)]
+    pub async fn peek(&self) -> io::Result<Option<u8>> {
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
             let mut byte = [0];
@@ -205,7 +210,8 @@ impl Socket {
     }
 
     /// Brings a connected, non-blocking socket to the executor that calls.
-    pub(crate) fn new(descriptor: OwnedFd) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
         let peer = net::getpeername(&descriptor)?;
         let mut peer: SocketAddr = peer.ok_or(io::ErrorKind::NotConnected)?.try_into()?;
         // A listener of IPv6 has clients of IPv4 too.
@@ -219,7 +225,8 @@ impl Socket {
     }
 
     /// The same for any stream socket, such as one end of a pair, which stands for a connection from `peer`.
-    pub(crate) fn of_pair(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
+    #[doc(hidden)]
+    pub fn of_pair(descriptor: OwnedFd, peer: SocketAddr) -> io::Result<Self> {
         let descriptor = Rc::new(descriptor);
         Ok(Self {
             watch: Watch::new(ring::current()?, Rc::clone(&descriptor)),
@@ -262,7 +269,8 @@ impl Socket {
     }
 
     /// Up to `limit` bytes, in a buffer that is not allocated while it waits. Empty at the peer's end.
-    pub(crate) async fn read_chunk(&self, limit: usize) -> io::Result<BytesMut> {
+    #[doc(hidden)]
+    pub async fn read_chunk(&self, limit: usize) -> io::Result<BytesMut> {
         loop {
             poll_fn(|context| self.watch.poll_readable(context)).await?;
             let mut buffer = BytesMut::with_capacity(limit);
@@ -299,7 +307,8 @@ impl Socket {
     }
 
     /// The same, where up to `buffered` of those bytes may have been read already.
-    pub(crate) fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
+    #[doc(hidden)]
+    pub fn set_low_water_beside(&self, bytes: usize, buffered: usize) {
         self.expects_more.set(bytes > 1);
         let bytes = bytes.saturating_sub(buffered).max(1);
         if self.low_water.replace(bytes) != bytes {
@@ -308,18 +317,21 @@ impl Socket {
     }
 
     /// Limits what the kernel takes and cannot send yet. Bytes in flight do not count, so a long link keeps its throughput.
-    pub(crate) fn limit_send_queue(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn limit_send_queue(&self, bytes: usize) {
         if self.send_queue_bytes.replace(bytes) != bytes {
             self.advise(libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, bytes);
         }
     }
 
-    pub(crate) fn send_queue_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn send_queue_bytes(&self) -> usize {
         self.send_queue_bytes.get()
     }
 
     /// For how long these calls have seen the peer take no byte of a waiting write. `None` if no write waits.
-    pub(crate) fn stalled_for(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn stalled_for(&self) -> Option<Duration> {
         let (known, since) = self.blocked.get()?;
         let queued = self.queued_bytes();
         if known == Some(queued) {
@@ -330,7 +342,8 @@ impl Socket {
     }
 
     /// What was written, and the peer has not acknowledged.
-    pub(crate) fn queued_bytes(&self) -> libc::c_int {
+    #[doc(hidden)]
+    pub fn queued_bytes(&self) -> libc::c_int {
         let mut queued: libc::c_int = 0;
         // SAFETY: the kernel writes one integer (SIOCOUTQ in tcp(7)).
         unsafe { libc::ioctl(self.descriptor.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
@@ -408,7 +421,8 @@ impl Socket {
     }
 
     /// Fails with `WouldBlock` where the socket's queue is full.
-    pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    #[doc(hidden)]
+    pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         let mut control = SendAncillaryBuffer::default();
         let sent = net::sendmsg(self.as_fd(), slices, &mut control, flags)?;
@@ -435,7 +449,8 @@ impl Socket {
     }
 
     /// By this side.
-    pub(crate) fn is_shut_down(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_shut_down(&self) -> bool {
         self.is_shut_down.get()
     }
 }

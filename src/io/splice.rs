@@ -34,7 +34,7 @@ use super::pace::DiskPace;
 use super::pipe::Pipe;
 use super::ring;
 use super::socket::Socket;
-use crate::base::limits::{
+use ringmain_base::limits::{
     DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX, PIPES_PER_WIDE_REPLY_MAX,
     SPLICED_AT_ONCE_BYTES_MAX,
 };

@@ -6,22 +6,22 @@ use std::{fs, io};
 
 use rustix::fs::{Dev, major, minor};
 
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::config::CoreSelection;
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_config::CoreSelection;
 
 /// Stacked devices, such as LVM on RAID on partitions, are followed so deep.
 const LAYERS_MAX: usize = 8;
 
 /// The root of a sysfs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Topology<'a>(pub &'a Path);
+pub struct Topology<'a>(pub &'a Path);
 
 /// By their numbers. A core is what Linux calls a CPU: one hardware thread.
 #[derive(Debug, Clone)]
-pub(crate) struct Cores(pub BTreeMap<usize, Core>);
+pub struct Cores(pub BTreeMap<usize, Core>);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Core {
+pub struct Core {
     pub node: usize,
     /// The lowest of the sibling threads, which stands for their physical core.
     pub physical: usize,
@@ -143,7 +143,7 @@ impl Cores {
 }
 
 /// A list as the kernel writes it. That of a node without cores is empty.
-pub(crate) fn parse_list(text: &str) -> Vec<usize> {
+pub fn parse_list(text: &str) -> Vec<usize> {
     match CoreSelection::parse(text) {
         Ok(CoreSelection::List(numbers)) => numbers,
         _ => Vec::new(),

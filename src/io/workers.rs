@@ -11,14 +11,14 @@ use super::executor::spawn_local;
 use super::local::{Semaphore, oneshot};
 use super::ring::across_threads;
 use super::thread_pool::{Job, ThreadPool};
-use crate::base::limits::WORKER_THREADS_PER_LANE_MAX;
+use ringmain_base::limits::WORKER_THREADS_PER_LANE_MAX;
 
 /// Beside a saturated executor, one worker gets a quarter of the core.
 const NICE_INCREMENT: i32 = 5;
 
 /// Each lane has its own threads, so that a job of a millisecond never waits behind one of a minute.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Lane {
+pub enum Lane {
     /// Produced batches that take a fraction of a second.
     Short,
     /// Any other produced batch, and trying out key stores.
@@ -58,10 +58,7 @@ thread_local! {
 }
 
 /// Runs `work` on a worker thread of this executor, or on the executor where the system grants no thread.
-pub(crate) async fn run<T: Send + 'static>(
-    lane: Lane,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
+pub async fn run<T: Send + 'static>(lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
     let output = run_boxed(lane, Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("the output of this job")
 }
@@ -89,12 +86,12 @@ async fn run_boxed(lane: Lane, work: Box<dyn FnOnce() -> Output + Send>) -> Outp
 }
 
 /// The jobs of this executor that wait for a thread.
-pub(crate) fn backlog(lane: Lane) -> usize {
+pub fn backlog(lane: Lane) -> usize {
     LANES.with(|lanes| lanes[lane as usize].permits.waiters())
 }
 
 /// For how long this executor has had a job in progress.
-pub(crate) fn occupied_time() -> Duration {
+pub fn occupied_time() -> Duration {
     count_jobs(0);
     OCCUPANCY.get().time
 }

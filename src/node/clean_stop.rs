@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::cluster::reports::BrokerEpoch;
-use crate::cluster::store::files::{MetadataFiles, RealFiles, publish_file};
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_cluster::store::files::{MetadataFiles, RealFiles, publish_file};
 
 const FILE_NAME: &str = "clean-stop";
 

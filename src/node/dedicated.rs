@@ -5,19 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use tokio::time::sleep;
-use tracing::{info, warn};
 
 use super::lifecycle::{Service, Signals};
 use super::quorum_thread::QuorumLink;
 use super::settings::InForce;
 use super::{NodeError, clean_stop, security};
 use crate::admin::AdminState;
-use crate::cluster::plane::{BrokerIdentity, Event};
-use crate::cluster::reports::{Incarnation, ReplicaReport};
-use crate::config::BrokerConfig;
-use crate::config::cluster::ClusterConfig;
-use crate::security::node::NodeSecurity;
+use ringmain_cluster::plane::{BrokerIdentity, Event};
+use ringmain_cluster::reports::{Incarnation, ReplicaReport};
+use ringmain_config::BrokerConfig;
+use ringmain_config::cluster::ClusterConfig;
+use ringmain_security::node::NodeSecurity;
 
 pub(super) struct DedicatedController {
     pub config: Arc<BrokerConfig>,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
-use crate::cluster::controller::NewTopic;
-use crate::cluster::{Command, ControlHandle, ControllerErrorKind, Reply};
-use crate::config::BrokerConfig;
-use crate::config::initial_topics::{InitialTopic, KEY};
+use ringmain_cluster::controller::NewTopic;
+use ringmain_cluster::{Command, ControlHandle, ControllerErrorKind, Reply};
+use ringmain_config::BrokerConfig;
+use ringmain_config::initial_topics::{InitialTopic, KEY};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Attempts between two warnings that a topic still waits.

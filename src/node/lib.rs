@@ -8,8 +8,13 @@
 //! ```
 //!
 //! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_thread`], [`transport`], [`quorum_clients`].
+//! Its services are [`admin`] (HTTP and the balancer), `console` and [`mirror`] (cluster links).
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
+
+pub mod admin;
+mod console;
+pub mod mirror;
 
 mod clean_stop;
 mod dedicated;
@@ -31,35 +36,40 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringmain_base::log::info;
 use tokio::task::LocalSet;
-use tracing::info;
 
-use crate::admin::{self, AdminState};
-use crate::cluster::identity::read_identity;
-use crate::cluster::plane::{ControlPlane, PlaneSettings, check_controller_role};
-use crate::cluster::quorum::{Quorum, QuorumSettings};
-use crate::cluster::reports::Incarnation;
-use crate::cluster::store::{RealFiles, SnapshotPolicy, read_image};
-use crate::config::BrokerConfig;
-use crate::config::cluster::ClusterConfig;
-use crate::console::{self, Console};
-use crate::io::open_files::OpenFiles;
-use crate::observability::MetricsRegistry;
-use crate::security::node::NodeSecurity;
-use crate::shard::broker_config;
+use crate::admin::AdminState;
+use crate::console::Console;
 use dedicated::DedicatedController;
 use lifecycle::{Lifecycle, Signals};
 use listeners::{Listeners, bind_admin, cannot_listen};
 use log_dirs::HeldDirs;
-pub(crate) use log_dirs::check_apart;
+pub use log_dirs::check_apart;
 use quorum_clients::QuorumClients;
 use quorum_thread::QuorumThread;
+use ringmain_cluster::identity::read_identity;
+use ringmain_cluster::plane::{ControlPlane, PlaneSettings, check_controller_role};
+use ringmain_cluster::quorum::{Quorum, QuorumSettings};
+use ringmain_cluster::reports::Incarnation;
+use ringmain_cluster::store::{RealFiles, SnapshotPolicy, read_image};
+use ringmain_config::BrokerConfig;
+use ringmain_config::cluster::ClusterConfig;
+use ringmain_engine::shard::broker_config;
+use ringmain_io::open_files::OpenFiles;
+use ringmain_observability::MetricsRegistry;
+use ringmain_security::node::NodeSecurity;
 use settings::{InForce, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
 
+/// The console's colours, which benchmark reports share.
+pub const THEME: &str = include_str!("console/web/src/styles/theme.css");
+/// The console's logo, as SVG.
+pub const LOGO: &str = include_str!("console/web/static/favicon.svg");
+
 /// Why a node does not start or has ended, in one line.
 #[derive(Debug)]
-pub(crate) enum NodeError {
+pub enum NodeError {
     Config(String),
     Run(String),
 }
@@ -71,7 +81,7 @@ impl NodeError {
 }
 
 /// A broker whose directories are held and whose ports are bound, not yet running.
-pub(crate) struct Node {
+pub struct Node {
     config: Arc<BrokerConfig>,
     /// Ascending; empty on a dedicated controller.
     cores: Vec<usize>,

@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
 
 use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
@@ -20,27 +19,26 @@ use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, initial_topics, security, tiering};
 use crate::admin::AdminState;
 use crate::admin::balancer::{Balancer, MoveTurn};
-use crate::base::TopicId;
-use crate::base::compact::CollectCompact;
-use crate::broker::Broker;
-use crate::broker::dispatch::BrokerService;
-use crate::broker::links::LinkCall;
-use crate::cluster::MetadataImage;
-use crate::cluster::identity::Identity;
-use crate::cluster::log_dirs::LogDirs;
-use crate::cluster::plane::{BrokerIdentity, Event};
-use crate::cluster::reports::{BrokerEpoch, Incarnation};
-use crate::config::cluster::ClusterConfig;
-use crate::config::{BrokerConfig, format_cores};
-use crate::io::open_files::OpenFiles;
 use crate::mirror::{Mirrors, QUEUED_CALLS_MAX};
-use crate::net::connection_quotas::ConnectionQuotas;
-use crate::observability::{ShardMetrics, logging};
-use crate::partition::cut_off::Contacts;
-use crate::security::node::NodeSecurity;
-use crate::shard::connections::ConsoleLink;
-use crate::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
-use crate::tier::writers::Writer;
+use ringmain_base::TopicId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::identity::Identity;
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_cluster::plane::{BrokerIdentity, Event};
+use ringmain_cluster::reports::{BrokerEpoch, Incarnation};
+use ringmain_cluster::tier::writers::Writer;
+use ringmain_config::cluster::ClusterConfig;
+use ringmain_config::{BrokerConfig, format_cores};
+use ringmain_engine::broker::links::LinkCall;
+use ringmain_engine::broker::spawn_shards;
+use ringmain_engine::net::connection_quotas::ConnectionQuotas;
+use ringmain_engine::partition::cut_off::Contacts;
+use ringmain_engine::shard::connections::ConsoleLink;
+use ringmain_engine::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, broker_config};
+use ringmain_io::open_files::OpenFiles;
+use ringmain_observability::{ShardMetrics, logging};
+use ringmain_security::node::NodeSecurity;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -230,12 +228,7 @@ impl Lifecycle {
             share_sessions: Arc::default(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
-        Shards::spawn_with_listeners(setup, Some(link), move |shard| {
-            let broker = Broker::new(shard, control.clone()).with_links(link_calls.clone());
-            let service = |name| BrokerService(Rc::new(broker.on_listener(name)));
-            names.iter().cloned().map(service).collect()
-        })
-        .map_err(NodeError::run)
+        spawn_shards(setup, link, control, link_calls, names).map_err(NodeError::run)
     }
 
     fn spawn_tasks(

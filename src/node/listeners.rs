@@ -5,13 +5,13 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::NodeError;
-use crate::config::broker::ADMIN_LISTENER;
-use crate::config::network::NetworkLimits;
-use crate::config::{BrokerConfig, Endpoint};
-use crate::io::socket::{BoundListener, probe_address};
+use ringmain_config::broker::ADMIN_LISTENER;
+use ringmain_config::network::NetworkLimits;
+use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_io::socket::{BoundListener, probe_address};
 
 /// How many ports after the default one [`bind_admin`] tries.
 const SPARE_ADMIN_PORTS: u16 = 9;

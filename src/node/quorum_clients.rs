@@ -13,24 +13,24 @@ use kafka_protocol::messages::{
     DescribeQuorumResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
 use kafka_protocol::protocol::Decodable;
+use ringmain_base::log::{debug, warn};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
 
 use super::transport::KafkaClient;
 use crate::admin::AdminState;
-use crate::broker::features;
-use crate::broker::quorum::{self, QuorumAccess};
-use crate::cluster::ControlHandle;
-use crate::observability::rate_limit::RateLimit;
-use crate::protocol::frame::{RequestHeader, encode_response};
-use crate::protocol::versions::{APIS, ApiRange};
-use crate::security::acl::{Caller, Operation};
-use crate::security::audit;
-use crate::security::node::NodeSecurity;
-use crate::shard::connections::{SaslSession, Verdict};
+use ringmain_cluster::ControlHandle;
+use ringmain_engine::broker::features;
+use ringmain_engine::broker::quorum::{self, QuorumAccess};
+use ringmain_engine::shard::connections::{SaslSession, Verdict};
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_protocol::frame::{RequestHeader, encode_response};
+use ringmain_protocol::versions::{APIS, ApiRange};
+use ringmain_security::acl::{Caller, Operation};
+use ringmain_security::audit;
+use ringmain_security::node::NodeSecurity;
 
 const SERVED: [ApiKey; 7] = [
     ApiKey::SaslHandshake,
@@ -219,6 +219,6 @@ async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> 
 
 fn decode<T: Decodable>(header: &RequestHeader, frame: &Bytes) -> Result<T, String> {
     let body = frame.slice(header.body_start.min(frame.len())..);
-    crate::protocol::decode(header.api_key, header.api_version, body)
+    ringmain_protocol::decode(header.api_key, header.api_version, body)
         .map_err(|_| "a request is malformed".to_owned())
 }

@@ -13,21 +13,21 @@ use tokio::time::MissedTickBehavior;
 use super::transport::{self, KafkaClient, Outbound, PeerEvent};
 use crate::admin::AdminState;
 use crate::admin::cluster::QuorumSummary;
-use crate::base::compact::CollectCompact;
-use crate::base::time::monotonic_now;
-use crate::cluster::control::{ControlReceiver, Request};
-use crate::cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL};
-use crate::cluster::reports::{BrokerEpoch, IsrChange};
-use crate::cluster::store::RealFiles;
-use crate::cluster::{ControlHandle, MetadataImage, control_channel};
-use crate::config::BrokerConfig;
-use crate::io::folders::RealFolders;
-use crate::net::handshake_thread::HandshakeThread;
-use crate::observability::logging;
-use crate::replica_manager::sweep::mark_dropped;
-use crate::security::image::SecurityImage;
-use crate::security::node::NodeSecurity;
-use crate::shard::SharedQuorumContact;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::time::monotonic_now;
+use ringmain_cluster::control::{ControlReceiver, Request};
+use ringmain_cluster::plane::{Action, ControlPlane, Event, Message, TICK_INTERVAL};
+use ringmain_cluster::reports::{BrokerEpoch, IsrChange};
+use ringmain_cluster::store::RealFiles;
+use ringmain_cluster::{ControlHandle, MetadataImage, control_channel};
+use ringmain_config::BrokerConfig;
+use ringmain_engine::net::handshake_thread::HandshakeThread;
+use ringmain_engine::replica_manager::sweep::mark_dropped;
+use ringmain_engine::shard::SharedQuorumContact;
+use ringmain_io::folders::RealFolders;
+use ringmain_observability::logging;
+use ringmain_security::image::SecurityImage;
+use ringmain_security::node::NodeSecurity;
 
 /// Of each channel into the thread. Beyond it senders wait, except that shards repeat their ISR changes later.
 const QUEUED_EVENTS_MAX: usize = 64;
@@ -221,7 +221,7 @@ impl QuorumThread {
             if let Err(error) =
                 mark_dropped::<RealFolders>(&dir.path, newest, &deleted, self.config.node_id)
             {
-                tracing::warn!(%error, "cannot remove a deleted topic; the next start removes it or puts it aside");
+                ringmain_base::log::warn!(%error, "cannot remove a deleted topic; the next start removes it or puts it aside");
             }
         }
     }

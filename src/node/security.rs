@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{info, warn};
 
-use crate::cluster::ControlHandle;
-use crate::config::BrokerSettings;
-use crate::security::node::NodeSecurity;
+use ringmain_cluster::ControlHandle;
+use ringmain_config::BrokerSettings;
+use ringmain_security::node::NodeSecurity;
 
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

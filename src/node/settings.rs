@@ -3,17 +3,17 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringmain_base::log::warn;
 use tokio::sync::watch;
-use tracing::warn;
 
-use crate::base::TopicId;
-use crate::base::sync::lock;
-use crate::cluster::{ControllerContext, Defaults, MetadataImage};
-use crate::config::network::ConnectionLimits;
-use crate::config::{BrokerConfig, BrokerSettings, Entries, TopicDefaults, alter, flush};
-use crate::net::connection_quotas::ConnectionQuotas;
-use crate::protocol::versions;
-use crate::shard::broker_config;
+use ringmain_base::TopicId;
+use ringmain_base::sync::lock;
+use ringmain_cluster::{ControllerContext, Defaults, MetadataImage};
+use ringmain_config::network::ConnectionLimits;
+use ringmain_config::{BrokerConfig, BrokerSettings, Entries, TopicDefaults, alter, flush};
+use ringmain_engine::net::connection_quotas::ConnectionQuotas;
+use ringmain_engine::shard::broker_config;
+use ringmain_protocol::versions;
 
 pub(super) async fn update_connection_limits(
     quotas: &Arc<ConnectionQuotas>,

@@ -6,7 +6,7 @@ use std::{io, thread};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::observability::logging;
+use ringmain_observability::logging;
 
 /// On a thread of its own, since any other may be the one that hangs.
 pub(super) fn enforce(timeout: Duration) -> io::Result<()> {

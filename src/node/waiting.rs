@@ -8,19 +8,19 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use rustls::pki_types::DnsName;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
-use tracing::{info, warn};
 
 use super::NodeError;
 use super::lifecycle::Signals;
 use crate::admin::{self, AdminState};
-use crate::config::{BrokerConfig, Endpoint};
-use crate::observability::rate_limit::RateLimit;
-use crate::security::FetchFailure;
-use crate::security::node::NodeSecurity;
+use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_security::FetchFailure;
+use ringmain_security::node::NodeSecurity;
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
 use super::histogram::{self, Histogram};
-use crate::base::text::upper_snake_case;
+use ringmain_base::text::upper_snake_case;
 
 /// Kafka 4.1's highest key is 92.
 pub(super) const API_KEYS: usize = 128;

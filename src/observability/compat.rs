@@ -1,7 +1,7 @@
 //! Released items that the broker no longer uses.
 
 use super::logging::init_with;
-use crate::config::observability::LogFormat;
+use ringmain_config::observability::LogFormat;
 
 /// Sends events to stderr as text. A second call does nothing.
 #[deprecated(note = "`cli::serve::run` starts the log itself")]

@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The inclusive upper bounds of the buckets. One more bucket takes everything slower.
-pub(crate) const BOUNDS_NS: [u64; 18] = [
+pub const BOUNDS_NS: [u64; 18] = [
     50_000,
     100_000,
     250_000,
@@ -25,7 +25,7 @@ pub(crate) const BOUNDS_NS: [u64; 18] = [
     30_000_000_000,
 ];
 
-pub(crate) const BUCKETS: usize = BOUNDS_NS.len() + 1;
+pub const BUCKETS: usize = BOUNDS_NS.len() + 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Histogram {
@@ -36,7 +36,7 @@ pub(super) struct Histogram {
 
 /// Observations since the start. Each is in exactly one bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct HistogramSnapshot {
+pub struct HistogramSnapshot {
     pub buckets: [u64; BUCKETS],
     pub sum_us: u64,
 }

@@ -11,19 +11,19 @@ mod api_metrics;
 mod collectors;
 pub mod executor_usage;
 pub mod health;
-pub(crate) mod histogram;
+pub mod histogram;
 pub mod logging;
-pub(crate) mod node_metrics;
+pub mod node_metrics;
 pub mod process;
-pub(crate) mod rate_limit;
+pub mod rate_limit;
 pub mod registry;
-pub(crate) mod request_log;
-pub(crate) mod request_trace;
+pub mod request_log;
+pub mod request_trace;
 pub mod shard_metrics;
-pub(crate) mod share;
-pub(crate) mod snapshot;
-pub(crate) mod tier;
-pub(crate) mod traffic;
+pub mod share;
+pub mod snapshot;
+pub mod tier;
+pub mod traffic;
 
 mod compat;
 

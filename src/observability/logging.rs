@@ -3,7 +3,7 @@
 //! `format` writes the lines, `levels` says which are wanted, and `output` takes them to stderr.
 
 mod format;
-pub(crate) mod levels;
+pub mod levels;
 mod output;
 
 use std::io::{self, IsTerminal};
@@ -15,13 +15,13 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, reload};
 
-use crate::base::text::printable;
-use crate::config::observability::LogFormat;
+use ringmain_base::text::printable;
+use ringmain_config::observability::LogFormat;
 
 #[allow(deprecated)]
 pub use super::compat::init;
 
-pub(crate) use output::{defer, flush, start_thread};
+pub use output::{defer, flush, start_thread};
 
 /// The variable that says what is logged, as `tracing` writes filters: `debug`, or
 /// `info,ringmain::storage=trace`.
@@ -33,7 +33,7 @@ static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// Sends events to stderr, those of level info and above unless `RINGMAIN_LOG` says otherwise. A
 /// second call does nothing: tests of one process share the first one's.
-pub(crate) fn init_with(format: LogFormat) {
+pub fn init_with(format: LogFormat) {
     let asked = std::env::var(LEVEL_VARIABLE).ok();
     let (filter, complaint) = filter(asked.as_deref());
     let directives = filter.to_string();
@@ -61,7 +61,7 @@ pub(crate) fn init_with(format: LogFormat) {
     FORMAT.get_or_init(|| format);
     levels::install(&directives, handle);
     if let Some(complaint) = complaint {
-        tracing::warn!("{complaint}");
+        ringmain_base::log::warn!("{complaint}");
     }
 }
 
@@ -76,7 +76,7 @@ fn may_be_logged(metadata: &Metadata<'_>) -> bool {
 }
 
 /// Ends the process with a last line, which no log level hides.
-pub(crate) fn exit(code: u8, message: &str) -> ! {
+pub fn exit(code: u8, message: &str) -> ! {
     let line = match FORMAT.get() {
         Some(LogFormat::Json) => format::json_exit_line(message),
         _ => format!("ringmain: {}\n", printable(message)),

@@ -8,12 +8,12 @@ use super::share::ShareMetrics;
 use super::snapshot::DiskSpace;
 use super::tier::TierMetrics;
 use super::traffic::TrafficTotals;
-use crate::base::sync::lock;
-use crate::config::io::IoBackend;
-use crate::config::observability::MetricsLimits;
+use ringmain_base::sync::lock;
+use ringmain_config::io::IoBackend;
+use ringmain_config::observability::MetricsLimits;
 
 #[derive(Debug, Default)]
-pub(crate) struct NodeMetrics {
+pub struct NodeMetrics {
     traffic: Mutex<TrafficTotals>,
     disk_space: Mutex<Option<DiskSpace>>,
     /// `None` until the shards have started.
@@ -27,7 +27,7 @@ pub(crate) struct NodeMetrics {
 
 /// This node's part of one link.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct LinkMetrics {
+pub struct LinkMetrics {
     pub partitions: u64,
     pub stopped_partitions: u64,
     pub source_written_partitions: u64,

@@ -32,7 +32,7 @@ impl ProcessUsage {
 }
 
 /// Cheaper than [`ProcessUsage::read`], which lists the open files.
-pub(crate) fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     resident_bytes_in(&fs::read_to_string("/proc/self/status").ok()?)
 }
 

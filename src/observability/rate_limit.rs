@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::base::time::monotonic_now;
+use ringmain_base::time::monotonic_now;
 
 /// Admits `LINES` lines in a window of `SECONDS`, which opens with its first line, and counts the rest. It takes no
 /// lock, so it can be a `static` that all cores share. Use one for each kind of line, so that a flood hides no other kind.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimit<const LINES: u16, const SECONDS: u64> {
+pub struct RateLimit<const LINES: u16, const SECONDS: u64> {
     /// The window's end in milliseconds, above 16 bits that count its lines.
     window: AtomicU64,
     suppressed: AtomicU64,
@@ -16,13 +16,13 @@ pub(crate) struct RateLimit<const LINES: u16, const SECONDS: u64> {
 
 /// Permission to write one line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Admitted {
+pub struct Admitted {
     /// Lines left out since the last one. As a `tracing` field, `None` is not printed.
     pub suppressed: Option<u64>,
 }
 
 impl<const LINES: u16, const SECONDS: u64> RateLimit<LINES, SECONDS> {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self {
             window: AtomicU64::new(0),
             suppressed: AtomicU64::new(0),
@@ -30,16 +30,16 @@ impl<const LINES: u16, const SECONDS: u64> RateLimit<LINES, SECONDS> {
     }
 
     /// For a line that does not report how many were left out.
-    pub(crate) fn allows(&self) -> bool {
+    pub fn allows(&self) -> bool {
         self.admit().is_some()
     }
 
-    pub(crate) fn admit(&self) -> Option<Admitted> {
+    pub fn admit(&self) -> Option<Admitted> {
         self.admit_at(monotonic_now())
     }
 
     /// For decision logic, which has no clock. Use either this or the other methods on one limit.
-    pub(crate) fn admit_at(&self, now: Duration) -> Option<Admitted> {
+    pub fn admit_at(&self, now: Duration) -> Option<Admitted> {
         let now_ms = now.as_millis() as u64;
         let counted = self.window.fetch_update(Relaxed, Relaxed, |mut window| {
             if now_ms >= window >> 16 {

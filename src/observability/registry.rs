@@ -47,12 +47,14 @@ impl MetricsRegistry {
         &self.shards
     }
 
-    pub(crate) fn node(&self) -> &NodeMetrics {
+    #[doc(hidden)]
+    pub fn node(&self) -> &NodeMetrics {
         &self.node
     }
 
     /// Of all groups that this node coordinates, whatever `/metrics` leaves out.
-    pub(crate) fn group_lags(&self) -> Vec<Arc<[GroupLag]>> {
+    #[doc(hidden)]
+    pub fn group_lags(&self) -> Vec<Arc<[GroupLag]>> {
         let now = Instant::now();
         let shards = self.shards.iter();
         shards
@@ -70,7 +72,7 @@ impl MetricsRegistry {
         let mut text = String::new();
         // Writing to a string does not fail, and neither does a collector of ours.
         if let Err(error) = prometheus_text::encode(&mut text, &self.registry) {
-            tracing::error!(%error, "metrics cannot be written");
+            ringmain_base::log::error!(%error, "metrics cannot be written");
         }
         text
     }

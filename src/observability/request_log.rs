@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::api_metrics::{ERROR_CODES, Stage, error_name, error_slot};
 use super::rate_limit::RateLimit;
 use super::request_trace::Client;
-use crate::base::PartitionIndex;
-use crate::base::text::shortened;
+use ringmain_base::PartitionIndex;
+use ringmain_base::text::shortened;
 
 /// What was refused, as far as the handler tells.
 #[derive(Debug, Default)]
-pub(crate) struct Refused {
+pub struct Refused {
     pub topic: Option<String>,
     pub partition: Option<PartitionIndex>,
     pub reason: Option<String>,
@@ -104,7 +104,7 @@ pub(super) fn slow(
 }
 
 /// For a request that can get no response, and so ends its connection.
-pub(crate) fn invalid(peer: SocketAddr, reason: &str) {
+pub fn invalid(peer: SocketAddr, reason: &str) {
     static LIMIT: RateLimit<10, 1> = RateLimit::new();
     if let Some(admitted) = LIMIT.admit() {
         warn!(

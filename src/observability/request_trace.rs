@@ -11,17 +11,17 @@ use kafka_protocol::messages::ApiKey;
 use super::api_metrics::Stage;
 use super::request_log::{self, Refused};
 use super::shard_metrics::ShardMetrics;
-use crate::base::text::shortened;
-use crate::base::time::{monotonic_now, nanoseconds};
+use ringmain_base::text::shortened;
+use ringmain_base::time::{monotonic_now, nanoseconds};
 
 /// The time on a clock that all cores share.
-pub(crate) fn now_ns() -> u64 {
+pub fn now_ns() -> u64 {
     nanoseconds(monotonic_now())
 }
 
 /// Where the requests of one core are reported.
 #[derive(Debug)]
-pub(crate) struct RequestObserver {
+pub struct RequestObserver {
     metrics: Arc<ShardMetrics>,
     slow_ns: u64,
 }
@@ -43,7 +43,7 @@ pub(super) struct Client {
 
 /// A connection's client, noted at its first request and at its log-in so that no other request copies a name.
 #[derive(Debug, Default)]
-pub(crate) struct ConnectionTrace {
+pub struct ConnectionTrace {
     client: RefCell<Option<Client>>,
     /// When the last wait that the client asked for ended.
     waited_until_ns: Cell<u64>,
@@ -51,7 +51,7 @@ pub(crate) struct ConnectionTrace {
 
 /// What the partitions' core measured of a Produce request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AppendTimes {
+pub struct AppendTimes {
     pub started_ns: u64,
     pub ended_ns: u64,
     /// The part that waited for followers only; `None` if the request needed none.
@@ -60,7 +60,7 @@ pub(crate) struct AppendTimes {
 
 /// Records nothing unless the request [begins](Self::begin).
 #[derive(Debug, Default)]
-pub(crate) struct RequestTrace {
+pub struct RequestTrace {
     connection: Rc<ConnectionTrace>,
     api: Cell<Option<ApiKey>>,
     received_ns: Cell<u64>,

@@ -13,9 +13,9 @@ use super::executor_usage::ExecutorUsage;
 use super::histogram::HistogramSnapshot;
 use super::node_metrics::NodeMetrics;
 use super::snapshot::Snapshots;
-use crate::base::TimestampMs;
-use crate::base::sync::lock;
-use crate::base::time::nanoseconds;
+use ringmain_base::TimestampMs;
+use ringmain_base::sync::lock;
+use ringmain_base::time::nanoseconds;
 
 /// The counters of one shard, written by that shard and read by the admin thread.
 ///
@@ -181,29 +181,35 @@ impl ShardMetrics {
         self.core
     }
 
-    pub(crate) fn node(&self) -> &NodeMetrics {
+    #[doc(hidden)]
+    pub fn node(&self) -> &NodeMetrics {
         &self.node
     }
 
-    pub(crate) fn snapshots(&self) -> &Snapshots {
+    #[doc(hidden)]
+    pub fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
     /// Of the Produce requests on this core's connections.
-    pub(crate) fn produce_latency(&self) -> HistogramSnapshot {
+    #[doc(hidden)]
+    pub fn produce_latency(&self) -> HistogramSnapshot {
         let produce = self.apis.get(ApiKey::Produce);
         produce.map(|api| api.total.snapshot()).unwrap_or_default()
     }
 
-    pub(crate) fn damaged_replicas(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn damaged_replicas(&self) -> u64 {
         self.damaged_replicas.get()
     }
 
-    pub(crate) fn coordinator_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn coordinator_bytes(&self) -> usize {
         self.coordinator_bytes.get() as usize
     }
 
-    pub(crate) fn is_disk_full(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_disk_full(&self) -> bool {
         self.disk_full.get() != 0
     }
 
@@ -235,32 +241,39 @@ impl ShardMetrics {
     }
 
     /// `has_moved` is false for a connection that the other core has sent back.
-    pub(crate) fn connection_arrived(&self, has_moved: bool) {
+    #[doc(hidden)]
+    pub fn connection_arrived(&self, has_moved: bool) {
         self.connections_arrived.add(1);
         self.connection_moves.add(has_moved.into());
     }
 
-    pub(crate) fn connection_departed(&self) {
+    #[doc(hidden)]
+    pub fn connection_departed(&self) {
         self.connections_departed.add(1);
     }
 
-    pub(crate) fn connection_rejected(&self) {
+    #[doc(hidden)]
+    pub fn connection_rejected(&self) {
         self.connections_rejected.add(1);
     }
 
-    pub(crate) fn count_successful_authentication(&self) {
+    #[doc(hidden)]
+    pub fn count_successful_authentication(&self) {
         self.successful_authentications.add(1);
     }
 
-    pub(crate) fn count_failed_authentication(&self) {
+    #[doc(hidden)]
+    pub fn count_failed_authentication(&self) {
         self.failed_authentications.add(1);
     }
 
-    pub(crate) fn count_throttled_request(&self) {
+    #[doc(hidden)]
+    pub fn count_throttled_request(&self) {
         self.throttled_requests.add(1);
     }
 
-    pub(crate) fn count_share_records(&self, counts: &super::share::Counts) {
+    #[doc(hidden)]
+    pub fn count_share_records(&self, counts: &super::share::Counts) {
         self.share_delivered.add(counts.delivered);
         self.share_redelivered.add(counts.redelivered);
         self.share_accepted.add(counts.accepted);
@@ -354,7 +367,8 @@ impl ShardMetrics {
     }
 
     /// How long the oldest open transaction has been open.
-    pub(crate) fn oldest_transaction_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn oldest_transaction_ms(&self) -> u64 {
         match self.oldest_transaction_start.get() {
             0 => 0,
             start => u64::try_from(TimestampMs::now().0).map_or(0, |now| now.saturating_sub(start)),
@@ -367,13 +381,15 @@ impl ShardMetrics {
     }
 
     /// The use of `ringmain.producer.state.bytes`, and what it cost since the last call.
-    pub(crate) fn report_producer_state(&self, bytes: u64, refused: u64, evicted: u64) {
+    #[doc(hidden)]
+    pub fn report_producer_state(&self, bytes: u64, refused: u64, evicted: u64) {
         self.producer_state_bytes.set(bytes);
         self.producers_refused.add(refused);
         self.producers_evicted.add(evicted);
     }
 
-    pub(crate) fn set_in_use(&self, is_in_use: bool) {
+    #[doc(hidden)]
+    pub fn set_in_use(&self, is_in_use: bool) {
         self.is_guest.set((!is_in_use).into());
     }
 
@@ -382,38 +398,45 @@ impl ShardMetrics {
         self.parked_fetches.set(fetches);
     }
 
-    pub(crate) fn set_wakeups(&self, count: u64) {
+    #[doc(hidden)]
+    pub fn set_wakeups(&self, count: u64) {
         self.wakeups.set(count);
     }
 
-    pub(crate) fn set_tasks(&self, count: u64) {
+    #[doc(hidden)]
+    pub fn set_tasks(&self, count: u64) {
         self.tasks.set(count);
     }
 
     /// Counted by the receiver.
-    pub(crate) fn count_cross_core_message(&self) {
+    #[doc(hidden)]
+    pub fn count_cross_core_message(&self) {
         self.cross_core_messages.add(1);
     }
 
-    pub(crate) fn count_fetch_reads(&self, partitions: u64, bytes: u64) {
+    #[doc(hidden)]
+    pub fn count_fetch_reads(&self, partitions: u64, bytes: u64) {
         self.fetch_partition_reads.add(partitions);
         self.fetch_located_bytes.add(bytes);
     }
 
-    pub(crate) fn set_unsent_response_bytes(&self, bytes: u64) {
+    #[doc(hidden)]
+    pub fn set_unsent_response_bytes(&self, bytes: u64) {
         self.unsent_response_bytes.set(bytes);
     }
 
-    pub(crate) fn count_repairs(&self, repairs: u64) {
+    #[doc(hidden)]
+    pub fn count_repairs(&self, repairs: u64) {
         self.replica_repairs.add(repairs);
     }
 
-    #[cfg(test)]
-    pub(crate) fn repair_count(&self) -> u64 {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn repair_count(&self) -> u64 {
         self.replica_repairs.get()
     }
 
-    pub(crate) fn set_repair_state(&self, damaged_replicas: u64, is_disk_full: bool) {
+    #[doc(hidden)]
+    pub fn set_repair_state(&self, damaged_replicas: u64, is_disk_full: bool) {
         self.damaged_replicas.set(damaged_replicas);
         self.disk_full.set(is_disk_full.into());
     }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// In records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub struct Counts {
     pub delivered: u64,
     pub redelivered: u64,
     pub accepted: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Counts {
 
 /// One group's counters on this node. All its share-partitions add to them, on any core.
 #[derive(Debug, Default)]
-pub(crate) struct GroupCounters {
+pub struct GroupCounters {
     pub(super) delivered: AtomicU64,
     pub(super) redelivered: AtomicU64,
     pub(super) rejected: AtomicU64,
@@ -57,7 +57,7 @@ impl GroupCounters {
 
 /// A group's counters last as long as one of its share-partitions is loaded on this node.
 #[derive(Debug, Default)]
-pub(crate) struct ShareMetrics(Mutex<BTreeMap<Arc<str>, Weak<GroupCounters>>>);
+pub struct ShareMetrics(Mutex<BTreeMap<Arc<str>, Weak<GroupCounters>>>);
 
 impl ShareMetrics {
     pub fn counters_of(&self, group: &Arc<str>) -> Arc<GroupCounters> {

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::traffic::Traffic;
-use crate::base::shared_map::SharedMap;
-use crate::base::sync::lock;
-use crate::base::{PartitionIndex, PartitionKey, TopicId};
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::sync::lock;
+use ringmain_base::{PartitionIndex, PartitionKey, TopicId};
 
 /// Lag that its coordinator has not renewed for this long is no longer reported.
 const LAG_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// One core's state, renewed every second. Counters start with the process.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ShardSnapshot {
+pub struct ShardSnapshot {
     /// `None` before the first snapshot.
     pub taken_at: Option<Instant>,
     /// Bytes in count on the partition's core, bytes out on the connection's.
@@ -30,7 +30,7 @@ pub(crate) struct ShardSnapshot {
 
 /// Consecutive snapshots of a core share the entries of idle replicas.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PartitionSnapshots(SharedMap<PartitionKey, PartitionSnapshot>);
+pub struct PartitionSnapshots(SharedMap<PartitionKey, PartitionSnapshot>);
 
 impl PartitionSnapshots {
     pub fn put(&mut self, snapshot: PartitionSnapshot) {
@@ -55,7 +55,7 @@ impl<'a> IntoIterator for &'a PartitionSnapshots {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl FromIterator<PartitionSnapshot> for PartitionSnapshots {
     fn from_iter<I: IntoIterator<Item = PartitionSnapshot>>(snapshots: I) -> Self {
         let mut all = Self::default();
@@ -65,7 +65,7 @@ impl FromIterator<PartitionSnapshot> for PartitionSnapshots {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct PartitionSnapshot {
+pub struct PartitionSnapshot {
     pub topic: Arc<str>,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
@@ -81,7 +81,7 @@ pub(crate) struct PartitionSnapshot {
 
 /// Of a replica of a tiered partition. Only a leader has a lag.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TierSnapshot {
+pub struct TierSnapshot {
     pub remote_bytes: u64,
     /// Of closed segments that are not uploaded.
     pub lag_bytes: u64,
@@ -93,14 +93,14 @@ pub(crate) struct TierSnapshot {
 
 /// Writes of records, to the commit log, the backlog and segments.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct DiskWrites {
+pub struct DiskWrites {
     pub bytes: u64,
     pub flushes: u64,
     pub flush_time: Duration,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct BacklogSnapshot {
+pub struct BacklogSnapshot {
     pub is_overloaded: bool,
     pub deferred_bytes: u64,
     pub fetched_bytes: u64,
@@ -112,7 +112,7 @@ pub(crate) struct BacklogSnapshot {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MemoryUse {
+pub struct MemoryUse {
     pub class: &'static str,
     pub bytes: u64,
     /// `None` for a class without a budget of its own.
@@ -131,13 +131,13 @@ impl MemoryUse {
 
 /// The file system of the data directory.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct DiskSpace {
+pub struct DiskSpace {
     pub free_bytes: u64,
     pub total_bytes: u64,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct GroupLag {
+pub struct GroupLag {
     pub group: Arc<str>,
     pub members: usize,
     /// The topics with committed offsets, by name.
@@ -147,7 +147,7 @@ pub(crate) struct GroupLag {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct TopicLag {
+pub struct TopicLag {
     pub topic: Arc<str>,
     /// High watermark minus committed offset (or log start, without one), summed over the partitions.
     pub records: u64,
@@ -166,7 +166,7 @@ struct CoordinatorLag {
 
 /// One shard's latest snapshots. The locks are held only to swap or clone pointers.
 #[derive(Debug, Default)]
-pub(crate) struct Snapshots {
+pub struct Snapshots {
     shard: Mutex<Arc<ShardSnapshot>>,
     lag: Mutex<BTreeMap<PartitionIndex, CoordinatorLag>>,
 }

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::base::ids::PartitionKey;
-use crate::base::sync::lock;
+use ringmain_base::ids::PartitionKey;
+use ringmain_base::sync::lock;
 
 /// A failure that has not recurred for this long is no longer reported.
 const FAILURE_KEPT: Duration = Duration::from_secs(120);
@@ -14,7 +14,7 @@ const FAILURE_KEPT: Duration = Duration::from_secs(120);
 const BLOCKED_KEPT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub enum Operation {
     Get,
     Put,
     List,
@@ -30,13 +30,13 @@ impl Operation {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Scope {
+pub enum Scope {
     Node,
     Partition(PartitionKey),
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct TierMetrics {
+pub struct TierMetrics {
     operations: [Counts; Operation::ALL.len()],
     /// Why writes are held back although the store works, and when that was last found.
     blocked: Mutex<BTreeMap<Scope, (Instant, String)>>,

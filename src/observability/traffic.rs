@@ -8,12 +8,12 @@ use std::collections::{HashMap, HashSet};
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-use crate::base::id_map::IdMap;
-use crate::base::{PartitionIndex, PartitionKey, ShardId, TopicId};
+use ringmain_base::id_map::IdMap;
+use ringmain_base::{PartitionIndex, PartitionKey, ShardId, TopicId};
 
 /// Bytes are those of whole batches as stored. The first four fields count clients only.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     pub in_bytes: u64,
     pub in_records: u64,
     pub out_bytes: u64,
@@ -38,7 +38,7 @@ type ByPartition = IdMap<Key, Traffic>;
 
 /// What one core has counted since it last reported.
 #[derive(Default)]
-pub(crate) struct CoreTraffic(RefCell<ByPartition>);
+pub struct CoreTraffic(RefCell<ByPartition>);
 
 impl CoreTraffic {
     pub fn count(&self, topic: TopicId, partition: PartitionIndex, add: impl FnOnce(&mut Traffic)) {
@@ -54,7 +54,7 @@ impl CoreTraffic {
 /// The node's counters. A topic gets series of its own with its first traffic while there is room, and keeps them
 /// until it is deleted. So no exported counter ever falls, not even the sum of the other topics.
 #[derive(Debug, Default)]
-pub(crate) struct TrafficTotals {
+pub struct TrafficTotals {
     /// Of the newest metadata image that a core has shown.
     image_version: Option<i64>,
     partitions: ByPartition,

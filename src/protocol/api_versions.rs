@@ -20,7 +20,7 @@ pub struct ClientSoftware {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct ApiVersionsRequest {
+pub struct ApiVersionsRequest {
     pub software: ClientSoftware,
     /// The cluster and the node that the client means to reach, from version 5 on. It names both or neither.
     pub cluster_id: Option<String>,
@@ -163,7 +163,7 @@ mod tests {
     use kafka_protocol::protocol::Decodable;
 
     use super::*;
-    use crate::protocol::versions::APIS;
+    use crate::versions::APIS;
 
     fn header(version: i16) -> RequestHeader {
         RequestHeader::anonymous(18, version, 1)

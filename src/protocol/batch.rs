@@ -20,8 +20,8 @@
 
 use bytes::BytesMut;
 
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs, crc,
 };
 
@@ -47,7 +47,8 @@ pub enum Compression {
 }
 
 impl Compression {
-    pub(crate) const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+    #[doc(hidden)]
+    pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     pub fn from_code(code: i16) -> Option<Self> {
         Self::ALL
@@ -315,7 +316,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocol::builder::BatchBuilder;
+    use crate::builder::BatchBuilder;
 
     fn sample() -> Vec<u8> {
         let mut builder = BatchBuilder::new(TimestampMs(1000));

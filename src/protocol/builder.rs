@@ -5,8 +5,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::batch::{self, Compression, MAGIC};
 use super::compression::compress;
 use super::wire::Writer;
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{ProducerEpoch, ProducerId, TimestampMs};
 
 /// Gathers records and makes a batch of them, with base offset 0 and no leader epoch.
 #[derive(Debug, Clone)]

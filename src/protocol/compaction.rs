@@ -11,8 +11,8 @@ use super::batch::{self, BatchHeader, Compression};
 use super::builder::{BatchBuilder, put_record};
 use super::compression::{DECOMPRESSED_BYTES_MAX, compress_sized};
 use super::contents::{BatchContents, ContentsError, RecordContents};
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 
 /// When a delete marker (a record without a value) may go: `delete.retention.ms` after the compaction
 /// that first saw it, which notes that time in its batch.
@@ -53,7 +53,7 @@ pub fn compact(
 }
 
 /// [`compact`] for a batch that is decompressed already. Without `markers`, no tombstone expires.
-pub(crate) fn compact_contents(
+pub fn compact_contents(
     batch: &[u8],
     contents: &BatchContents<Cow<'_, [u8]>>,
     markers: Option<Markers>,
@@ -163,7 +163,7 @@ fn with_records<'a>(
 }
 
 /// An empty batch without a producer, which stands for offsets whose batches compaction has removed.
-pub(crate) fn gap_filler(base_offset: Offset, last_offset_delta: i32, epoch: LeaderEpoch) -> Bytes {
+pub fn gap_filler(base_offset: Offset, last_offset_delta: i32, epoch: LeaderEpoch) -> Bytes {
     const LAST_OFFSET_DELTA_AT: usize = 23;
     let mut head = BytesMut::from(BatchBuilder::new(TimestampMs::NONE).build(Compression::None));
     batch::assign(&mut head, base_offset, epoch);
@@ -181,9 +181,9 @@ fn emptied(batch: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
-    use crate::protocol::builder::BatchBuilder;
-    use crate::protocol::marker::{EndMarker, TransactionResult};
+    use crate::builder::BatchBuilder;
+    use crate::marker::{EndMarker, TransactionResult};
+    use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
 
     const NOW: TimestampMs = TimestampMs(5_000);
     const MARKERS: Markers = Markers {

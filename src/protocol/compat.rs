@@ -9,8 +9,8 @@ use super::frame::RequestHeader;
 use super::leader_hints::LeaderHints;
 use super::produce::{ProduceTopicResponse, encode_with_hints};
 use super::records::{RecordsError, for_each_record, recompress_sized};
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{Offset, TimestampMs};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{Offset, TimestampMs};
 
 /// Writes the whole response frame.
 #[deprecated(note = "lacks leader hints and the throttle time; use `broker::dispatch`")]

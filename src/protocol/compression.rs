@@ -34,7 +34,7 @@ pub fn decompressor<'a>(
 }
 
 /// Whether decoding `packed_bytes` takes a few milliseconds at most, if the caller limits the output.
-pub(crate) fn is_cheap_to_decode(compression: Compression, packed_bytes: usize) -> bool {
+pub fn is_cheap_to_decode(compression: Compression, packed_bytes: usize) -> bool {
     match compression {
         // Ten bits of deflate can make the decoder build its Huffman tables, with no output.
         Compression::Gzip => packed_bytes <= 16 << 10,

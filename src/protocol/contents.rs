@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::batch::{BatchError, BatchHeader};
 use super::compression::{DECOMPRESSED_BYTES_MAX, decompressor};
 use super::wire::{Reader, WireError};
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{Offset, TimestampMs};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{Offset, TimestampMs};
 
 /// Why the records of a batch cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -226,8 +226,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocol::batch::{Compression, assign, set_max_timestamp, write_crc};
-    use crate::protocol::builder::BatchBuilder;
+    use crate::batch::{Compression, assign, set_max_timestamp, write_crc};
+    use crate::builder::BatchBuilder;
 
     #[test]
     fn every_part_of_a_record_is_read_in_each_compression() {
@@ -237,7 +237,7 @@ mod tests {
             builder.push(TimestampMs(1000), Some(b"key"), None, &headers);
             builder.push(TimestampMs(990), None, Some(b""), &[]);
             let mut batch = builder.build(compression).to_vec();
-            assign(&mut batch, Offset(40), crate::base::LeaderEpoch(0));
+            assign(&mut batch, Offset(40), ringmain_base::LeaderEpoch(0));
             let contents = BatchContents::read(&batch.clone().into()).unwrap();
             let records: Vec<_> = contents.records().map(Result::unwrap).collect();
             let wanted = [

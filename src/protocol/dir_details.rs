@@ -5,11 +5,11 @@
 use serde::{Deserialize, Serialize};
 
 /// Far above the tags that Kafka assigns.
-pub(crate) const TAG: i32 = 10_000;
+pub const TAG: i32 = 10_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct DirDetails {
+pub struct DirDetails {
     pub id: String,
     pub holds_metadata: bool,
     pub is_cordoned: bool,
@@ -23,7 +23,7 @@ pub(crate) struct DirDetails {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FailedMove {
+pub struct FailedMove {
     /// `topic-0`
     pub partition: String,
     pub reason: String,

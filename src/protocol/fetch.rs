@@ -7,7 +7,7 @@ use super::frame::{RequestHeader, ResponseFrame, patch_length};
 use super::leader_hints::LeaderHints;
 pub use super::produce::TopicRef;
 use super::wire::{Reader, WireError, Writer};
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
 
 const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_IDS_FROM: i16 = 13;
@@ -183,7 +183,7 @@ pub fn encode_response<Records>(
     encode_with_hints(request, response, &LeaderHints::default())
 }
 
-pub(crate) fn encode_with_hints<Records>(
+pub fn encode_with_hints<Records>(
     request: &RequestHeader,
     response: FetchResponse<Records>,
     hints: &LeaderHints,
@@ -271,7 +271,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::TopicId;
+    use ringmain_base::TopicId;
 
     fn header(version: i16) -> RequestHeader {
         RequestHeader::anonymous(1, version, 5)

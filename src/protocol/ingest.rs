@@ -11,7 +11,7 @@ use super::records::{
 
 /// How much work [`Ingest::run_within`] does before it gives up.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Effort {
+pub struct Effort {
     /// What it decompresses.
     records_bytes_max: u64,
     /// It takes on so many times what is cheap for the codec.
@@ -20,12 +20,12 @@ pub(crate) struct Effort {
 
 impl Effort {
     /// A few milliseconds. Covers twice a client's largest default batch.
-    pub(crate) const INLINE: Self = Self {
+    pub const INLINE: Self = Self {
         records_bytes_max: 2 << 20,
         factor: 1,
     };
     /// A fraction of a second.
-    pub(crate) const SHORT: Self = Self {
+    pub const SHORT: Self = Self {
         records_bytes_max: 16 << 20,
         factor: 64,
     };
@@ -33,7 +33,7 @@ impl Effort {
 
 /// What a topic does with a produced batch.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ingest {
+pub struct Ingest {
     pub rules: ValidationRules,
     /// `max.decompressed.message.bytes`: of one record in a compressed batch.
     pub record_bytes_max: Option<u32>,
@@ -45,7 +45,7 @@ pub(crate) struct Ingest {
 
 /// A batch that is ready for the log.
 #[derive(Debug)]
-pub(crate) struct Ingested {
+pub struct Ingested {
     pub records: BytesMut,
     pub valid: ValidBatch,
     pub log_append_time: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Ingested {
 
 /// See [`Ingest::run_within`].
 #[derive(Debug)]
-pub(crate) enum Attempt {
+pub enum Attempt {
     Done(Ingested),
     /// The batch, unchanged.
     Expensive(BytesMut),
@@ -61,14 +61,14 @@ pub(crate) enum Attempt {
 
 impl Ingest {
     /// May take minutes.
-    pub(crate) fn run(&self, records: BytesMut) -> Result<Ingested, RecordsError> {
+    pub fn run(&self, records: BytesMut) -> Result<Ingested, RecordsError> {
         let inspected = inspect(&records, &self.rules)?;
         self.finish(records, &inspected)
     }
 
     /// The same as [`run`](Self::run), if that takes no more than `effort`. The caller's clock,
     /// `is_overdue`, bounds the decoding of gzip, so that ordinary batches need not be judged by the worst case.
-    pub(crate) fn run_within(
+    pub fn run_within(
         &self,
         effort: Effort,
         is_overdue: &dyn Fn() -> bool,

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, BytesMut};
 
 use super::wire::Writer;
-use crate::base::{LeaderEpoch, NodeId};
+use ringmain_base::{LeaderEpoch, NodeId};
 
-pub(crate) const PRODUCE_HINTS_FROM: i16 = 10;
-pub(crate) const FETCH_HINTS_FROM: i16 = 16;
+pub const PRODUCE_HINTS_FROM: i16 = 10;
+pub const FETCH_HINTS_FROM: i16 = 16;
 const NODE_ENDPOINTS_TAG: u32 = 0;
 
 /// Empty for earlier versions.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderHints {
+pub struct LeaderHints {
     /// By the partition's place in the response, counted through all topics.
     pub leaders: BTreeMap<usize, (NodeId, LeaderEpoch)>,
     pub endpoints: BTreeMap<NodeId, NodeEndpoint>,
@@ -22,7 +22,7 @@ pub(crate) struct LeaderHints {
 }
 
 #[derive(Debug)]
-pub(crate) struct NodeEndpoint {
+pub struct NodeEndpoint {
     pub host: String,
     pub port: u16,
     pub rack: Option<String>,

@@ -18,24 +18,24 @@ pub mod builder;
 pub mod compaction;
 pub mod compression;
 pub mod contents;
-pub(crate) mod dir_details;
-pub(crate) mod error_codes;
+pub mod dir_details;
+pub mod error_codes;
 pub mod fetch;
 pub mod frame;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 pub mod guard;
-pub(crate) mod ingest;
-pub(crate) mod leader_hints;
-pub(crate) mod link;
+pub mod ingest;
+pub mod leader_hints;
+pub mod link;
 pub mod marker;
-pub(crate) mod pattern;
+pub mod pattern;
 pub mod produce;
 pub mod records;
-pub(crate) mod share;
-pub(crate) mod throttle;
-pub(crate) mod transcode;
-pub(crate) mod utf8;
+pub mod share;
+pub mod throttle;
+pub mod transcode;
+pub mod utf8;
 pub mod versions;
 pub mod wire;
 
@@ -64,4 +64,4 @@ pub fn decode<T: Decodable>(api_key: i16, version: i16, body: Bytes) -> Result<T
 }
 
 /// Kafka's name for the metadata log, which no topic may have.
-pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
+pub const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -5,12 +5,12 @@
 use serde::{Deserialize, Serialize};
 
 /// `RM` in ASCII, far above Kafka's keys.
-pub(crate) const LINK_API_KEY: i16 = 0x524d;
-pub(crate) const LINK_API_VERSION: i16 = 0;
+pub const LINK_API_KEY: i16 = 0x524d;
+pub const LINK_API_VERSION: i16 = 0;
 
 /// A response is `{"Ok": ...}`, or this under `"Err"`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct LinkError {
+pub struct LinkError {
     /// One of Kafka's error codes.
     pub code: i16,
     pub message: String,

@@ -14,7 +14,7 @@ use super::batch::{Attributes, Compression};
 use super::builder::BatchBuilder;
 use super::contents::{BatchContents, ContentsError};
 use super::wire::{Reader, WireError};
-use crate::base::{ProducerSession, TimestampMs};
+use ringmain_base::{ProducerSession, TimestampMs};
 
 /// The size of a marker's batch.
 pub const MARKER_BYTES: usize = 78;
@@ -105,8 +105,8 @@ impl EndMarker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{ProducerEpoch, ProducerId};
-    use crate::protocol::batch::BatchHeader;
+    use crate::batch::BatchHeader;
+    use ringmain_base::{ProducerEpoch, ProducerId};
 
     #[test]
     fn a_marker_is_read_as_it_was_written() {

@@ -16,11 +16,11 @@ use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{NFA, State, WhichCaptures};
 use regex_automata::util::start;
 
-use crate::base::limits::{PATTERN_BYTES_MAX, PATTERN_MATCH_MS_MAX};
+use ringmain_base::limits::{PATTERN_BYTES_MAX, PATTERN_MATCH_MS_MAX};
 
 /// What a pattern is matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub enum Subject {
     /// Short and ASCII, so Unicode classes and long repetitions compile to little.
     TopicName,
     AnyString,
@@ -28,7 +28,7 @@ pub(crate) enum Subject {
 
 /// Each is INVALID_REGULAR_EXPRESSION.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PatternError {
+pub enum PatternError {
     #[error("the pattern is not valid RE2/J syntax: {0}")]
     Syntax(&'static str),
     #[error("the pattern is too large; use less nesting, fewer classes or lower repeat counts")]
@@ -37,13 +37,13 @@ pub(crate) enum PatternError {
     TooSlow,
 }
 
-pub(crate) struct Pattern {
+pub struct Pattern {
     dfa: DFA,
     cache: Cache,
 }
 
 /// A match in progress, which the caller may pause between pieces of the name.
-pub(crate) struct Search<'a> {
+pub struct Search<'a> {
     pattern: &'a mut Pattern,
     state: LazyStateID,
 }

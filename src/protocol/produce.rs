@@ -8,8 +8,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::frame::{RequestHeader, patch_length, put_response_header};
 use super::leader_hints::LeaderHints;
 use super::wire::{Reader, WireError, Writer};
-use crate::base::{Offset, PartitionIndex, TimestampMs, TopicId};
-use crate::protocol::records::RecordError;
+use crate::records::RecordError;
+use ringmain_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 #[allow(deprecated)]
 pub use super::compat::encode_response;
@@ -44,7 +44,8 @@ impl TopicRef {
         }
     }
 
-    pub(crate) fn heap_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Name(name) => name.capacity(),
             Self::Id(_) => 0,
@@ -85,7 +86,8 @@ impl ProduceRequest {
     }
 
     /// The same, into the memory of an earlier request.
-    pub(crate) fn decode_from(
+    #[doc(hidden)]
+    pub fn decode_from(
         &mut self,
         mut frame: BytesMut,
         header: &RequestHeader,
@@ -174,7 +176,7 @@ pub struct ProducePartitionResponse {
 }
 
 /// Writes the whole response frame. `buffer` is scratch space.
-pub(crate) fn encode_with_hints(
+pub fn encode_with_hints(
     request: &RequestHeader,
     topics: &[ProduceTopicResponse],
     hints: &LeaderHints,

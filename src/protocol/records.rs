@@ -13,8 +13,8 @@ use super::compression::{
     DECOMPRESSED_BYTES_MAX, Decoder, Framing, compress, compress_sized, decompressor,
     with_single_block,
 };
-use crate::base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
-use crate::base::{Offset, TimestampMs};
+use ringmain_base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
+use ringmain_base::{Offset, TimestampMs};
 use walk::{SliceSource, Source, StreamSource, SummedSource, damaged, walk};
 
 #[allow(deprecated)]
@@ -437,7 +437,7 @@ pub fn for_each_record(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::builder::BatchBuilder;
+    use crate::builder::BatchBuilder;
 
     const NOW: TimestampMs = TimestampMs(5_000);
 

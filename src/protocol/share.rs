@@ -1,7 +1,7 @@
 //! ShareFetch and ShareAcknowledge, versions 1 and 2 (KIP-932, KIP-1206, KIP-1222). All are flexible. ShareAcknowledge
 //! is a ShareFetch without the fields that fetch, so both have the same types.
 
-pub(crate) mod member;
+pub mod member;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError::NotLeaderOrFollower;
@@ -10,18 +10,18 @@ use kafka_protocol::messages::ApiKey;
 use super::frame::{RequestHeader, ResponseFrame, patch_length};
 use super::leader_hints::LeaderHints;
 use super::wire::{Reader, WireError, Writer};
-use crate::base::{Offset, PartitionIndex, TopicId};
+use ringmain_base::{Offset, PartitionIndex, TopicId};
 
 /// The member epochs that join and leave.
-pub(crate) const JOINS: i32 = 0;
-pub(crate) const LEAVES: i32 = -1;
+pub const JOINS: i32 = 0;
+pub const LEAVES: i32 = -1;
 
 /// The session epochs that open and close a share session.
-pub(crate) const OPENS_SESSION: i32 = 0;
-pub(crate) const CLOSES_SESSION: i32 = -1;
+pub const OPENS_SESSION: i32 = 0;
+pub const CLOSES_SESSION: i32 = -1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ShareRequest {
+pub struct ShareRequest {
     pub group: Option<String>,
     pub member: Option<String>,
     pub session_epoch: i32,
@@ -33,7 +33,7 @@ pub(crate) struct ShareRequest {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct FetchLimits {
+pub struct FetchLimits {
     pub wait_ms_max: i32,
     pub bytes_min: i32,
     pub bytes_max: i32,
@@ -43,7 +43,7 @@ pub(crate) struct FetchLimits {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct AcknowledgementBatch {
+pub struct AcknowledgementBatch {
     pub first: Offset,
     pub last: Offset,
     /// One for all offsets, or one for each.
@@ -51,7 +51,7 @@ pub(crate) struct AcknowledgementBatch {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AcknowledgeType {
+pub enum AcknowledgeType {
     /// The offset has no record.
     Gap = 0,
     Accept = 1,
@@ -62,14 +62,14 @@ pub(crate) enum AcknowledgeType {
 
 /// Offsets from `first` through `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Acknowledgement {
+pub struct Acknowledgement {
     pub first: Offset,
     pub last: Offset,
     pub kind: AcknowledgeType,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct AcquiredRange {
+pub struct AcquiredRange {
     pub first: Offset,
     pub last: Offset,
     pub delivery_count: i16,
@@ -142,7 +142,7 @@ fn read_batch(reader: &mut Reader<'_>) -> Result<AcknowledgementBatch, WireError
 ///
 /// # Errors
 /// The reason for INVALID_REQUEST.
-pub(crate) fn acknowledgements(
+pub fn acknowledgements(
     batches: &[AcknowledgementBatch],
     has_renewals: bool,
 ) -> Result<Vec<Acknowledgement>, &'static str> {
@@ -182,13 +182,13 @@ pub(crate) fn acknowledgements(
 
 /// An error code and its message. The default is success.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Status {
+pub struct Status {
     pub code: i16,
     pub message: Option<String>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ShareResponse {
+pub struct ShareResponse {
     pub status: Status,
     pub lock_ms: i32,
     /// Those of a topic are neighbours.
@@ -197,7 +197,7 @@ pub(crate) struct ShareResponse {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct PartitionResponse {
+pub struct PartitionResponse {
     pub fetch: Status,
     pub acknowledge: Status,
     /// Whole batches.

@@ -7,12 +7,7 @@ use super::versions::response_header_is_flexible;
 
 /// `head` is the start of a response frame. It stays as it is where the field is missing or has no fixed position, as
 /// in Produce.
-pub(crate) fn with_throttle_time(
-    head: Bytes,
-    api: ApiKey,
-    version: i16,
-    milliseconds: i32,
-) -> Bytes {
+pub fn with_throttle_time(head: Bytes, api: ApiKey, version: i16, milliseconds: i32) -> Bytes {
     let Some(in_body) = position(api, version) else {
         return head;
     };
@@ -50,8 +45,8 @@ mod tests {
     use kafka_protocol::protocol::Encodable;
 
     use super::*;
-    use crate::protocol::frame::{RequestHeader, encode_response};
-    use crate::protocol::versions::{APIS, find};
+    use crate::frame::{RequestHeader, encode_response};
+    use crate::versions::{APIS, find};
 
     fn check<R: Encodable + Default>(api: ApiKey, throttled: &R) -> ApiKey {
         let range = find(api as i16).unwrap();

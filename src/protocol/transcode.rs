@@ -17,7 +17,7 @@ use super::wire::{Reader, WireError, Writer};
 /// Never on the wire. It is the highest, so tags stay in order.
 const ADDED_TAG: i32 = i32::MAX;
 
-pub(crate) type TaggedFields = BTreeMap<i32, Bytes>;
+pub type TaggedFields = BTreeMap<i32, Bytes>;
 
 enum Response {
     /// The crate encodes this version.
@@ -112,13 +112,13 @@ fn find(api_key: i16, version: i16) -> Option<&'static Response> {
 
 /// The encoded field that a struct of a rewritten request has gained. Ask only in the version that has the field: in
 /// others, the tag would be the client's.
-pub(crate) fn added_field(tagged: &TaggedFields) -> Option<&[u8]> {
+pub fn added_field(tagged: &TaggedFields) -> Option<&[u8]> {
     tagged.get(&ADDED_TAG).map(Bytes::as_ref)
 }
 
 /// Sets the encoded field that a struct of a response has gained, only in the version that has it. Unset, it is zero or
 /// null.
-pub(crate) fn set_added_field(tagged: &mut TaggedFields, value: &[u8]) {
+pub fn set_added_field(tagged: &mut TaggedFields, value: &[u8]) {
     tagged.insert(ADDED_TAG, Bytes::copy_from_slice(value));
 }
 
@@ -129,7 +129,7 @@ pub(super) fn request_version(api_key: i16, version: i16) -> i16 {
 
 /// The version in which the crate encodes a request that is sent without a rewrite: its [`request_version`] if that has
 /// the same fields. Otherwise `version`, which the crate refuses.
-pub(crate) fn outgoing_version(api_key: i16, version: i16) -> i16 {
+pub fn outgoing_version(api_key: i16, version: i16) -> i16 {
     let known = request_version(api_key, version);
     let is_same = known != version
         && guard::request_fields(api_key).is_ok_and(|it| has_same_fields(it, known, version));
@@ -293,8 +293,8 @@ mod tests {
     use kafka_protocol::protocol::Encodable;
 
     use super::*;
-    use crate::protocol::decode;
-    use crate::protocol::frame::{RequestHeader, encode_response};
+    use crate::decode;
+    use crate::frame::{RequestHeader, encode_response};
 
     fn body_of(key: ApiKey, api_version: i16, response: &impl Encodable) -> Vec<u8> {
         let header = RequestHeader::anonymous(key as i16, api_version, 1);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 use kafka_protocol::protocol::buf::ByteBuf;
 
-use crate::base::limits::STRING_BYTES_MAX;
+use ringmain_base::limits::STRING_BYTES_MAX;
 
 /// Java's `new String(bytes, UTF_8)`. It differs from [`String::from_utf8_lossy`] in one case: an
 /// encoded surrogate, whole or cut short, is one replacement character, not one for each byte.
@@ -25,7 +25,7 @@ pub(crate) fn decode_lossy(mut bytes: &[u8]) -> String {
 }
 
 /// The longest prefix that a string field can hold.
-pub(crate) fn truncate(text: &str) -> &str {
+pub fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(STRING_BYTES_MAX)]
 }
 

@@ -128,20 +128,21 @@ pub const FEATURES: &[FeatureRange] = &[
 
 /// Level 1 has share groups, and level 2 their dead-letter topics. It is stored with the first share group, because it
 /// raises the metadata level: see `MetadataImage::feature_level`.
-pub(crate) const SHARE_VERSION: FeatureRange = FeatureRange {
+pub const SHARE_VERSION: FeatureRange = FeatureRange {
     name: "share.version",
     max: 2,
 };
 
 /// Kafka 4.4-IV2, from which tools take a cluster's version. It is reported, not stored, and has this level only:
 /// Ringmain's own formats have their levels in `base::versions`.
-pub(crate) const METADATA_VERSION: FeatureRange = FeatureRange {
+pub const METADATA_VERSION: FeatureRange = FeatureRange {
     name: "metadata.version",
     max: 33,
 };
 
 impl FeatureRange {
-    pub(crate) fn min(&self) -> i16 {
+    #[doc(hidden)]
+    pub fn min(&self) -> i16 {
         if *self == METADATA_VERSION {
             self.max
         } else {
@@ -187,7 +188,7 @@ mod tests {
             let max = match row.key {
                 ApiKey::ApiVersions => known.max, // has a codec of its own
                 ApiKey::ShareFetch | ApiKey::ShareAcknowledge => known.max, // likewise
-                key => crate::protocol::transcode::request_version(key as i16, row.max),
+                key => crate::transcode::request_version(key as i16, row.max),
             };
             assert!(
                 row.served_min >= known.min && max <= known.max,

@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use uuid::Uuid;
 
 use super::utf8;
-use crate::base::limits::{MALFORMED_STRINGS_BYTES_MAX, REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
+use ringmain_base::limits::{MALFORMED_STRINGS_BYTES_MAX, REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 
 /// Foreign bytes that do not form what they should.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -177,7 +177,8 @@ impl<'a> Reader<'a> {
 
     /// A nullable string that a client wrote. It is owned if, and only if, malformed UTF-8 was
     /// replaced; it may then exceed [`STRING_BYTES_MAX`].
-    pub(crate) fn read_nullable_string_lossy(
+    #[doc(hidden)]
+    pub fn read_nullable_string_lossy(
         &mut self,
         flexible: bool,
     ) -> Result<Option<Cow<'a, str>>, WireError> {
@@ -196,7 +197,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Like [`Reader::read_nullable_string_lossy`]; null is an error.
-    pub(crate) fn read_string_lossy(&mut self, flexible: bool) -> Result<Cow<'a, str>, WireError> {
+    #[doc(hidden)]
+    pub fn read_string_lossy(&mut self, flexible: bool) -> Result<Cow<'a, str>, WireError> {
         let at = self.at;
         self.read_nullable_string_lossy(flexible)?
             .ok_or(WireError::Length { at, value: -1 })

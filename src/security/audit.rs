@@ -6,11 +6,11 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::acl::{Caller, Operation, ResourceType};
-use crate::base::text::{NAME_BYTES_MAX, printable, shortened_to};
-use crate::observability::rate_limit::RateLimit;
+use ringmain_base::text::{NAME_BYTES_MAX, printable, shortened_to};
+use ringmain_observability::rate_limit::RateLimit;
 
 const EVENTS_PER_SECOND_MAX: u16 = 100;
 const TEXT_BYTES_MAX: usize = 8192;
@@ -20,7 +20,7 @@ static DENIALS: RateLimit<EVENTS_PER_SECOND_MAX, 1> = RateLimit::new();
 static FAILED_LOGINS: RateLimit<EVENTS_PER_SECOND_MAX, 1> = RateLimit::new();
 
 /// `via` is the API's name, or what else the caller has used.
-pub(crate) fn denied(
+pub fn denied(
     caller: Caller<'_>,
     via: &str,
     operation: Operation,
@@ -42,7 +42,7 @@ pub(crate) fn denied(
     }
 }
 
-pub(crate) fn login_failed(
+pub fn login_failed(
     address: IpAddr,
     listener: &str,
     mechanism: &str,
@@ -64,7 +64,7 @@ pub(crate) fn login_failed(
 }
 
 /// A change that has been made. `what` must hold no secret.
-pub(crate) fn changed(caller: Caller<'_>, via: &str, what: fmt::Arguments<'_>) {
+pub fn changed(caller: Caller<'_>, via: &str, what: fmt::Arguments<'_>) {
     info!(
         target: "audit",
         principal = shorten(caller.principal),
@@ -76,7 +76,7 @@ pub(crate) fn changed(caller: Caller<'_>, via: &str, what: fmt::Arguments<'_>) {
 }
 
 /// A client's name for something, escaped and short enough for a log line.
-pub(crate) fn shorten(name: &str) -> String {
+pub fn shorten(name: &str) -> String {
     cut(name, NAME_BYTES_MAX)
 }
 

@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::acl::{Acl, AclSet};
 use super::quota::{QuotaEdits, QuotaEntity, QuotaSet};
 use super::sasl::credential::{ScramCredential, ScramMechanism};
-use crate::base::compact::CollectCompact;
-use crate::base::shared_map::SharedMap;
-use crate::base::text::printable;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::text::printable;
 
 /// Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct SecurityImage {
+pub struct SecurityImage {
     pub acls: Arc<AclSet>,
     pub credentials: Arc<CredentialSet>,
     pub quotas: Arc<QuotaSet>,
@@ -37,7 +37,7 @@ impl SecurityImage {
 /// As the metadata log stores it. Each fits any image, and applying it again changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum SecurityChange {
+pub enum SecurityChange {
     AclCreated(Acl),
     AclRemoved(Acl),
     CredentialReplaced {
@@ -161,7 +161,7 @@ impl SecurityImage {
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct CredentialSet {
+pub struct CredentialSet {
     users: SharedMap<Arc<str>, Arc<[(ScramMechanism, ScramCredential)]>>,
     has_initial_users: bool,
     memory_bytes: usize,

@@ -5,28 +5,28 @@
 //!
 //! Deliberately absent: client sockets and Kafka's messages. `net` and `broker` drive what is here.
 
-pub(crate) mod acl;
-pub(crate) mod audit;
-pub(crate) mod image;
-pub(crate) mod listener;
-pub(crate) mod node;
+pub mod acl;
+pub mod audit;
+pub mod image;
+pub mod listener;
+pub mod node;
 mod peer_denials;
-pub(crate) mod quota;
-pub(crate) mod sasl;
-pub(crate) mod tls;
-pub(crate) mod trial;
+pub mod quota;
+pub mod sasl;
+pub mod tls;
+pub mod trial;
 
 /// The principal of a connection that has not authenticated.
-pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
+pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// Security settings that cannot be used: one line that names the key and says what to do. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct SecurityError(pub String);
+pub struct SecurityError(pub String);
 
 /// Why something that the settings name cannot be fetched. Neither text holds a secret.
 #[derive(Debug)]
-pub(crate) enum FetchFailure {
+pub enum FetchFailure {
     /// It may pass without a change of the settings. The text begins with the key.
     Outage(String),
     Misconfigured(SecurityError),

@@ -3,21 +3,21 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use rustls::CommonState;
-use tracing::{info, warn};
 
 use super::sasl::{CredentialLookup, Mechanism, SaslClient, SaslServer};
 use super::tls::{self, ClientTls, ServerTls};
 use super::{ANONYMOUS, FetchFailure, SecurityError};
-use crate::base::sync::lock;
-use crate::config::BrokerSettings;
-use crate::config::listeners::security_protocol;
-use crate::config::security::{SecurityProtocol, SecuritySettings};
+use ringmain_base::sync::lock;
+use ringmain_config::BrokerSettings;
+use ringmain_config::listeners::security_protocol;
+use ringmain_config::security::{SecurityProtocol, SecuritySettings};
 
 /// Of a request before log-in, unless `sasl.server.max.receive.size` is set. Kafka's default is eight times as much.
 const LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) struct ListenerSecurity {
+pub struct ListenerSecurity {
     name: String,
     protocol: SecurityProtocol,
     /// For a listener that other nodes dial: the setting that names their SASL mechanism.
@@ -30,7 +30,7 @@ pub(crate) struct ListenerSecurity {
 
 /// What new connections use. Open ones keep what they began with.
 #[derive(Clone)]
-pub(crate) struct Loaded {
+pub struct Loaded {
     pub tls: Option<Arc<ServerTls>>,
     pub sasl: Option<Arc<SaslServer>>,
     /// With these two, this node dials the same listener of others.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
+use ringmain_base::log::warn;
 use rustls::CommonState;
-use tracing::warn;
 
 use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType};
 use super::image::SecurityImage;
@@ -19,14 +19,14 @@ use super::sasl::credential::{
 };
 use super::trial::{ListenerAddresses, Trial};
 use super::{FetchFailure, SecurityError, audit};
-use crate::base::sync::lock;
-use crate::config::listeners::security_protocol;
-use crate::config::security::{SecurityProtocol, SecuritySettings};
-use crate::config::{BrokerConfig, BrokerSettings};
+use ringmain_base::sync::lock;
+use ringmain_config::listeners::security_protocol;
+use ringmain_config::security::{SecurityProtocol, SecuritySettings};
+use ringmain_config::{BrokerConfig, BrokerSettings};
 
-pub(crate) const ADMIN_LISTENER: &str = "ringmain.admin.security.listener";
+pub const ADMIN_LISTENER: &str = "ringmain.admin.security.listener";
 
-pub(crate) struct NodeSecurity {
+pub struct NodeSecurity {
     /// The client listeners, in the order of `listeners`.
     listeners: Vec<Arc<ListenerSecurity>>,
     inter_broker: Arc<ListenerSecurity>,
@@ -152,7 +152,7 @@ impl NodeSecurity {
     }
 
     /// Plaintext, with an authorizer.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn without_super_users() -> Self {
         Self {
             authorizer: Authorizer::new("", false).ok(),

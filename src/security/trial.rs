@@ -17,9 +17,9 @@ use super::node::NodeSecurity;
 use super::sasl::{SaslClient, SaslServer, ServerStep};
 use super::tls::{ClientTls, ServerTls};
 use super::{ANONYMOUS, SecurityError};
-use crate::base::NodeId;
-use crate::base::text::printable;
-use crate::config::Endpoint;
+use ringmain_base::NodeId;
+use ringmain_base::text::printable;
+use ringmain_config::Endpoint;
 
 /// For each socket operation. A node that is slower counts as down.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ const TLS_ADVICE: &str = "to change the authority, first trust both on all nodes
 const SASL_ADVICE: &str = "first add the new user or mechanism on all nodes, then log in with it, and then remove the old one";
 
 /// Where one listener is advertised.
-pub(crate) struct ListenerAddresses {
+pub struct ListenerAddresses {
     pub own: Endpoint,
     /// Of the active nodes.
     pub others: Vec<(NodeId, Endpoint)>,

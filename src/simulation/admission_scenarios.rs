@@ -10,10 +10,10 @@ use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::script::{Script, assert_caught, plan};
 use super::world::{Cluster, World};
-use crate::base::{NodeId, Offset, ProducerId, ProducerSession};
-use crate::partition::flaws::Flaw;
-use crate::partition::replica::commit::CommitError;
-use crate::partition::{Busy, PartitionError};
+use ringmain_base::{NodeId, Offset, ProducerId, ProducerSession};
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_engine::partition::replica::commit::CommitError;
+use ringmain_engine::partition::{Busy, PartitionError};
 
 const REORDERED: &str = "an idempotent write is repeated, lost or out of order";
 

@@ -7,12 +7,12 @@ use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::shard::Replicas;
 use super::world::{World, partition_in};
-use crate::base::limits::PRODUCER_STATE_BYTES;
-use crate::partition::admission::Admission;
-use crate::partition::{PartitionError, ProduceError};
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::produce::TopicRef;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::limits::PRODUCER_STATE_BYTES;
+use ringmain_engine::partition::admission::Admission;
+use ringmain_engine::partition::{PartitionError, ProduceError};
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::produce::TopicRef;
+use ringmain_storage::log_manager::PartitionKey;
 
 impl Broker {
     /// That of the partition's owner.

@@ -9,11 +9,11 @@ use super::plan::Cleanup;
 use super::records::{Batch, Content, Record, decode};
 use super::requests::{Acks, Request};
 use super::world::{CLIENTS, World};
-use crate::base::{NodeId, Offset};
-use crate::io::sim_disk::SimFile;
-use crate::protocol::marker::TransactionResult;
-use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{NodeId, Offset};
+use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_io::sim_disk::SimFile;
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_storage::log_manager::PartitionKey;
 
 impl World {
     /// Returns a replica's records. Each is what a leader wrote there, in the epoch that the replica takes it for.

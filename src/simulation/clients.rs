@@ -11,9 +11,9 @@ use super::plan::Cleanup;
 use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::world::{CLIENTS, World, partition_in};
-use crate::base::{NodeId, Offset, ProducerSession};
-use crate::partition::PartitionError;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{NodeId, Offset, ProducerSession};
+use ringmain_engine::partition::PartitionError;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Of one request. Then its producer starts over, in a new epoch or under a new id.
 pub const ATTEMPTS_MAX: usize = 12;

@@ -11,19 +11,19 @@ use std::time::Duration;
 use super::broker::{Broker, DATA_DIR};
 use super::network::Message;
 use super::world::World;
-use crate::base::{NodeId, TopicId};
-use crate::cluster::control::Request;
-use crate::cluster::plane::{
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::control::Request;
+use ringmain_cluster::plane::{
     Action, BrokerIdentity, ControlPlane, Event, PlaneSettings, TICK_INTERVAL,
 };
-use crate::cluster::quorum::{Quorum, QuorumRequest, QuorumSettings};
-use crate::cluster::reports::{BrokerEpoch, Incarnation, QuorumContact};
-use crate::cluster::store::sim::SimFiles;
-use crate::cluster::store::{MetadataFiles, SnapshotPolicy};
-use crate::cluster::{ControllerContext, Defaults};
-use crate::config::cluster::{ClusterConfig, ControllerListener};
-use crate::config::{BrokerConfig, Endpoint, Overrides};
-use crate::io::local::Gate;
+use ringmain_cluster::quorum::{Quorum, QuorumRequest, QuorumSettings};
+use ringmain_cluster::reports::{BrokerEpoch, Incarnation, QuorumContact};
+use ringmain_cluster::store::sim::SimFiles;
+use ringmain_cluster::store::{MetadataFiles, SnapshotPolicy};
+use ringmain_cluster::{ControllerContext, Defaults};
+use ringmain_config::cluster::{ClusterConfig, ControllerListener};
+use ringmain_config::{BrokerConfig, Endpoint, Overrides};
+use ringmain_io::local::Gate;
 
 const HEARTBEAT_MS: u64 = 300;
 pub const SESSION_TIMEOUT: Duration = Duration::from_millis(4 * HEARTBEAT_MS);

@@ -14,13 +14,13 @@ use super::script::{assert_caught, plan};
 use super::seeds::outcome_of;
 use super::topics::CHANGING;
 use super::world::{CLIENTS, Cluster, Stop};
-use crate::base::NodeId;
-use crate::coordinator::transaction::messages::EndTransaction;
-use crate::coordinator::transaction::{self, Request};
-use crate::partition::flaws::Flaw;
-use crate::protocol::marker::TransactionResult::{Abort, Commit};
-use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
-use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_base::NodeId;
+use ringmain_coordinator::transaction::messages::EndTransaction;
+use ringmain_coordinator::transaction::{self, Request};
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_protocol::marker::TransactionResult::{Abort, Commit};
 
 const SEEDS_MAX: u64 = 100;
 

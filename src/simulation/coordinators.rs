@@ -11,29 +11,29 @@ use super::requests::Request;
 use super::runtime::running_broker;
 use super::shard::{Replicas, Shard};
 use super::world::World;
-use crate::base::{LeaderEpoch, NodeId, ShardId, TopicId, TopicPartition};
-use crate::cluster::MetadataImage;
-use crate::config::{BrokerConfig, Overrides};
-use crate::coordinator::machine::input::Origin;
-use crate::coordinator::messages::CommitRequest;
-use crate::coordinator::share::state::{StateRequest, StateResponse};
-use crate::coordinator::transaction::messages::AddPartitions;
-use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{self as group, Caller, GroupError, MemoryBudget};
-use crate::io::local::{OneshotSender, oneshot};
-use crate::observability::ShardMetrics;
-use crate::partition::PartitionError;
-use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
-use crate::replica_manager::coordinators::groups::{GroupCoordinators, OFFSETS_TOPIC};
-use crate::replica_manager::coordinators::markers::MarkerSender;
-use crate::replica_manager::coordinators::transactions::{
+use ringmain_base::{LeaderEpoch, NodeId, ShardId, TopicId, TopicPartition};
+use ringmain_cluster::MetadataImage;
+use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_coordinator::machine::input::Origin;
+use ringmain_coordinator::messages::CommitRequest;
+use ringmain_coordinator::share::state::{StateRequest, StateResponse};
+use ringmain_coordinator::transaction::messages::AddPartitions;
+use ringmain_coordinator::transaction::{self, TransactionError};
+use ringmain_coordinator::{self as group, Caller, GroupError, MemoryBudget};
+use ringmain_engine::partition::PartitionError;
+use ringmain_engine::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
+use ringmain_engine::replica_manager::coordinators::groups::{GroupCoordinators, OFFSETS_TOPIC};
+use ringmain_engine::replica_manager::coordinators::markers::MarkerSender;
+use ringmain_engine::replica_manager::coordinators::transactions::{
     TRANSACTIONS_TOPIC, TransactionCoordinators,
 };
-use crate::replica_manager::coordinators::verification::{
+use ringmain_engine::replica_manager::coordinators::verification::{
     check_coordinator_epoch, check_marker_epochs, coordinator_of, knows_partitions,
 };
-use crate::replica_manager::core::Core;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_engine::replica_manager::core::Core;
+use ringmain_io::local::{OneshotSender, oneshot};
+use ringmain_observability::ShardMetrics;
+use ringmain_storage::log_manager::PartitionKey;
 
 pub const SESSION_TIMEOUT_MS: i32 = 2_000;
 

@@ -5,10 +5,10 @@ use super::plan::Cleanup::Never;
 use super::requests::{Acks, Request, Response};
 use super::script::{Script, assert_caught, plan};
 use super::world::{CLIENTS, Stop};
-use crate::base::{NodeId, Offset};
-use crate::partition::PartitionError::NotLeader;
-use crate::partition::flaws::Flaw;
-use crate::partition::state::Isolation;
+use ringmain_base::{NodeId, Offset};
+use ringmain_engine::partition::PartitionError::NotLeader;
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_engine::partition::state::Isolation;
 
 /// Longer than a leader takes to notice that it is cut off.
 const SILENCE_MS: u64 = 3_000;
@@ -127,7 +127,7 @@ fn a_last_survivor_serves_reads_and_writes_again_with_its_follower() {
     // To a consumer that has read from a later leader, it does not say that the log is shorter.
     let (replica, isolation) = (script.replica(1), Isolation::HighWatermark);
     let epoch = replica.leader_epoch();
-    let later = crate::base::LeaderEpoch(epoch.0 + 1);
+    let later = ringmain_base::LeaderEpoch(epoch.0 + 1);
     assert_eq!(replica.end_of_epoch(epoch, later), Err(NotLeader));
     let read = async move {
         replica

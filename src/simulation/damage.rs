@@ -7,14 +7,14 @@ use futures_lite::future::block_on;
 use super::broker::DATA_DIR;
 use super::disks::path_of;
 use super::world::World;
-use crate::base::NodeId;
-use crate::cluster::store::{MetadataFile, MetadataFiles};
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::storage::checkpoint;
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::PARTITION_METADATA;
+use ringmain_base::NodeId;
+use ringmain_cluster::store::{MetadataFile, MetadataFiles};
+use ringmain_io::disk::Disk;
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_storage::checkpoint;
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::names::{FileKind, file_name};
+use ringmain_storage::partition_files::PARTITION_METADATA;
 
 const BATCH_CRC_POSITION: usize = 17;
 

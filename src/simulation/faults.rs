@@ -9,12 +9,12 @@ use super::control::SESSION_TIMEOUT;
 use super::network::Kind;
 use super::requests::{Acks, Request};
 use super::world::{CLIENTS, Stop, World};
-use crate::base::NodeId;
-use crate::cluster::store::sim::{Faults, SimFiles};
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::partition_files::LEADER_EPOCH_CHECKPOINT;
+use ringmain_base::NodeId;
+use ringmain_cluster::store::sim::{Faults, SimFiles};
+use ringmain_io::disk::Disk;
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
 /// Takes a partition and a node, which most often is its leader.
 type Fault = fn(&mut Injector, PartitionKey, NodeId);

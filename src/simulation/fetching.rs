@@ -11,15 +11,15 @@ use bytes::Bytes;
 
 use super::broker::{Broker, Replica};
 use super::network::{Kind, Message};
-use crate::base::NodeId;
-use crate::cluster::reports::BrokerEpoch;
-use crate::io::sim_disk::SimFile;
-use crate::partition::fetch_plan::{Applied, FetchPlan, FetchSettings, Next, Update};
-use crate::partition::replica::follower::FetchError;
-use crate::partition::replica::serving::FollowerMessage;
-use crate::partition::replication::{FetchOutcome, FetchResponse, Position, ReplicaId};
-use crate::replica_manager::core::Core;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_engine::partition::fetch_plan::{Applied, FetchPlan, FetchSettings, Next, Update};
+use ringmain_engine::partition::replica::follower::FetchError;
+use ringmain_engine::partition::replica::serving::FollowerMessage;
+use ringmain_engine::partition::replication::{FetchOutcome, FetchResponse, Position, ReplicaId};
+use ringmain_engine::replica_manager::core::Core;
+use ringmain_io::sim_disk::SimFile;
+use ringmain_storage::log_manager::PartitionKey;
 
 const BACKOFF_MAX: Duration = Duration::from_millis(300);
 

@@ -8,11 +8,11 @@ use super::ledger::Ledger;
 use super::plan::Cleanup;
 use super::records::{Content, NO_PRODUCER, Record};
 use super::world::World;
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
-use crate::cluster::links::PROMOTED_EPOCH;
-use crate::cluster::reports::{Incarnation, LogEnd};
-use crate::protocol::marker::EndMarker;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
+use ringmain_cluster::links::PROMOTED_EPOCH;
+use ringmain_cluster::reports::{Incarnation, LogEnd};
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 pub struct History {
     pub cleanup: Cleanup,

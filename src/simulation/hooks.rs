@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::records::decode;
 use super::runtime::running_broker;
-use crate::base::PartitionKey;
-use crate::cluster::TopicImage;
-use crate::config::share::{OffsetReset, ShareConfig};
-use crate::config::tier::TierConfig;
-use crate::config::{BrokerConfig, TopicConfig};
-use crate::replica_manager::hooks::{Hooks, ReplicaEvent};
+use ringmain_base::PartitionKey;
+use ringmain_cluster::TopicImage;
+use ringmain_config::share::{OffsetReset, ShareConfig};
+use ringmain_config::tier::TierConfig;
+use ringmain_config::{BrokerConfig, TopicConfig};
+use ringmain_engine::replica_manager::hooks::{Hooks, ReplicaEvent};
 
 pub struct SimHooks;
 

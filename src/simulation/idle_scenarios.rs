@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::plan::Cleanup::Never;
 use super::plan::{Plan, Topic};
 use super::script::{Script, plan};
-use crate::base::{NodeId, PartitionKey};
+use ringmain_base::{NodeId, PartitionKey};
 
 const LAG_MS_MAX: u64 = 3_000;
 

@@ -9,14 +9,14 @@ use super::history::History;
 use super::plan::Cleanup;
 use super::records::{Content, Record};
 use super::world::{World, partition_in};
-use crate::base::{LeaderEpoch, NodeId, Offset};
-use crate::cluster::MetadataImage;
-use crate::cluster::reports::LogEnd;
-use crate::partition::state::Isolation;
-use crate::protocol::marker::TransactionResult;
-use crate::storage::AbortedTransaction;
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::partition_files::PARTITION_METADATA;
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::reports::LogEnd;
+use ringmain_engine::partition::state::Isolation;
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_storage::AbortedTransaction;
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::partition_files::PARTITION_METADATA;
 
 /// A replica is checked again when this changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,9 +4,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use crate::base::{LeaderEpoch, PartitionIndex, ProducerId, ProducerSession};
-use crate::coordinator::Text;
-use crate::protocol::marker::TransactionResult;
+use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerId, ProducerSession};
+use ringmain_coordinator::Text;
+use ringmain_protocol::marker::TransactionResult;
 
 #[derive(Default)]
 pub struct Ledger {

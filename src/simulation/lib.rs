@@ -10,6 +10,7 @@
 //! | [`seeds`], [`script`], [`scenarios`], [`move_scenarios`], [`operator_scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`tier_read_scenarios`], [`mirroring`] | the tests |
 //!
 //! Deliberately absent: threads, sockets, the wire protocol and the ballast. Tests with real processes cover them.
+#![cfg(test)]
 
 mod admission_scenarios;
 mod admitting;

@@ -2,10 +2,10 @@
 
 use super::plan::Cleanup;
 use super::script::{Script, plan};
-use crate::base::{LeaderEpoch, NodeId, Offset};
-use crate::cluster::reports::LogEnd;
-use crate::partition::replica::serving::FollowerMessage;
-use crate::partition::replication::{FetchOutcome, Position};
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
+use ringmain_cluster::reports::LogEnd;
+use ringmain_engine::partition::replica::serving::FollowerMessage;
+use ringmain_engine::partition::replication::{FetchOutcome, Position};
 
 /// Where a follower that ends at offset 1 is reset to. The leader has offset 0 in epoch 0, and offset 1 in epoch 1.
 fn reset_of(epoch: LeaderEpoch, log_start: Offset) -> LogEnd {

@@ -9,14 +9,14 @@ use super::clients::Load;
 use super::coordinators::{Call, Reply as CallReply, SESSION_TIMEOUT_MS};
 use super::ledger::{GroupPartition, SeenOffset};
 use super::world::{CLIENTS, World};
-use crate::base::{LeaderEpoch, PartitionIndex};
-use crate::coordinator::consumer::Partitions;
-use crate::coordinator::messages::{
+use ringmain_base::{LeaderEpoch, PartitionIndex};
+use ringmain_coordinator::consumer::Partitions;
+use ringmain_coordinator::messages::{
     CommitRequest, ConsumerHeartbeat, JoinRequest, Membership, OffsetToCommit, Protocol,
     SyncRequest, TopicPartitions,
 };
-use crate::coordinator::{GroupError as Error, Reply, Request, Text};
-use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use ringmain_coordinator::{GroupError as Error, Reply, Request, Text};
+use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 
 /// All offsets are of this topic. The coordinator does not check their partitions.
 const TOPIC: &str = "t1";

@@ -13,18 +13,20 @@ use super::records::{Batch, Content, NO_PRODUCER, Record, decode};
 use super::requests::{Acks, Request};
 use super::script::assert_caught;
 use super::world::{CLIENTS, Cluster, World};
-use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, ProducerSession, TimestampMs, TopicId};
-use crate::cluster::control;
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::controller::links::following::{SourceTopic, SourceTopics};
-use crate::cluster::links::{Mirror, Phase, Stop};
-use crate::cluster::plane::Event;
-use crate::partition::flaws::Flaw;
-use crate::partition::mirror::drain::{Drain, Ends};
-use crate::partition::mirror::{Cursor, MirrorRules, Refusal, SourceRead};
-use crate::protocol::batch::{Attributes, assign, write_crc};
-use crate::protocol::marker::{EndMarker, TransactionResult};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{
+    LeaderEpoch, NodeId, Offset, ProducerId, ProducerSession, TimestampMs, TopicId,
+};
+use ringmain_cluster::control;
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::controller::links::following::{SourceTopic, SourceTopics};
+use ringmain_cluster::links::{Mirror, Phase, Stop};
+use ringmain_cluster::plane::Event;
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_engine::partition::mirror::drain::{Drain, Ends};
+use ringmain_engine::partition::mirror::{Cursor, MirrorRules, Refusal, SourceRead};
+use ringmain_protocol::batch::{Attributes, assign, write_crc};
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A planned topic of this name is created by a link.
 pub const MIRROR: &str = "mirror";

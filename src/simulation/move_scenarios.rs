@@ -8,8 +8,8 @@ use super::plan::{Cleanup, Plan};
 use super::script::{Script, assert_caught, plan};
 use super::seeds::{outcome_of, run_seeds};
 use super::world::Cluster;
-use crate::base::{NodeId, ShardId};
-use crate::partition::flaws::Flaw;
+use ringmain_base::{NodeId, ShardId};
+use ringmain_engine::partition::flaws::Flaw;
 
 const SEEDS: u64 = 30;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::broker::Broker;
 use super::disks::{FIRST, SECOND};
-use crate::base::{PartitionKey, ShardId};
-use crate::io::local::join_all;
-use crate::replica_manager::core_moves::{
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_engine::replica_manager::core_moves::{
     MAINTENANCE_PATIENCE, MoveRefusal, Owners, move_to_cores,
 };
+use ringmain_io::local::join_all;
 
 impl Broker {
     /// To any other core of its disk, along with some other replicas of any core. `None` if it stays.

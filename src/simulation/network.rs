@@ -9,13 +9,13 @@ use super::control::address;
 use super::coordinators::{Call, Reply};
 use super::requests::{Request, Response};
 use super::world::{CLIENTS, World};
-use crate::base::NodeId;
-use crate::cluster::plane::{self, Event};
-use crate::cluster::reports::IsrChange;
-use crate::io::local::{OneshotSender, oneshot};
-use crate::partition::replica::commit::CommitError;
-use crate::partition::replication::{FetchResponse, Position, ReplicaId};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::plane::{self, Event};
+use ringmain_cluster::reports::IsrChange;
+use ringmain_engine::partition::replica::commit::CommitError;
+use ringmain_engine::partition::replication::{FetchResponse, Position, ReplicaId};
+use ringmain_io::local::{OneshotSender, oneshot};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// After which a follower notices that its connection is broken.
 const DISCONNECT_MS: u64 = 250;

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use super::records::decode;
 use super::scheduler::Process;
 use super::world::{CLIENTS, World};
-use crate::base::{NodeId, Offset};
-use crate::cluster::MetadataImage;
-use crate::storage::log_manager::PartitionKey;
-use crate::tier::manifest::Manifest;
-use crate::tier::store::{Listed, Store, StoreError, Upload};
+use ringmain_base::{NodeId, Offset};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::tier::manifest::Manifest;
+use ringmain_cluster::tier::store::{Listed, Store, StoreError, Upload};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A request may take effect this long after its sender has given up.
 const LATE_MS_MAX: u64 = 3_000;

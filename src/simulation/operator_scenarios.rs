@@ -10,12 +10,12 @@ use super::disks::FIRST;
 use super::plan::{Cleanup, Plan};
 use super::seeds::run_seeds;
 use super::world::{Cluster, Stop, World};
-use crate::base::NodeId;
-use crate::cluster::store::MetadataFiles;
-use crate::cluster::store::files::publish_file;
-use crate::cluster::store::sim::SimFiles;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
+use ringmain_base::NodeId;
+use ringmain_cluster::store::MetadataFiles;
+use ringmain_cluster::store::files::publish_file;
+use ringmain_cluster::store::sim::SimFiles;
+use ringmain_io::disk::Disk;
+use ringmain_io::sim_disk::SimDisk;
 
 const SEEDS: u64 = 30;
 

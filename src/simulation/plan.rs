@@ -1,11 +1,11 @@
 //! The cluster, topics and settings of one run.
 
-use crate::base::NodeId;
-use crate::config::TopicConfig;
-use crate::io::sim_disk::SimRandom;
-use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
-use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
-use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_base::NodeId;
+use ringmain_config::TopicConfig;
+use ringmain_engine::partition::fetch_plan::PIPELINED_BYTES_MIN;
+use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_io::sim_disk::SimRandom;
 
 #[derive(Debug, Clone)]
 pub struct Plan {

@@ -1,12 +1,12 @@
 //! The operator's reassignments.
 
 use super::world::World;
-use crate::base::NodeId;
-use crate::cluster::MetadataImage;
-use crate::cluster::control::Request;
-use crate::cluster::controller::reassign::Reassignments;
-use crate::cluster::plane::Event;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::control::Request;
+use ringmain_cluster::controller::reassign::Reassignments;
+use ringmain_cluster::plane::Event;
+use ringmain_storage::log_manager::PartitionKey;
 
 impl World {
     /// `None` cancels.

@@ -5,13 +5,13 @@ use std::io;
 
 use bytes::Bytes;
 
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
-use crate::io::disk::Extent;
-use crate::io::sim_disk::SimFile;
-use crate::protocol::batch::{Attributes, Compression};
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::contents::BatchContents;
-use crate::protocol::marker::{EndMarker, TransactionResult};
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use ringmain_io::disk::Extent;
+use ringmain_io::sim_disk::SimFile;
+use ringmain_protocol::batch::{Attributes, Compression};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::contents::BatchContents;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
 pub const NO_PRODUCER: ProducerSession = ProducerSession {
     id: ProducerId::NONE,

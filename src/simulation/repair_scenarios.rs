@@ -4,8 +4,8 @@ use super::disks::FIRST;
 use super::plan::Cleanup;
 use super::script::{Script, assert_caught, plan};
 use super::world::Stop;
-use crate::base::NodeId;
-use crate::partition::flaws::Flaw;
+use ringmain_base::NodeId;
+use ringmain_engine::partition::flaws::Flaw;
 
 impl Script {
     /// Commits more than a segment, and damages that on the node.

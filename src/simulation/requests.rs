@@ -8,16 +8,16 @@ use futures_lite::future::{FutureExt, ready};
 
 use super::broker::{Broker, Replica};
 use super::records::{Batch, Content, bytes_of, decode};
-use crate::base::{LeaderEpoch, Offset};
-use crate::partition::producers::verification::Opening;
-use crate::partition::replica::commit::{CommitError, CommitTarget};
-use crate::partition::replication::MarkerStamp;
-use crate::partition::state::Isolation;
-use crate::partition::{PartitionError, ProduceError, Produced};
-use crate::protocol::marker::EndMarker;
-use crate::replica_manager::coordinators::markers::confirm_marker;
-use crate::replica_manager::reads::{ReadItem, ReadReplicas};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_engine::partition::producers::verification::Opening;
+use ringmain_engine::partition::replica::commit::{CommitError, CommitTarget};
+use ringmain_engine::partition::replication::MarkerStamp;
+use ringmain_engine::partition::state::Isolation;
+use ringmain_engine::partition::{PartitionError, ProduceError, Produced};
+use ringmain_engine::replica_manager::coordinators::markers::confirm_marker;
+use ringmain_engine::replica_manager::reads::{ReadItem, ReadReplicas};
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The last one in which a producer keeps its epoch over transactions, so that only its stamp stops a late marker.

@@ -5,8 +5,8 @@ use super::plan::{Cleanup, Plan};
 use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
 use super::world::Stop;
-use crate::base::{NodeId, ProducerId, ProducerSession};
-use crate::partition::flaws::Flaw;
+use ringmain_base::{NodeId, ProducerId, ProducerSession};
+use ringmain_engine::partition::flaws::Flaw;
 
 /// Two runs of one cluster. The checks after each event know one history only, and are off where unclean elections
 /// are allowed.

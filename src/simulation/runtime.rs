@@ -14,13 +14,13 @@ use futures_lite::future::{or, pending, yield_now};
 
 use super::broker::Broker;
 use super::scheduler::Process;
-use crate::base::TimestampMs;
-use crate::io::device::Device;
-use crate::io::disk::{Disk, LocalTask, Spawn};
-use crate::io::folders::Folders;
-use crate::io::local::{OneshotReceiver, OneshotSender, oneshot};
-use crate::io::runtime::{Runtime, Task};
-use crate::io::sim_disk::SimDisk;
+use ringmain_base::TimestampMs;
+use ringmain_io::device::Device;
+use ringmain_io::disk::{Disk, LocalTask, Spawn};
+use ringmain_io::folders::Folders;
+use ringmain_io::local::{OneshotReceiver, OneshotSender, oneshot};
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_io::sim_disk::SimDisk;
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<Process>>> = const { RefCell::new(None) };

@@ -8,11 +8,11 @@ use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::script::{Script, assert_caught, plan};
 use super::world::CLIENTS;
-use crate::base::{NodeId, Offset};
-use crate::partition::flaws::Flaw;
-use crate::partition::replication::Need;
-use crate::partition::state::Isolation;
-use crate::protocol::marker::TransactionResult::{Abort, Commit};
+use ringmain_base::{NodeId, Offset};
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_engine::partition::replication::Need;
+use ringmain_engine::partition::state::Isolation;
+use ringmain_protocol::marker::TransactionResult::{Abort, Commit};
 
 #[test]
 fn a_restarted_follower_keeps_what_is_above_its_high_watermark() {

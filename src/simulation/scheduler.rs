@@ -9,10 +9,10 @@ use futures_lite::future::{or, pending};
 
 use super::broker::Broker;
 use super::runtime::run_in;
-use crate::base::{NodeId, TimestampMs};
-use crate::io::disk::Spawn;
-use crate::io::local::oneshot;
-use crate::io::sim_executor::SimExecutor;
+use ringmain_base::{NodeId, TimestampMs};
+use ringmain_io::disk::Spawn;
+use ringmain_io::local::oneshot;
+use ringmain_io::sim_executor::SimExecutor;
 
 type Callback = Box<dyn FnOnce()>;
 

@@ -10,13 +10,13 @@ use super::records::Batch;
 use super::requests::{Acks, Request, Response};
 use super::seeds::outcome_of;
 use super::world::{CLIENTS, Cluster, Stop, World};
-use crate::base::{NodeId, Offset, ProducerSession};
-use crate::cluster::reports::BrokerEpoch;
-use crate::partition::fetch_plan::PIPELINED_BYTES_MIN;
-use crate::partition::flaws::Flaw;
-use crate::partition::replication::{MarkerSerial, MarkerStamp};
-use crate::protocol::marker::{EndMarker, TransactionResult};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{NodeId, Offset, ProducerSession};
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_engine::partition::fetch_plan::PIPELINED_BYTES_MIN;
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_engine::partition::replication::{MarkerSerial, MarkerStamp};
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_storage::log_manager::PartitionKey;
 
 pub struct Script {
     cluster: Cluster,

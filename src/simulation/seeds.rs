@@ -10,7 +10,7 @@ use super::faults::Injector;
 use super::plan::Plan;
 use super::trace::Counters;
 use super::world::Cluster;
-use crate::partition::flaws::Flaw;
+use ringmain_engine::partition::flaws::Flaw;
 
 const SEEDS: u64 = 300;
 const FAULTS_MS: u64 = 10_000;

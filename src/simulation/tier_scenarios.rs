@@ -11,9 +11,9 @@ use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
 use super::seeds::run_seeds;
 use super::world::{Cluster, World};
-use crate::base::{LeaderEpoch, NodeId, ProducerId};
-use crate::partition::flaws::Flaw;
-use crate::storage::partition_files::LEADER_EPOCH_CHECKPOINT;
+use ringmain_base::{LeaderEpoch, NodeId, ProducerId};
+use ringmain_engine::partition::flaws::Flaw;
+use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
 const SEEDS: u64 = 80;
 const FAULTS_MS: u64 = 10_000;

@@ -7,19 +7,19 @@ use super::broker::{Broker, Replica};
 use super::object_store::SimStore;
 use super::runtime::{SimRuntime, running_broker};
 use super::shard::Replicas;
-use crate::base::LeaderEpoch;
-use crate::cluster::control::Request;
-use crate::cluster::controller::tiers::{TierCommit, TierRequest};
-use crate::cluster::plane::Event;
-use crate::partition::replication::ReplicaId;
-use crate::partition::state::Isolation;
-use crate::partition::tier::remote_reads::OffsetRequest;
-use crate::partition::tier::{TierHost, Tiering, TieringSettings};
-use crate::storage::log::Expiry;
-use crate::storage::log_manager::PartitionKey;
-use crate::tier::cache::Host;
-use crate::tier::store::StoreError;
-use crate::tier::writers::Access;
+use ringmain_base::LeaderEpoch;
+use ringmain_cluster::control::Request;
+use ringmain_cluster::controller::tiers::{TierCommit, TierRequest};
+use ringmain_cluster::plane::Event;
+use ringmain_cluster::tier::cache::Host;
+use ringmain_cluster::tier::store::StoreError;
+use ringmain_cluster::tier::writers::Access;
+use ringmain_engine::partition::replication::ReplicaId;
+use ringmain_engine::partition::state::Isolation;
+use ringmain_engine::partition::tier::remote_reads::OffsetRequest;
+use ringmain_engine::partition::tier::{TierHost, Tiering, TieringSettings};
+use ringmain_storage::log::Expiry;
+use ringmain_storage::log_manager::PartitionKey;
 
 pub struct SimHost {
     store: SimStore,

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use super::broker::Broker;
 use super::plan::{Cleanup, Topic};
 use super::world::World;
-use crate::base::{NodeId, PartitionKey, TopicId};
-use crate::cluster::control::Request;
-use crate::cluster::controller::{NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector};
-use crate::cluster::plane::Event;
-use crate::cluster::{Command, MetadataImage};
-use crate::config::tier::ENABLE;
+use ringmain_base::{NodeId, PartitionKey, TopicId};
+use ringmain_cluster::control::Request;
+use ringmain_cluster::controller::{NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector};
+use ringmain_cluster::plane::Event;
+use ringmain_cluster::{Command, MetadataImage};
+use ringmain_config::tier::ENABLE;
 
 /// The others stay as they are, so that clients always have one.
 pub const CHANGING: &str = "t2";

@@ -6,7 +6,7 @@ use std::fmt::Arguments;
 use std::rc::Rc;
 
 use super::scheduler::Clock;
-use crate::base::NodeId;
+use ringmain_base::NodeId;
 
 pub type Counters = BTreeMap<&'static str, u64>;
 

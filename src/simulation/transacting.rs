@@ -7,15 +7,15 @@ use super::clients::{ATTEMPTS_MAX, Load};
 use super::coordinators::{Call, Reply as CallReply};
 use super::members::offset_commit;
 use super::world::{CLIENTS, World};
-use crate::base::{PartitionIndex, ProducerSession};
-use crate::coordinator::Text;
-use crate::coordinator::messages::{self as group, Membership};
-use crate::coordinator::transaction::messages::{AddPartitions, EndTransaction, InitProducer};
-use crate::coordinator::transaction::{Reply, Request, TransactionError as Error};
-use crate::protocol::marker::TransactionResult::{self, Abort, Commit};
-use crate::replica_manager::coordinators::groups::OFFSETS_TOPIC;
-use crate::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{PartitionIndex, ProducerSession};
+use ringmain_coordinator::Text;
+use ringmain_coordinator::messages::{self as group, Membership};
+use ringmain_coordinator::transaction::messages::{AddPartitions, EndTransaction, InitProducer};
+use ringmain_coordinator::transaction::{Reply, Request, TransactionError as Error};
+use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
+use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_protocol::marker::TransactionResult::{self, Abort, Commit};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A transaction's offset is for the partition of its own number, so a fetch shows its outcome.
 const GROUP: &str = "transactional";

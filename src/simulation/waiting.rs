@@ -5,10 +5,10 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use super::broker::{Broker, Replica};
-use crate::partition::ReadInfo;
-use crate::partition::consumers::watch_set::{Position, Status, WatchSet};
-use crate::partition::state::Isolation;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_engine::partition::ReadInfo;
+use ringmain_engine::partition::consumers::watch_set::{Position, Status, WatchSet};
+use ringmain_engine::partition::state::Isolation;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A replica may be out of use for so long before its consumers hear of it: it waits for its disk first.
 const REMOVAL_MS_MAX: u64 = 5_000;

@@ -18,12 +18,12 @@ use super::plan::{Cleanup, Plan, pick};
 use super::scheduler::{Clock, Process};
 use super::trace::Trace;
 use super::warnings::watch_warnings;
-use crate::base::NodeId;
-use crate::cluster::reports::BrokerEpoch;
-use crate::cluster::store::sim::{Faults, SimFiles};
-use crate::cluster::{MetadataImage, PartitionImage};
-use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_cluster::store::sim::{Faults, SimFiles};
+use ringmain_cluster::{MetadataImage, PartitionImage};
+use ringmain_io::sim_disk::{SimDisk, SimRandom};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The address of the clients.
 pub const CLIENTS: NodeId = NodeId(0);

@@ -15,7 +15,7 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::base::{Offset, ProducerId};
+use ringmain_base::{Offset, ProducerId};
 
 const VERSION: i16 = 0;
 pub const ABORTED_BYTES: usize = 34;

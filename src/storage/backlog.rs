@@ -23,14 +23,14 @@
 
 mod expired;
 mod files;
-pub(crate) mod missing;
+pub mod missing;
 mod reading;
-pub(crate) mod segment;
+pub mod segment;
 mod slack;
-pub(crate) mod startup;
+pub mod startup;
 pub(crate) mod table;
 mod unclaimed;
-pub(crate) mod write_back;
+pub mod write_back;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -38,25 +38,25 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::base::TimestampMs;
-use crate::base::compact::SortCompact;
-use crate::storage::inventory::{InventoryEntry, RequiredFile};
+use crate::inventory::{InventoryEntry, RequiredFile};
 use expired::PartlyExpired;
-pub(crate) use files::CoreBacklog;
+pub use files::CoreBacklog;
 use missing::Mismatches;
+use ringmain_base::TimestampMs;
+use ringmain_base::compact::SortCompact;
 pub(crate) use slack::Commits;
 use table::Table;
 use unclaimed::Unclaimed;
 
 /// The folder of the backlog files in a data directory.
-pub(crate) const BACKLOG_DIR: &str = "backlog";
+pub const BACKLOG_DIR: &str = "backlog";
 
 /// No file is begun beyond so many spans on a node: 256 MiB of them.
 const SPANS_MAX: usize = 16 << 20;
 
 /// Names the runs of one segment. Random, but for the low 16 bits, which count the truncations of its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct MarkerId(pub u64);
+pub struct MarkerId(pub u64);
 
 impl MarkerId {
     pub fn new(truncations: u32) -> Self {
@@ -71,7 +71,7 @@ impl MarkerId {
 
 /// How a core uses the backlog.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct BacklogSetup {
+pub struct BacklogSetup {
     /// Of all files of the node; 0 begins none.
     pub bytes_max: u64,
     pub file_bytes: u64,
@@ -103,7 +103,7 @@ impl BacklogSetup {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl BacklogSetup {
     /// For commit logs of about 100 KiB.
     pub const SIMULATED: Self = Self {
@@ -118,9 +118,11 @@ impl BacklogSetup {
 #[derive(Debug)]
 pub struct BacklogFile {
     /// Ascending in the order of creation.
-    pub(crate) number: u64,
+    #[doc(hidden)]
+    pub number: u64,
     /// The log id of its groups. Random, so that records cannot imitate a group or a table.
-    pub(crate) id: u64,
+    #[doc(hidden)]
+    pub id: u64,
     size_bytes: AtomicU64,
     /// Spans, reads, and whoever writes or seals it.
     users: AtomicUsize,
@@ -175,7 +177,8 @@ impl BacklogFile {
         (name == format!("{number:020}-{id:016x}.log")).then_some((number, id))
     }
 
-    pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
+    #[doc(hidden)]
+    pub fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -187,7 +190,7 @@ impl BacklogFile {
 
 /// A range of a segment whose runs are in one file. A clone is the same use of that file, not a further one.
 #[derive(Debug, Clone)]
-pub(crate) struct Span {
+pub struct Span {
     pub file: Arc<BacklogFile>,
     pub start: u32,
     pub end: u32,
@@ -195,7 +198,7 @@ pub(crate) struct Span {
 
 /// Why a span is not needed any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Release {
+pub enum Release {
     WrittenBack,
     /// By retention or truncation. Its neighbours may expire soon too, which spares their write-back.
     Expired,
@@ -203,7 +206,7 @@ pub(crate) enum Release {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct BacklogUsage {
+pub struct BacklogUsage {
     pub bytes: u64,
     pub files: u64,
     pub spans: u64,
@@ -211,7 +214,7 @@ pub(crate) struct BacklogUsage {
 
 /// The backlog files of a data directory. Its lock is taken per file and per tick, never per batch.
 #[derive(Debug)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     data_dir: PathBuf,
     spans: AtomicUsize,
     /// Files up to this number are written back whatever the load.

@@ -9,8 +9,8 @@
 //! ```
 //! Big-endian. Source: Kafka protocol, record batch; KIP-98.
 
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, crc};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, crc};
 
 /// Bytes before those that the length field counts.
 const LENGTH_OVERHEAD_BYTES: usize = 12;

@@ -30,7 +30,8 @@ impl<T> Slot<T> {
         value
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
         !self.is_loaded()
     }
 
@@ -62,7 +63,7 @@ impl<T> Evict for Slot<T> {
 
 /// Weight that cannot be evicted. It counts against one budget until this is dropped.
 #[derive(Default)]
-pub(crate) struct Pinned {
+pub struct Pinned {
     weight: Cell<usize>,
     total: OnceCell<Rc<Cell<usize>>>,
 }
@@ -99,7 +100,8 @@ impl Budget {
         self.used.get() + self.pinned()
     }
 
-    pub(crate) fn max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn max(&self) -> usize {
         self.max.get()
     }
 
@@ -115,7 +117,8 @@ impl Budget {
 
     /// Sets the weight of `pinned`, and evicts values to make room for it.
     #[inline]
-    pub(crate) fn pin(&self, pinned: &Pinned, weight: usize) {
+    #[doc(hidden)]
+    pub fn pin(&self, pinned: &Pinned, weight: usize) {
         if pinned.weight.get() != weight {
             let total = pinned.total.get_or_init(|| Rc::clone(&self.pinned));
             total.set(total.get() + weight - pinned.weight.replace(weight));

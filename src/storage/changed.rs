@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasherDefault;
 use std::rc::Rc;
 
-use crate::base::PartitionKey;
-use crate::base::id_map::IdHasher;
+use ringmain_base::PartitionKey;
+use ringmain_base::id_map::IdHasher;
 
 type Keys = HashSet<PartitionKey, BuildHasherDefault<IdHasher>>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reader {
+pub enum Reader {
     Replication,
     Health,
     Lag,
@@ -25,7 +25,7 @@ pub(crate) enum Reader {
 }
 
 #[derive(Default)]
-pub(crate) struct ChangedLogs {
+pub struct ChangedLogs {
     /// Not passed to the readers yet.
     fresh: RefCell<Keys>,
     /// Rises when they are.
@@ -67,7 +67,7 @@ impl ChangedLogs {
         self.pending.replace(former.pending.take());
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn is_marked(&self, reader: Reader, key: PartitionKey) -> bool {
         let pending = self.pending.borrow();
         self.fresh.borrow().contains(&key)
@@ -76,7 +76,7 @@ impl ChangedLogs {
 }
 
 /// Marks one log from the data path: a repeated mark costs one comparison.
-pub(crate) struct ChangeFlag {
+pub struct ChangeFlag {
     logs: Rc<ChangedLogs>,
     key: PartitionKey,
     marked_in: Cell<Option<u64>>,
@@ -103,7 +103,7 @@ impl ChangeFlag {
 mod tests {
     use super::Reader::{Health, Lag};
     use super::*;
-    use crate::base::TopicId;
+    use ringmain_base::TopicId;
 
     #[test]
     fn each_reader_sees_a_change_once_unless_it_keeps_it() {

@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 
 use super::core_folders::{self, Contents};
 use super::partition_files::replace_file;
-use crate::base::compact::SortCompact;
-use crate::base::{FilePosition, Offset, PartitionIndex, ShardId, TopicId};
-use crate::io::disk::Disk;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{FilePosition, Offset, PartitionIndex, ShardId, TopicId};
+use ringmain_io::disk::Disk;
 
 #[cfg(test)]
 mod tests;
@@ -58,7 +58,8 @@ pub struct PartitionCheckpoint {
 
 impl PartitionCheckpoint {
     /// Then the partition's folder is durable.
-    pub(crate) fn has_segments(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_segments(&self) -> bool {
         self.flushed_offset > Offset::ZERO || self.position.0 > 0
     }
 }

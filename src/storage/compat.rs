@@ -5,9 +5,10 @@ use std::io;
 use std::path::Path;
 
 use super::commit::format::ENTRY_PREFIX_BYTES;
+use super::log_manager::{Found, StartupReader};
 use super::partition_files::place_partition_metadata;
-use crate::base::TopicId;
-use crate::io::disk::Disk;
+use ringmain_base::{ShardId, TopicId, placement};
+use ringmain_io::disk::Disk;
 
 /// What an inline entry takes beside its batches, in bytes.
 #[deprecated(note = "use `Entry::encoded_len`")]
@@ -32,4 +33,21 @@ pub async fn create_partition_dir<D: Disk>(
 #[derive(Clone)]
 pub struct DirectTicket {
     _never: Infallible,
+}
+
+impl Found {
+    /// Reads what all cores left for this shard.
+    ///
+    /// # Errors
+    /// One line that says what is wrong and what to do.
+    #[deprecated(note = "the shards do this at startup")]
+    pub async fn read<D: Disk>(
+        disk: &D,
+        data_dir: &Path,
+        shard: ShardId,
+        shard_count: u16,
+    ) -> Result<Self, String> {
+        let reader = StartupReader::new(data_dir, shard_count, placement::shard_of);
+        reader.read(disk, shard, None).await
+    }
 }

@@ -9,10 +9,10 @@ use std::io;
 use std::path::Path;
 
 use super::KEPT_ENTRIES;
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
-/// The [ballast](crate::io::ballast) file, in the folder of the first core.
-pub(crate) const BALLAST: &str = "ballast";
+/// The [ballast](ringmain_io::ballast) file, in the folder of the first core.
+pub const BALLAST: &str = "ballast";
 
 pub(crate) fn folder_name(shard: ShardId) -> String {
     match shard.0 {
@@ -22,7 +22,7 @@ pub(crate) fn folder_name(shard: ShardId) -> String {
 }
 
 /// The shard that a folder is named after, by its current or its legacy name.
-pub(crate) fn shard_of(dir: &Path) -> Option<ShardId> {
+pub fn shard_of(dir: &Path) -> Option<ShardId> {
     let name = dir.file_name()?.to_str()?;
     let shard = ShardId(name.strip_prefix("core")?.get(1..)?.parse().ok()?);
     (name == folder_name(shard) || name == format!("core-{:03}", shard.0)).then_some(shard)
@@ -48,7 +48,7 @@ pub(crate) enum Contents {
 }
 
 impl Contents {
-    pub(crate) fn of(files: &[String]) -> Self {
+    pub fn of(files: &[String]) -> Self {
         // Either kind of folder can have a spill file. Replay assigns its entries to partitions.
         let fits_core = |file: &String| is_core_file(file) || file.starts_with(KEPT_ENTRIES);
         if !files.is_empty() && files.iter().all(fits_core) {
@@ -68,13 +68,13 @@ fn is_core_file(name: &str) -> bool {
 }
 
 /// Whether a folder that is named like a partition holds only a core's files. Blocks.
-pub(crate) fn is_legacy_core(dir: &Path) -> io::Result<bool> {
+pub fn is_legacy_core(dir: &Path) -> io::Result<bool> {
     Ok(is_ambiguous(dir) && Contents::of(&list(dir)?) == Contents::Core)
 }
 
 /// Moves the cores' files out of legacy folders. Must run before checkpoints and commit logs are
 /// read; after an interruption, the next call completes the move. Blocks.
-pub(crate) fn migrate_legacy(data_dir: &Path) -> io::Result<()> {
+pub fn migrate_legacy(data_dir: &Path) -> io::Result<()> {
     for name in list(data_dir)? {
         let legacy = data_dir.join(name);
         let Some(shard) = shard_of(&legacy).filter(|_| is_ambiguous(&legacy) && legacy.is_dir())
@@ -109,7 +109,7 @@ fn list(dir: &Path) -> io::Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::names::parse_partition_folder;
+    use crate::names::parse_partition_folder;
 
     #[test]
     fn no_core_folder_is_named_like_a_partition() {

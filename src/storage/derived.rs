@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use super::aborted::AbortedTransaction;
 use super::batch_view::BatchView;
-use crate::base::{Offset, ProducerId};
+use ringmain_base::{Offset, ProducerId};
 
 /// State that follows from the batches of one log, in order.
 ///

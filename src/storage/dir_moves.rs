@@ -15,19 +15,19 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tracing::warn;
+use ringmain_base::log::warn;
 use uuid::Uuid;
 
 use super::log_manager::PartitionKey;
 use super::names::{folder_aside, key_aside, parse_key_aside};
-use crate::io::disk::Disk;
+use ringmain_io::disk::Disk;
 
 const FUTURE: &str = "-future";
 const MOVING: &str = "-moving";
 
 /// Where the files of one move lie.
 #[derive(Debug, Clone)]
-pub(crate) struct MovePaths {
+pub struct MovePaths {
     source: PathBuf,
     target: PathBuf,
     /// The replica's folder in the target.
@@ -108,7 +108,7 @@ impl MovePaths {
 }
 
 /// The new name of a future folder that is kept. Tells the operator.
-pub(crate) fn stray_of(future: &Path) -> PathBuf {
+pub fn stray_of(future: &Path) -> PathBuf {
     let stray = renamed_aside(future, "-stray");
     warn!(dir = %stray.display(), "a last copy is on a failed disk, so the part that a move had copied is kept; `ringmain log dump` reads it; remove it when it is not needed");
     stray
@@ -120,12 +120,12 @@ fn renamed_aside(folder: &Path, suffix: &str) -> PathBuf {
 }
 
 /// The partition of which a folder with this name is the future copy.
-pub(crate) fn key_of_future(name: &str) -> Option<PartitionKey> {
+pub fn key_of_future(name: &str) -> Option<PartitionKey> {
     parse_key_aside(name, FUTURE)
 }
 
 /// A data directory that is online at startup.
-pub(crate) struct Listing {
+pub struct Listing {
     pub dir: PathBuf,
     pub names: BTreeSet<String>,
     /// The future folders that have their `truncation` file.
@@ -134,7 +134,7 @@ pub(crate) struct Listing {
 
 /// Each is to be durable before the next begins.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Repair {
+pub enum Repair {
     Rename(PathBuf, PathBuf),
     RemoveFile(PathBuf),
     /// Create this empty future folder, and begin its move again.
@@ -143,7 +143,7 @@ pub(crate) enum Repair {
 
 /// What finishes or restarts the moves that the last run left. `locate` gives the directory and the folder's name of
 /// a replica of this node, by the map.
-pub(crate) fn plan_repairs(
+pub fn plan_repairs(
     listings: &[Listing],
     locate: impl Fn(PartitionKey) -> Option<(PathBuf, String)>,
 ) -> Vec<Repair> {
@@ -195,7 +195,7 @@ pub(crate) fn plan_repairs(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
+    use ringmain_base::TopicId;
 
     #[test]
     fn a_startup_finishes_or_restarts_a_move_by_the_map() {

@@ -2,18 +2,18 @@
 //! Its body is that offset, an `i64`.
 
 use super::framing::{frame, unframe};
-use crate::base::Offset;
+use ringmain_base::Offset;
 
-pub(crate) const DROPPED_BELOW: &str = "dropped-below";
+pub const DROPPED_BELOW: &str = "dropped-below";
 /// Written by compaction before it completes a segment, and valid only together with that segment.
-pub(crate) const NEXT_DROPPED_BELOW: &str = "dropped-below.next";
+pub const NEXT_DROPPED_BELOW: &str = "dropped-below.next";
 const MAGIC: &[u8; 4] = b"RMDB";
 
 pub(super) fn encode_dropped_below(offset: Offset) -> Vec<u8> {
     frame(MAGIC, &offset.0.to_be_bytes())
 }
 
-pub(crate) fn decode_dropped_below(file: &[u8]) -> Result<Offset, String> {
+pub fn decode_dropped_below(file: &[u8]) -> Result<Offset, String> {
     let body = unframe(MAGIC, file)?
         .try_into()
         .map_err(|_| "it has the wrong size")?;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use crate::base::Offset;
-use crate::io::error::errno_of;
+use ringmain_base::Offset;
+use ringmain_io::error::errno_of;
 
 /// A log could not be opened: its partition is offline until a person acted.
 #[derive(Debug, thiserror::Error)]
@@ -80,14 +80,14 @@ pub enum ReadError {
 }
 
 /// Whether a read failed because of the medium or the file system, and not for lack of a resource or a permission.
-pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+pub fn is_unreadable(error: &io::Error) -> bool {
     matches!(
         errno_of(error),
         Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN | Errno::NODATA)
     )
 }
 
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
@@ -99,8 +99,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::io::device::is_device_error;
-    use crate::io::error::with_path;
+    use ringmain_io::device::is_device_error;
+    use ringmain_io::error::with_path;
 
     #[derive(Debug, thiserror::Error)]
     #[error("{0}; check the disk")]

@@ -5,7 +5,7 @@ use bytes::Buf;
 
 const VERSION: u32 = 1;
 
-pub(crate) fn frame(magic: &[u8; 4], body: &[u8]) -> Vec<u8> {
+pub fn frame(magic: &[u8; 4], body: &[u8]) -> Vec<u8> {
     [
         &magic[..],
         &VERSION.to_be_bytes(),
@@ -16,7 +16,7 @@ pub(crate) fn frame(magic: &[u8; 4], body: &[u8]) -> Vec<u8> {
 }
 
 /// The body, or what is wrong with the file.
-pub(crate) fn unframe<'a>(magic: &[u8; 4], file: &'a [u8]) -> Result<&'a [u8], String> {
+pub fn unframe<'a>(magic: &[u8; 4], file: &'a [u8]) -> Result<&'a [u8], String> {
     let mut rest = file
         .strip_prefix(magic)
         .ok_or_else(|| format!("it does not begin with {}", magic.escape_ascii()))?;

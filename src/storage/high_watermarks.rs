@@ -16,27 +16,27 @@ use super::checkpoint::{core_dir, core_dirs};
 use super::framing::{frame, unframe};
 use super::log_manager::PartitionKey;
 use super::partition_files::replace_file;
-use crate::base::{LeaderEpoch, Offset, ShardId, TopicId};
-use crate::io::disk::Disk;
+use ringmain_base::{LeaderEpoch, Offset, ShardId, TopicId};
+use ringmain_io::disk::Disk;
 
 /// Of replicated partitions.
-pub(crate) const HIGH_WATERMARKS: &str = "high-watermarks";
+pub const HIGH_WATERMARKS: &str = "high-watermarks";
 /// Producers whose last write is below the offset have expired.
-pub(crate) const EXPIRED_PRODUCERS: &str = "expired-producers";
+pub const EXPIRED_PRODUCERS: &str = "expired-producers";
 const MAGIC: &[u8; 4] = b"RMHW";
 const ENTRY_BYTES: usize = 32;
 
 /// The epoch tells whether the log still has the records below the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SavedOffset {
+pub struct SavedOffset {
     pub epoch_before: LeaderEpoch,
     pub offset: Offset,
 }
 
-pub(crate) type SavedOffsets = BTreeMap<PartitionKey, SavedOffset>;
+pub type SavedOffsets = BTreeMap<PartitionKey, SavedOffset>;
 
 /// Replaces the core's file. The core's folder must exist.
-pub(crate) async fn write<D: Disk>(
+pub async fn write<D: Disk>(
     disk: &D,
     data_dir: &Path,
     shard: ShardId,
@@ -54,7 +54,7 @@ pub(crate) async fn write<D: Disk>(
 }
 
 /// The newest entry of each partition in the files of all cores.
-pub(crate) async fn read_all<D: Disk>(disk: &D, data_dir: &Path, name: &str) -> SavedOffsets {
+pub async fn read_all<D: Disk>(disk: &D, data_dir: &Path, name: &str) -> SavedOffsets {
     let mut all = SavedOffsets::new();
     for dir in core_dirs(disk, data_dir).await.unwrap_or_default() {
         let path = dir.join(name);
@@ -64,7 +64,7 @@ pub(crate) async fn read_all<D: Disk>(disk: &D, data_dir: &Path, name: &str) -> 
             Err(error) => Err(error.to_string()),
         };
         if let Err(reason) = merged {
-            tracing::warn!(file = %path.display(), %reason, "ignoring a file of saved offsets; it will be written again");
+            ringmain_base::log::warn!(file = %path.display(), %reason, "ignoring a file of saved offsets; it will be written again");
         }
     }
     all

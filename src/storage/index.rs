@@ -11,8 +11,8 @@
 
 use std::ops::Range;
 
-use crate::base::{Offset, TimestampMs};
 use paged::Counts;
+use ringmain_base::{Offset, TimestampMs};
 
 mod compat;
 pub(crate) mod paged;
@@ -192,7 +192,8 @@ impl SegmentIndex {
     }
 
     /// Whether a scan from the last entry of `earlier` has found that entry again, and no time entry missing before it.
-    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn continues(&self, earlier: &Self) -> bool {
         let last = earlier.offsets.last().map_or(-1, |entry| entry.relative);
         let next_time = self.times.get(earlier.times.len());
         self.offsets.starts_with(&earlier.offsets) && next_time.is_none_or(|it| it.relative > last)

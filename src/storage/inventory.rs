@@ -21,19 +21,19 @@ use uuid::Uuid;
 use super::LogIdentity;
 use super::commit::format::{Entry, EntryKind, Reference};
 use super::log::place;
-use crate::base::{LeaderEpoch, Offset, ShardId, TopicId};
-use crate::io::disk::{Disk, OpenMode};
+use ringmain_base::{LeaderEpoch, Offset, ShardId, TopicId};
+use ringmain_io::disk::{Disk, OpenMode};
 
 const INVENTORY_DIR: &str = "inventory";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct InventoryEntry {
+pub struct InventoryEntry {
     pub generation: u64,
     pub file: RequiredFile,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequiredFile {
+pub enum RequiredFile {
     CommitLog(ShardId),
     Backlog {
         number: u64,
@@ -114,7 +114,7 @@ impl InventoryEntry {
     }
 }
 
-pub(crate) async fn read<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<InventoryEntry>> {
+pub async fn read<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<InventoryEntry>> {
     let names = match disk.list_dir(&data_dir.join(INVENTORY_DIR)).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         names => names?,

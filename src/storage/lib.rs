@@ -10,32 +10,32 @@
 //! partition's.
 
 pub mod aborted;
-pub(crate) mod backlog;
+pub mod backlog;
 pub mod batch_view;
 pub mod budget;
-pub(crate) mod changed;
+pub mod changed;
 pub mod checkpoint;
 pub mod commit;
-pub(crate) mod core_folders;
+pub mod core_folders;
 pub mod derived;
-pub(crate) mod dir_moves;
-pub(crate) mod dropped;
+pub mod dir_moves;
+pub mod dropped;
 pub mod error;
-pub(crate) mod framing;
-pub(crate) mod high_watermarks;
+pub mod framing;
+pub mod high_watermarks;
 pub mod index;
 pub(crate) mod inventory;
 pub mod log;
-pub(crate) mod log_manager;
-pub(crate) mod lost;
+pub mod log_manager;
+pub mod lost;
 pub mod names;
 pub mod partition_files;
-pub(crate) mod segment_files;
+pub mod segment_files;
 pub mod tail;
 pub mod trial;
-pub(crate) mod truncation;
+pub mod truncation;
 
-pub(crate) mod waiters;
+pub mod waiters;
 
 mod compat;
 
@@ -45,7 +45,7 @@ pub use checkpoint::PartitionCheckpoint;
 pub use commit::kept::{KEPT_ENTRIES, read_kept};
 pub use derived::DerivedState;
 pub use error::{AppendError, LogError, OpenError, ReadError};
-pub(crate) use log::AgeCheck;
+pub use log::AgeCheck;
 pub use log::{
     AppendBatch, Compacted, CompactionPace, CompactionRules, CoreStorage, KEY_BYTES, Log,
     LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, ReadOutcome, RecoveryReport,

@@ -29,7 +29,7 @@ mod append;
 mod carried;
 mod compaction;
 mod compat;
-pub(crate) mod copy;
+pub mod copy;
 mod data_dir;
 mod decode;
 mod deferring;
@@ -54,7 +54,7 @@ mod space;
 mod tiering;
 mod times;
 mod truncate;
-pub(crate) mod unopened;
+pub mod unopened;
 mod upkeep;
 mod verify;
 mod write_back;
@@ -80,38 +80,38 @@ use super::error::{LogError, OpenError};
 use super::partition_files::CompactionMark;
 use super::tail::{TailBatch, TailCache};
 use super::waiters::Waiters;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{Offset, PartitionIndex, PartitionKey, TimestampMs, TopicId};
-use crate::io::disk::{Disk, Spawn};
-use crate::io::local::{Notified, Notify, Semaphore};
-use crate::observability::snapshot::DiskWrites;
 use data_dir::DataDirFlushes;
 use deferring::Deferring;
 use in_flight::InFlight;
 use indexes::pages::IndexPages;
 use indexes::spilling::Spilling;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{Offset, PartitionIndex, PartitionKey, TimestampMs, TopicId};
+use ringmain_io::disk::{Disk, Spawn};
+use ringmain_io::local::{Notified, Notify, Semaphore};
+use ringmain_observability::snapshot::DiskWrites;
 use segment::Segment;
 use space::Reserve;
 use upkeep::Upkeep;
 
 pub(crate) use self::member::place;
-pub(crate) use append::AgeCheck;
+pub use append::AgeCheck;
 pub use append::AppendBatch;
 pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
 #[allow(deprecated)]
 pub use compat::remove_doomed_dirs;
 pub use keys::KEY_BYTES;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub use lifecycle::SegmentInfo;
 pub use moving::LogParts;
 pub use reader::ReadOutcome;
 pub use recovery::RecoveryReport;
 pub use retention::Retention;
-pub(crate) use retention::{Age, Expiry};
+pub use retention::{Age, Expiry};
 pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;
-pub(crate) use truncate::Cut;
-pub(crate) use write_back::Cursor;
+pub use truncate::Cut;
+pub use write_back::Cursor;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
@@ -128,8 +128,10 @@ pub struct CoreStorage<D: Disk> {
     index_pages: IndexPages,
     spilling: Rc<Spilling>,
     commit_log: RefCell<Option<Rc<CommitLog<D>>>>,
-    pub(crate) backlog: Rc<CoreBacklog<D>>,
-    pub(crate) changed: Rc<super::changed::ChangedLogs>,
+    #[doc(hidden)]
+    pub backlog: Rc<CoreBacklog<D>>,
+    #[doc(hidden)]
+    pub changed: Rc<super::changed::ChangedLogs>,
     /// Logs that the next tick looks at.
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
     /// Logs that put into their segments what is in the commit log, at the same time.
@@ -143,7 +145,8 @@ pub struct CoreStorage<D: Disk> {
     awaited_bytes: Cell<usize>,
     /// Notified when the unwritten bytes are down to `awaited_bytes`, when a log leaves, and
     /// when appends may have begun to be refused.
-    pub(crate) capacity_changed: Notify,
+    #[doc(hidden)]
+    pub capacity_changed: Notify,
     /// At startup, each core of the last run had a whole one.
     pub(crate) found_all_checkpoints: Cell<bool>,
     /// What its logs have added to the inventory.
@@ -238,7 +241,8 @@ impl<D: Disk> CoreStorage<D> {
         self.direct_bytes_min.set(bytes);
     }
 
-    pub(crate) fn set_noted_keys_bytes_max(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn set_noted_keys_bytes_max(&self, bytes: usize) {
         self.noted_keys.bytes_max.set(bytes);
     }
 
@@ -256,8 +260,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Breaks the reference cycle through the commit log, which would keep a simulated process in memory.
-    #[cfg(test)]
-    pub(crate) fn drop_commit_log(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn drop_commit_log(&self) {
         self.commit_log.take();
     }
 
@@ -266,7 +270,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// What the logs' writers have done since the start.
-    pub(crate) fn segment_writes(&self) -> DiskWrites {
+    #[doc(hidden)]
+    pub fn segment_writes(&self) -> DiskWrites {
         *self.segment_writes.borrow()
     }
 
@@ -276,7 +281,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// All who wait at one time name the same limit.
-    pub(crate) fn capacity_change(&self, unwritten_bytes_max: usize) -> Notified {
+    #[doc(hidden)]
+    pub fn capacity_change(&self, unwritten_bytes_max: usize) -> Notified {
         self.awaited_bytes.set(unwritten_bytes_max);
         self.capacity_changed.notified()
     }
@@ -386,7 +392,8 @@ pub struct LogIdentity {
 }
 
 impl LogIdentity {
-    pub(crate) fn key(&self) -> PartitionKey {
+    #[doc(hidden)]
+    pub fn key(&self) -> PartitionKey {
         PartitionKey {
             topic_id: self.topic_id,
             partition: self.partition,
@@ -516,7 +523,7 @@ struct CommitState {
 
 /// See [`LogInner`] for the order.
 #[repr(C)]
-struct LogState<F: crate::io::disk::DiskFile> {
+struct LogState<F: ringmain_io::disk::DiskFile> {
     log_end: Offset,
     durable: Offset,
     /// Where the log ended at the last [tick](CoreStorage::tick).
@@ -575,7 +582,7 @@ struct LogState<F: crate::io::disk::DiskFile> {
 }
 
 /// A log that is flushed whole, as it was found or taken over.
-struct FlushedLog<F: crate::io::disk::DiskFile> {
+struct FlushedLog<F: ringmain_io::disk::DiskFile> {
     /// See [`LogState`], of which these are fields.
     segments: VecDeque<Rc<Segment<F>>>,
     tail_block: Option<Vec<u8>>,
@@ -664,7 +671,7 @@ impl<S: DerivedState> OpenedLog<S> {
     }
 }
 
-impl<F: crate::io::disk::DiskFile> LogState<F> {
+impl<F: ringmain_io::disk::DiskFile> LogState<F> {
     fn active(&self) -> &Rc<Segment<F>> {
         self.segments.back().expect("a log has a segment")
     }
@@ -781,7 +788,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// [`LogConfig::direct_bytes_min`] from the next append on.
-    pub(crate) fn set_direct_bytes_min(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn set_direct_bytes_min(&self, bytes: usize) {
         self.inner.state.borrow_mut().config.direct_bytes_min = bytes;
     }
 
@@ -869,7 +877,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             }
             state.condition = Condition::Failed(reason.clone());
         }
-        tracing::error!(dir = %self.dir.display(), %reason, "a write or flush failed; the log takes nothing more");
+        ringmain_base::log::error!(dir = %self.dir.display(), %reason, "a write or flush failed; the log takes nothing more");
         self.durable_waiters.wake_all();
         self.progress_waiters.wake_all();
         (self.events.on_failed)(&reason);

@@ -6,10 +6,10 @@
 
 mod awaited;
 mod checkpoints;
-pub(crate) mod damaged;
+pub mod damaged;
 mod failure;
 mod reading;
-pub(crate) mod salvage;
+pub mod salvage;
 mod startup;
 mod unassigned;
 mod write_back;
@@ -19,7 +19,7 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::backlog::BacklogSetup;
 use super::changed::Reader;
@@ -28,45 +28,62 @@ use super::commit::format::{Entry, EntryKind, EntryPlace, FileHeader};
 use super::inventory::{self, InventoryEntry, RequiredFile};
 use super::truncation::{tag_ownership, untag_checkpoint};
 use super::{CoreStorage, DerivedState, Log, LogIdentity, PartitionCheckpoint};
-use crate::base::id_map::IdMap;
-use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
-use crate::io::disk::{Disk, LocalTask, local_task};
-use crate::io::local::{Semaphore, oneshot};
 use checkpoints::Checkpoints;
-pub(crate) use reading::StartupReader;
+pub use reading::StartupReader;
+use ringmain_base::id_map::IdMap;
+use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
+use ringmain_io::disk::{Disk, LocalTask, local_task};
+use ringmain_io::local::{Semaphore, oneshot};
 pub use startup::Found;
-pub(crate) use unassigned::FormerLog;
+pub use unassigned::FormerLog;
 
 /// An ownership epoch is a run's generation and, in so many low bits, the moves of the partition in it.
 const MOVES_BITS: u32 = u16::BITS;
 
 /// A core with more logs closes them [in a hurry](Log::close_with), or it would outlast a container's grace period.
 /// Simulations have few.
-const UNHURRIED_LOGS_MAX: usize = if cfg!(test) { 2 } else { 64 };
+fn unhurried_logs_max() -> usize {
+    ringmain_base::limits::small_in_tests(2, 64)
+}
 
-pub use crate::base::PartitionKey;
+pub use ringmain_base::PartitionKey;
 
 type KeyMap<T> = IdMap<PartitionKey, T>;
 
 /// The shard, of so many, that opens a partition at startup.
-pub(crate) type Placement = fn(TopicId, PartitionIndex, u16) -> ShardId;
+pub type Placement = fn(TopicId, PartitionIndex, u16) -> ShardId;
 
 /// A cheap handle to whatever owns a log.
-pub(crate) trait ManagedLog<D: Disk>: Clone + 'static {
+pub trait ManagedLog<D: Disk>: Clone + 'static {
     type Derived: DerivedState;
 
     fn log(&self) -> &Log<D, Self::Derived>;
 }
 
+/// What owns a log. Other crates cannot implement [`ManagedLog`] for an `Rc`, so they implement this.
+pub trait LogOwner<D: Disk>: 'static {
+    type Derived: DerivedState;
+
+    fn log(&self) -> &Log<D, Self::Derived>;
+}
+
+impl<D: Disk, T: LogOwner<D>> ManagedLog<D> for Rc<T> {
+    type Derived = T::Derived;
+
+    fn log(&self) -> &Log<D, Self::Derived> {
+        T::log(self)
+    }
+}
+
 /// A log of this core, or why it could not be opened.
 #[derive(Clone)]
-pub(crate) enum Slot<L> {
+pub enum Slot<L> {
     Online(L),
     Offline(Rc<Offline>),
 }
 
-pub(crate) struct Offline {
+pub struct Offline {
     pub folder: String,
     pub reason: String,
     /// By its checkpoint and its entries.
@@ -75,7 +92,7 @@ pub(crate) struct Offline {
     checkpoint: Option<PartitionCheckpoint>,
 }
 
-pub(crate) struct ManagerSetup {
+pub struct ManagerSetup {
     pub data_dir: PathBuf,
     pub shard: ShardId,
     pub shard_count: u16,
@@ -90,7 +107,7 @@ pub(crate) struct ManagerSetup {
     pub yield_point: fn() -> LocalTask,
 }
 
-pub(crate) struct LogManager<D: Disk, L> {
+pub struct LogManager<D: Disk, L> {
     storage: Rc<CoreStorage<D>>,
     setup: ManagerSetup,
     slots: RefCell<KeyMap<Slot<L>>>,
@@ -279,7 +296,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let online = self.online();
         let mut entries = self.absent_entries();
         self.slots.borrow_mut().clear();
-        let is_hurried = online.len() > UNHURRIED_LOGS_MAX;
+        let is_hurried = online.len() > unhurried_logs_max();
         let closings = online.into_iter().map(|(key, owner)| async move {
             let closed = owner.log().close_with(is_hurried).await;
             (key, owner, closed)
@@ -361,7 +378,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
 }
 
 /// How often the log has moved in this run.
-pub(crate) fn moves_of<D: Disk, S: DerivedState>(log: &Log<D, S>) -> u16 {
+pub fn moves_of<D: Disk, S: DerivedState>(log: &Log<D, S>) -> u16 {
     (log.identity().ownership & ((1 << MOVES_BITS) - 1)) as u16
 }
 

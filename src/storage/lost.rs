@@ -15,14 +15,14 @@ use super::names::{
 use super::partition_files::{PARTITION_METADATA, encode_partition_metadata};
 use super::truncation::{TRUNCATION, Truncation, known_count};
 use super::{CoreStorage, PartitionCheckpoint, checkpoint};
-use crate::base::{Offset, PartitionKey, TopicId};
-use crate::io::disk::Disk;
+use ringmain_base::{Offset, PartitionKey, TopicId};
+use ringmain_io::disk::Disk;
 
 const SPILL_SUFFIX: &str = "-spill";
 const LOST: &str = "lost";
 
 /// Whether the replica in `dir` is lost. Replaces the folder if it is missing and had records.
-pub(crate) async fn detect<D: Disk>(
+pub async fn detect<D: Disk>(
     core: &CoreStorage<D>,
     dir: &Path,
     key: PartitionKey,
@@ -49,7 +49,7 @@ pub(crate) async fn detect<D: Disk>(
 ///
 /// # Errors
 /// The folder is missing, and had segments.
-pub(crate) async fn require_folder<D: Disk>(
+pub async fn require_folder<D: Disk>(
     core: &CoreStorage<D>,
     dir: &Path,
     key: PartitionKey,
@@ -74,10 +74,7 @@ pub(crate) async fn require_folder<D: Disk>(
 
 /// The partitions whose folders no crash can have taken from a data directory, by its checkpoints and its inventory.
 /// `None` if those cannot be read.
-pub(crate) async fn durable_folders<D: Disk>(
-    disk: &D,
-    data_dir: &Path,
-) -> Option<BTreeSet<PartitionKey>> {
+pub async fn durable_folders<D: Disk>(disk: &D, data_dir: &Path) -> Option<BTreeSet<PartitionKey>> {
     let checkpoints = checkpoint::read_all(disk, data_dir).await.ok()?;
     let mut keys = BTreeSet::new();
     for (&(topic_id, partition), state) in &checkpoints.partitions {
@@ -111,7 +108,7 @@ pub(super) fn spill_folder(dir: &Path, key: PartitionKey) -> PathBuf {
     dir.with_file_name(key_aside(topic, key, SPILL_SUFFIX))
 }
 
-pub(crate) async fn spill_folders<D: Disk>(
+pub async fn spill_folders<D: Disk>(
     disk: &D,
     data_dir: &Path,
 ) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
@@ -177,7 +174,7 @@ fn is_all_logged(checkpoint: Option<&PartitionCheckpoint>, logged: &[Entry]) -> 
 }
 
 /// The controller knows. Durable when it resolves.
-pub(crate) async fn clear<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
+pub async fn clear<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     disk.remove_files(vec![dir.join(LOST)]).await?;
     disk.sync_dir(dir).await
 }

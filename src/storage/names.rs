@@ -1,7 +1,7 @@
 //! The names of a partition's files, as Kafka gives them: the base offset in 20 digits.
 
 use super::log_manager::PartitionKey;
-use crate::base::{Offset, PartitionIndex, TopicId};
+use ringmain_base::{Offset, PartitionIndex, TopicId};
 
 /// What a file of a partition's folder is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub fn folder_aside(folder: &str, id: uuid::Uuid, suffix: &str) -> String {
 }
 
 /// Whether [`folder_aside`] could have made this name with `suffix`.
-pub(crate) fn is_folder_aside(name: &str, suffix: &str) -> bool {
+pub fn is_folder_aside(name: &str, suffix: &str) -> bool {
     let parts = name.strip_suffix(suffix).and_then(|it| it.rsplit_once('.'));
     parts.is_some_and(|(_, id)| uuid::Uuid::try_parse(id).is_ok())
 }
@@ -59,7 +59,7 @@ pub(crate) fn parse_key_aside(name: &str, suffix: &str) -> Option<PartitionKey> 
 }
 
 /// The topic and partition of a folder named `TOPIC-PARTITION`.
-pub(crate) fn parse_partition_folder(name: &str) -> Option<(&str, PartitionIndex)> {
+pub fn parse_partition_folder(name: &str) -> Option<(&str, PartitionIndex)> {
     let (topic, digits) = name.rsplit_once('-')?;
     let partition: PartitionIndex = digits.parse().ok()?;
     (partition.to_string() == digits).then_some((topic, partition))

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::base::{LeaderEpoch, Offset, TopicId};
-use crate::io::disk::Disk;
+use ringmain_base::{LeaderEpoch, Offset, TopicId};
+use ringmain_io::disk::Disk;
 
 #[allow(deprecated)]
 pub use super::compat::create_partition_dir;
@@ -149,7 +149,7 @@ pub fn decode_compaction_mark(text: &str) -> Result<CompactionMark, PartitionFil
 }
 
 /// Writes `partition.metadata` into a new folder, whose own entry becomes durable with the log's first append.
-pub(crate) async fn place_partition_metadata<D: Disk>(
+pub async fn place_partition_metadata<D: Disk>(
     disk: &D,
     dir: &Path,
     topic_id: TopicId,

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::PartitionCheckpoint;
-use crate::base::Offset;
+use ringmain_base::Offset;
 
 /// By base offset, with an interrupted compaction finished.
-pub(crate) struct SegmentFiles<'a, T> {
+pub struct SegmentFiles<'a, T> {
     pub logs: &'a BTreeMap<Offset, T>,
     pub offset_indexes: &'a BTreeSet<Offset>,
     pub time_indexes: &'a BTreeSet<Offset>,

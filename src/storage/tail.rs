@@ -18,9 +18,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::blocks::{BlockBuffer, BlockPool};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::blocks::{BlockBuffer, BlockPool};
 
 #[cfg(test)]
 mod tests;
@@ -118,7 +118,8 @@ impl Chunk {
     }
 
     /// The same without a copy. It keeps the whole chunk in memory, also after its eviction.
-    pub(crate) fn share(&self, range: Range<u64>) -> Option<Bytes> {
+    #[doc(hidden)]
+    pub fn share(&self, range: Range<u64>) -> Option<Bytes> {
         let memory = self.memory.borrow();
         memory.as_ref()?.share(self.in_memory(&range))
     }
@@ -160,7 +161,8 @@ impl TailCache {
     }
 
     /// Evicts what no longer fits. Batches that are in no segment yet follow when they are written.
-    pub(crate) fn resize(&self, budget_bytes: usize) {
+    #[doc(hidden)]
+    pub fn resize(&self, budget_bytes: usize) {
         self.budget_bytes.set(budget_bytes);
         self.pool.resize(budget_bytes);
         self.evict();

@@ -16,12 +16,12 @@ use rand::{RngExt, SeedableRng};
 use super::commit::CommitLog;
 use super::commit::format::FileHeader;
 use super::{AppendBatch, CoreStorage, Log, LogConfig, LogEvents, LogIdentity, LogSetup};
-use crate::base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
-use crate::io::bench_disk::new_histogram;
-use crate::io::disk::{Disk, Spawn};
-use crate::io::executor::{process_cpu_time, sleep, spawn_local};
-use crate::protocol::batch::Compression;
-use crate::protocol::builder::BatchBuilder;
+use ringmain_base::{LeaderEpoch, ShardId, TimestampMs, TopicId};
+use ringmain_io::bench_disk::new_histogram;
+use ringmain_io::disk::{Disk, Spawn};
+use ringmain_io::executor::{process_cpu_time, sleep, spawn_local};
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::builder::BatchBuilder;
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 const TAIL_BYTES: usize = 256 << 20;

@@ -25,12 +25,12 @@ use super::backlog::segment::parse_marker_name;
 use super::commit::format::Entry;
 use super::framing::{frame, unframe};
 use super::names::{FileKind, file_name, parse_file_name};
-use crate::base::{FilePosition, Offset};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_base::{FilePosition, Offset};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
-pub(crate) const TRUNCATION: &str = "truncation";
-pub(crate) const PENDING_TRUNCATION: &str = "truncation.pending";
-pub(crate) const STAGED_SUFFIX: &str = ".staged";
+pub const TRUNCATION: &str = "truncation";
+pub const PENDING_TRUNCATION: &str = "truncation.pending";
+pub const STAGED_SUFFIX: &str = ".staged";
 const MAGIC: &[u8; 4] = b"RMTR";
 /// In the ownership of a commit log entry, the count lies above the generation and the moves.
 const COUNT_SHIFT: u32 = 40;
@@ -38,7 +38,7 @@ pub(super) const COUNT_MAX: u32 = (1 << (u64::BITS - COUNT_SHIFT)) - 1;
 
 /// The last truncation or reset of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Truncation {
+pub struct Truncation {
     /// How many the log has had, with this one.
     pub count: u32,
     pub log_start: Offset,
@@ -185,7 +185,7 @@ impl Fencing {
 }
 
 /// Carries out the pending truncation. Durable when it resolves; may be repeated until then.
-pub(crate) async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
+pub async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     let truncation = Truncation::read(disk, dir, PENDING_TRUNCATION).await?;
     let names = disk.list_dir(dir).await?;
     let removed = names.iter().filter(|name| truncation.removes(name));

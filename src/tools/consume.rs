@@ -10,14 +10,14 @@ use clap::Args;
 use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
 use self::printing::Printing;
-use super::Failure;
 use super::when::{When, offsets_at, parse_when, ranges};
-use crate::client::consumer::{Consumer, ConsumerOptions, Stretch};
-use crate::client::topics::all_of;
-use crate::client::{ClientError, Cluster, TopicInfo};
+use crate::command::Failure;
 use crate::command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, parse_separator, select_partitions,
 };
+use ringmain_client::consumer::{Consumer, ConsumerOptions, Stretch};
+use ringmain_client::topics::all_of;
+use ringmain_client::{ClientError, Cluster, TopicInfo};
 
 /// Print the records of topics.
 #[derive(Debug, Args)]

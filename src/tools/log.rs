@@ -8,11 +8,11 @@ use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 
 use super::output::{print_json, print_line};
-use crate::base::text::{counted, grouped};
-use crate::base::units::show_bytes;
 use crate::command::{Failure, progress};
 use crate::inspect::verify::{self, Findings};
 use crate::inspect::write_back;
+use ringmain_base::text::{counted, grouped};
+use ringmain_base::units::show_bytes;
 
 /// Inspect, verify and complete log files offline.
 #[derive(Debug, Args)]

@@ -8,8 +8,8 @@ use std::io::{self, IsTerminal, Stdout, Write};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
-use crate::base::text::{needs_escape, printable};
 use crate::command::{Failure, is_watched};
+use ringmain_base::text::{needs_escape, printable};
 
 /// Prints one line. Control characters in it are escaped, line breaks too.
 pub fn print_line(text: &str) -> Result<(), Failure> {
@@ -32,7 +32,7 @@ pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
 }
 
 /// Prints `value` for `--json`, and otherwise the lines of `text`.
-pub(super) fn print_result(
+pub fn print_result(
     json: bool,
     value: &impl Serialize,
     text: impl FnOnce() -> String,

@@ -18,17 +18,17 @@ use serde::Serialize;
 
 use self::input::{Defaults, InputError, LineFormat, send_lines};
 use self::lines::{Decoding, parse_encoding};
-use super::Failure;
 use super::output::{print_json, print_line};
 use super::when::parse_time;
-use crate::base::TimestampMs;
-use crate::base::text::counted;
-use crate::client::producer::{Producer, ProducerOptions, Report};
+use crate::command::Failure;
 use crate::command::interrupt::on_signal;
 use crate::command::options::{
     CompressionArg, ConnectArgs, parse_acks, parse_pair, parse_separator,
 };
 use crate::command::progress::{is_watched, style, tell};
+use ringmain_base::TimestampMs;
+use ringmain_base::text::counted;
+use ringmain_client::producer::{Producer, ProducerOptions, Report};
 
 /// Standard input is read in pieces of this size, in bytes.
 const INPUT_BUFFER_BYTES: usize = 256 << 10;

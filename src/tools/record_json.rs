@@ -22,7 +22,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::protocol::contents::RecordContents;
+use ringmain_protocol::contents::RecordContents;
 
 /// A record with its place.
 #[derive(Debug, Serialize)]
@@ -213,10 +213,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::TimestampMs;
-    use crate::protocol::batch::Compression;
-    use crate::protocol::builder::BatchBuilder;
-    use crate::protocol::contents::BatchContents;
+    use ringmain_base::TimestampMs;
+    use ringmain_protocol::batch::Compression;
+    use ringmain_protocol::builder::BatchBuilder;
+    use ringmain_protocol::contents::BatchContents;
 
     fn read(line: &str) -> Result<ReadRecord<'_>, String> {
         ReadRecord::parse(line.as_bytes()).map_err(|error| error.to_string())

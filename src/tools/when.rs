@@ -4,10 +4,10 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ZonedDateTime};
 
-use super::Failure;
-use crate::base::TimestampMs;
-use crate::client::positions::PlaceError;
-pub(super) use crate::client::positions::{When, offsets_at, ranges};
+use crate::command::Failure;
+use ringmain_base::TimestampMs;
+use ringmain_client::positions::PlaceError;
+pub use ringmain_client::positions::{When, offsets_at, ranges};
 
 /// For clap: the error is shown behind the option's name.
 pub fn parse_when(text: &str) -> Result<When, String> {

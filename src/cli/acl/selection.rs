@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::security::acl::validation::{
+use ringmain_security::acl::validation::{
     check_name, check_new_host, check_operations, java_form, parse_principal,
 };
-use crate::security::acl::{
+use ringmain_security::acl::{
     Acl, AclFilter, CLUSTER, Operation, PatternFilter, PatternType, Permission, ResourceType,
     WILDCARD,
 };

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::base::text::{counted, printable};
-use crate::bench::compare::{Comparison, compare, page};
-use crate::bench::page::{PageArgs, number};
-use crate::cli::output::print_result;
-use crate::command::{Column, Failure, Listing};
+use ringmain_base::text::{counted, printable};
+use ringmain_tools::bench::compare::{Comparison, compare, page};
+use ringmain_tools::bench::page::{PageArgs, number};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::print_result;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

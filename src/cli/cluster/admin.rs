@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::cores::AdminStatus;
 use super::placement::CoresPage;
-use crate::client::Cluster;
-use crate::client::configs::Resource;
-use crate::command::{AdminClient, ConnectArgs, Failure};
-use crate::config::broker::ADMIN_LISTENER;
+use ringmain_client::Cluster;
+use ringmain_client::configs::Resource;
+use ringmain_config::broker::ADMIN_LISTENER;
+use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 
 /// Where a broker of ours has its admin HTTP unless told otherwise.
 const ADMIN_PORT: u16 = 9644;
@@ -18,7 +18,7 @@ const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The admin address that was given, or one that answers for this very cluster: at the port that the broker is
 /// configured with, or else at the default one.
-pub(in crate::cli) fn locate(
+pub(crate) fn locate(
     given: Option<&str>,
     connect: &ConnectArgs,
     cluster: &mut Cluster,
@@ -60,36 +60,39 @@ pub(in crate::cli) fn locate(
     Ok(None)
 }
 
-impl AdminClient {
-    pub fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
-        self.get_status("", timeout).map_err(Failure::run)
-    }
+pub(crate) trait StatusPages {
+    fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure>;
 
-    pub fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
-        self.get_status("?stop_checks", timeout)
-            .map_err(Failure::run)
-    }
-
-    fn get_status(&self, query: &str, timeout: Duration) -> Result<AdminStatus, String> {
-        let body = self.get(&format!("/v1/status{query}"), timeout)?;
-        serde_json::from_slice(&body).map_err(|error| {
-            format!(
-                "{} is not the admin address of a Ringmain broker of this version: {error}",
-                self.address
-            )
-        })
-    }
+    fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure>;
 
     /// Of all nodes, with the partitions of all topics or of one.
-    pub(super) fn cores(
-        &self,
-        topic: Option<&str>,
-        timeout: Duration,
-    ) -> Result<CoresPage, String> {
+    fn cores(&self, topic: Option<&str>, timeout: Duration) -> Result<CoresPage, String>;
+}
+
+impl StatusPages for AdminClient {
+    fn status(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+        get_status(self, "", timeout).map_err(Failure::run)
+    }
+
+    fn status_with_stop_checks(&self, timeout: Duration) -> Result<AdminStatus, Failure> {
+        get_status(self, "?stop_checks", timeout).map_err(Failure::run)
+    }
+
+    fn cores(&self, topic: Option<&str>, timeout: Duration) -> Result<CoresPage, String> {
         // A topic's name needs no escaping.
         let query = topic.map_or_else(String::new, |it| format!("?topic={it}"));
         let body = self.get(&format!("/v1/cores{query}"), timeout)?;
         serde_json::from_slice(&body)
             .map_err(|error| format!("the response of {} is unreadable: {error}", self.address))
     }
+}
+
+fn get_status(client: &AdminClient, query: &str, timeout: Duration) -> Result<AdminStatus, String> {
+    let body = client.get(&format!("/v1/status{query}"), timeout)?;
+    serde_json::from_slice(&body).map_err(|error| {
+        format!(
+            "{} is not the admin address of a Ringmain broker of this version: {error}",
+            client.address
+        )
+    })
 }

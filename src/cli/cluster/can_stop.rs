@@ -2,10 +2,11 @@
 
 use super::StatusArgs;
 use super::admin::locate;
-use crate::admin::can_stop::StopCheck;
-use crate::base::text::printable;
-use crate::cli::output::{print_json, print_line};
-use crate::command::{AdminClient, Failure};
+use crate::cluster::admin::StatusPages;
+use ringmain_base::text::printable;
+use ringmain_node::admin::can_stop::StopCheck;
+use ringmain_tools::command::{AdminClient, Failure};
+use ringmain_tools::output::{print_json, print_line};
 
 /// `--can-stop NODE`. It succeeds only on a yes, also when nobody reads the output.
 pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {

@@ -4,21 +4,21 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use super::placement::{CoresPage, PageNode, settings_text, topics_text};
-use crate::admin::MovedPartition;
-use crate::admin::can_stop::StopCheck;
-use crate::admin::cluster::{BrokerRow, ClusterStatus};
-use crate::admin::disk_problems::DiskProblem;
-use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
-use crate::admin::remote_problems::RemoteProblem;
-use crate::admin::stats::query::CoreStats;
-use crate::base::TimestampMs;
-use crate::base::text::{grouped, printable};
-use crate::base::units::show_bytes;
-use crate::cli::when::show_time;
-use crate::command::{Column, Listing};
-use crate::config::cores::core_list;
-use crate::config::format_cores;
-use crate::config::per_core::EffectiveSetting;
+use ringmain_base::TimestampMs;
+use ringmain_base::text::{grouped, printable};
+use ringmain_base::units::show_bytes;
+use ringmain_config::cores::core_list;
+use ringmain_config::format_cores;
+use ringmain_config::per_core::EffectiveSetting;
+use ringmain_node::admin::MovedPartition;
+use ringmain_node::admin::can_stop::StopCheck;
+use ringmain_node::admin::cluster::{BrokerRow, ClusterStatus};
+use ringmain_node::admin::disk_problems::DiskProblem;
+use ringmain_node::admin::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
+use ringmain_node::admin::remote_problems::RemoteProblem;
+use ringmain_node::admin::stats::query::CoreStats;
+use ringmain_tools::command::{Column, Listing};
+use ringmain_tools::when::show_time;
 
 /// What a broker says of itself over HTTP.
 #[derive(Debug, Clone, Default, Serialize)]

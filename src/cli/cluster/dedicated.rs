@@ -2,7 +2,8 @@
 
 use super::replication::Replication;
 use super::{Report, StatusArgs, Trouble};
-use crate::command::{AdminClient, Failure};
+use crate::cluster::admin::StatusPages;
+use ringmain_tools::command::{AdminClient, Failure};
 
 /// `None` unless `--admin` names a dedicated controller.
 pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {

@@ -10,12 +10,12 @@ use std::thread;
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::bench::scratch::serve_command;
-use crate::cli::output::print_line;
-use crate::command::interrupt::on_signal;
-use crate::command::options::parse_pair;
-use crate::command::{Failure, tell};
 use files::NodeFile;
+use ringmain_tools::bench::scratch::serve_command;
+use ringmain_tools::command::interrupt::on_signal;
+use ringmain_tools::command::options::parse_pair;
+use ringmain_tools::command::{Failure, tell};
+use ringmain_tools::output::print_line;
 
 /// Run a cluster on this machine, for development and tests.
 ///

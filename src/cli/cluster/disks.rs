@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::admin::disk_problems::{DiskProblem, DiskState};
-use crate::base::text::printable;
-use crate::client::{BrokerInfo, Cluster};
+use ringmain_base::text::printable;
+use ringmain_client::{BrokerInfo, Cluster};
+use ringmain_node::admin::disk_problems::{DiskProblem, DiskState};
 
 /// A broker that is slow to respond is skipped.
 const TIMEOUT: Duration = Duration::from_secs(2);

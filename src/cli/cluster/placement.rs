@@ -7,16 +7,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::admin::locate;
-use crate::admin::MovedPartition;
-use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
-use crate::admin::stats::query::CoreStats;
-use crate::base::text::printable;
-use crate::base::units::show_bytes;
-use crate::cli::topic::joined;
-use crate::client::Cluster;
-use crate::command::{Column, ConnectArgs, Failure, Listing};
-use crate::config::format_cores;
-use crate::config::per_core::EffectiveSetting;
+use crate::cluster::admin::StatusPages;
+use crate::topic::joined;
+use ringmain_base::text::printable;
+use ringmain_base::units::show_bytes;
+use ringmain_client::Cluster;
+use ringmain_config::format_cores;
+use ringmain_config::per_core::EffectiveSetting;
+use ringmain_node::admin::MovedPartition;
+use ringmain_node::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
+use ringmain_node::admin::stats::query::CoreStats;
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 
 /// Of a core's topics, so many are named in text.
 const TOPICS_SHOWN_MAX: usize = 8;
@@ -25,7 +26,7 @@ const TOPICS_SHOWN_MAX: usize = 8;
 const DESCRIBE_PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Deserialize)]
-pub(super) struct CoresPage {
+pub(crate) struct CoresPage {
     pub nodes: Vec<PageNode>,
 }
 
@@ -105,13 +106,13 @@ pub(super) fn settings_text<'a>(
 
 /// The cores that have a topic's partitions.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct TopicCores {
+pub(crate) struct TopicCores {
     pub cores: Vec<TopicCore>,
     pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-pub(in crate::cli) struct TopicCore {
+pub(crate) struct TopicCore {
     broker: i32,
     core: usize,
     pool: Option<String>,

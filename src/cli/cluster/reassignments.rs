@@ -3,14 +3,14 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::base::text::counted;
-use crate::cli::output::{print_json, print_lines};
-use crate::cli::reassign::report::running_text;
-use crate::cli::reassign::throttle::{self, Rate};
-use crate::cli::reassign::{elect, submit, watch};
-use crate::client::Cluster;
-use crate::client::reassignment_progress::progress;
-use crate::command::{ConnectArgs, Failure};
+use crate::reassign::report::running_text;
+use crate::reassign::throttle::{self, Rate};
+use crate::reassign::{elect, submit, watch};
+use ringmain_base::text::counted;
+use ringmain_client::Cluster;
+use ringmain_client::reassignment_progress::progress;
+use ringmain_tools::command::{ConnectArgs, Failure};
+use ringmain_tools::output::{print_json, print_lines};
 
 /// List, watch, throttle or cancel running replica moves.
 #[derive(Debug, Args)]

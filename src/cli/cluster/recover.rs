@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::base::text::counted;
-use crate::cli::output::{confirm, print_json, print_lines};
-use crate::cluster::controller::recovery::{self, RecoveryPlan, Risk};
-use crate::cluster::identity::{Identity, is_one_of_several, lock_for_node, read_identity};
-use crate::cluster::quorum::{Survivor, is_single_node};
-use crate::cluster::store::{RealFiles, has_records};
-use crate::command::{Column, Failure, Listing, tell};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::counted;
+use ringmain_cluster::controller::recovery::{self, RecoveryPlan, Risk};
+use ringmain_cluster::identity::{Identity, is_one_of_several, lock_for_node, read_identity};
+use ringmain_cluster::quorum::{Survivor, is_single_node};
+use ringmain_cluster::store::{RealFiles, has_records};
+use ringmain_tools::command::{Column, Failure, Listing, tell};
+use ringmain_tools::output::{confirm, print_json, print_lines};
 
 /// The text names so many partitions of each kind. The JSON has all.
 const ROWS_MAX: usize = 20;

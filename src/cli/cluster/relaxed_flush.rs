@@ -1,9 +1,9 @@
 //! The part of `ringmain cluster status` about brokers and topics that acknowledge before fsync.
 
-use crate::base::compact::SortCompact;
-use crate::client::broker_settings::BrokerSetting;
-use crate::client::{Cluster, ClusterInfo};
-use crate::config::flush::{self, RelaxedFlush};
+use ringmain_base::compact::SortCompact;
+use ringmain_client::broker_settings::BrokerSetting;
+use ringmain_client::{Cluster, ClusterInfo};
+use ringmain_config::flush::{self, RelaxedFlush};
 
 /// What the user may not describe is left out.
 pub(super) fn find(

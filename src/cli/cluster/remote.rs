@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::admin::remote_problems::RemoteProblem;
-use crate::base::text::printable;
-use crate::command::AdminClient;
+use ringmain_base::text::printable;
+use ringmain_node::admin::remote_problems::RemoteProblem;
+use ringmain_tools::command::AdminClient;
 
 /// `None` if the caller may not see the console's overview, or it does not come in time.
 pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Vec<RemoteProblem>> {

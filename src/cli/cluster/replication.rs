@@ -3,9 +3,11 @@
 use serde::Serialize;
 
 use super::can_stop;
-use crate::admin::can_stop::StopCheck;
-use crate::admin::cluster::{BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary};
-use crate::base::text::{counted, printable};
+use ringmain_base::text::{counted, printable};
+use ringmain_node::admin::can_stop::StopCheck;
+use ringmain_node::admin::cluster::{
+    BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary,
+};
 
 /// Per list in the text; JSON has all.
 const LINES_MAX: usize = 20;

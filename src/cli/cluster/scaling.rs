@@ -3,11 +3,11 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::base::text::counted;
-use crate::cli::output::print_result;
-use crate::cli::reassign::snapshot::Snapshot;
-use crate::cli::reassign::{MoveArgs, execute, planner};
-use crate::command::{ConnectArgs, Failure};
+use crate::reassign::snapshot::Snapshot;
+use crate::reassign::{MoveArgs, execute, planner};
+use ringmain_base::text::counted;
+use ringmain_tools::command::{ConnectArgs, Failure};
+use ringmain_tools::output::print_result;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -3,10 +3,10 @@
 use clap::Args;
 use kafka_protocol::ResponseError;
 
-use crate::base::text::counted;
-use crate::cli::output::{print_json, print_line};
-use crate::client::ClientError;
-use crate::command::{ConnectArgs, Failure};
+use ringmain_base::text::counted;
+use ringmain_client::ClientError;
+use ringmain_tools::command::{ConnectArgs, Failure};
+use ringmain_tools::output::{print_json, print_line};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

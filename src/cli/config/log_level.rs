@@ -6,12 +6,12 @@ use clap::Args;
 use serde::Serialize;
 
 use super::select_brokers;
-use crate::cli::output::{print_json, print_lines};
-use crate::cli::topic::joined;
-use crate::client::broker_configs::Scope;
-use crate::client::configs::ConfigChange;
-use crate::command::options::{ConnectArgs, distinct, parse_pair};
-use crate::command::{Column, Failure, Listing};
+use crate::topic::joined;
+use ringmain_client::broker_configs::Scope;
+use ringmain_client::configs::ConfigChange;
+use ringmain_tools::command::options::{ConnectArgs, distinct, parse_pair};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{print_json, print_lines};
 
 /// Show or change the log levels of running brokers.
 #[derive(Debug, Args)]

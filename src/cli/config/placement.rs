@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::topic::joined;
-use crate::client::broker_configs::Scope;
-use crate::client::configs::DescribedConfig;
-use crate::client::{BrokerInfo, Cluster, TopicInfo};
-use crate::cluster::pools::warnings::{self, WARNINGS_MAX};
-use crate::command::tell;
-use crate::config::PinnedPartition;
-use crate::config::pools::{self, PINNED, PoolKey, PoolSettings, TOPIC_POOL};
+use crate::topic::joined;
+use ringmain_client::broker_configs::Scope;
+use ringmain_client::configs::DescribedConfig;
+use ringmain_client::{BrokerInfo, Cluster, TopicInfo};
+use ringmain_cluster::pools::warnings::{self, WARNINGS_MAX};
+use ringmain_config::PinnedPartition;
+use ringmain_config::pools::{self, PINNED, PoolKey, PoolSettings, TOPIC_POOL};
+use ringmain_tools::command::tell;
 
 /// After these settings of the brokers were changed.
 pub(super) fn warn_of_brokers(cluster: &mut Cluster, brokers: &[BrokerInfo], names: &[&str]) {
@@ -36,7 +36,7 @@ pub(super) fn warn_of_brokers(cluster: &mut Cluster, brokers: &[BrokerInfo], nam
 }
 
 /// After a topic was given these settings.
-pub(in crate::cli) fn warn_of_topic(
+pub(crate) fn warn_of_topic(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     settings: &[(String, String)],

@@ -1,10 +1,10 @@
 //! Says where a setting does less than it seems to. The Kafka protocol cannot carry a broker's warnings, so the command
 //! takes them from its own settings table.
 
-use crate::client::Cluster;
-use crate::command::tell;
-use crate::config::table::{Setting, topic_setting};
-use crate::config::{families, flush};
+use ringmain_client::Cluster;
+use ringmain_config::table::{Setting, topic_setting};
+use ringmain_config::{families, flush};
+use ringmain_tools::command::tell;
 
 /// Given to brokers. `is_stored` is false if they have refused the change.
 pub(super) fn warn_of_broker_settings(
@@ -18,7 +18,7 @@ pub(super) fn warn_of_broker_settings(
     }
 }
 
-pub(in crate::cli) fn warn_of_topic_settings(cluster: &mut Cluster, settings: &[(String, String)]) {
+pub(crate) fn warn_of_topic_settings(cluster: &mut Cluster, settings: &[(String, String)]) {
     warn_of_inert(cluster, settings, topic_setting);
     warn_of_flush(settings);
 }

@@ -10,15 +10,15 @@ use kafka_protocol::ResponseError;
 use serde::Serialize;
 
 use super::{Disk, DiskSelection, Node};
-use crate::base::text::counted;
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_json, print_line, print_lines};
-use crate::cli::reassign::throttle::{self, Rate};
-use crate::client::configs::{ConfigSource, Resource};
-use crate::client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
-use crate::client::{ClientError, Cluster};
-use crate::command::{Column, ConnectArgs, Failure, Listing, tell, watch};
-use crate::config::dir_moves::{CORDONED_DIRS, MOVE_RATE};
+use crate::reassign::throttle::{self, Rate};
+use ringmain_base::text::counted;
+use ringmain_base::units::show_bytes;
+use ringmain_client::configs::{ConfigSource, Resource};
+use ringmain_client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
+use ringmain_client::{ClientError, Cluster};
+use ringmain_config::dir_moves::{CORDONED_DIRS, MOVE_RATE};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell, watch};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -414,7 +414,7 @@ fn print(report: &Report<'_>, disk: &Disk) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::disks::DescribedDir;
+    use ringmain_client::disks::DescribedDir;
 
     fn disk(path: &str, usable_bytes: u64, replicas: &[(i32, u64)]) -> Disk {
         let replicas = replicas.iter();

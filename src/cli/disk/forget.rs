@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde::Serialize;
 
-use crate::admin::forget::{ForgetPlan, ForgetRequest};
-use crate::base::text::{counted, printable};
-use crate::base::units::show_bytes;
-use crate::cli::cluster::find_admin;
-use crate::cli::output::{confirm, print_json, print_lines};
-use crate::command::progress::poll_until_done;
-use crate::command::{AdminClient, ConnectArgs, Failure, tell};
+use crate::cluster::admin::StatusPages;
+use crate::cluster::find_admin;
+use ringmain_base::text::{counted, printable};
+use ringmain_base::units::show_bytes;
+use ringmain_node::admin::forget::{ForgetPlan, ForgetRequest};
+use ringmain_tools::command::progress::poll_until_done;
+use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
+use ringmain_tools::output::{confirm, print_json, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The least and the most time between two lines of progress.

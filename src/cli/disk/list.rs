@@ -4,10 +4,10 @@ use clap::Args;
 use serde::Serialize;
 
 use super::{Disk, Node, describe_nodes};
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_json, print_line, print_lines};
-use crate::command::{Column, ConnectArgs, Failure, Listing};
-use crate::protocol::dir_details::FailedMove;
+use ringmain_base::units::show_bytes;
+use ringmain_protocol::dir_details::FailedMove;
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 
 /// List the data directories of all live brokers, and the moves between them.
 #[derive(Debug, Args)]

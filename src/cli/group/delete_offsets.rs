@@ -4,12 +4,12 @@ use clap::Args;
 use serde::Serialize;
 
 use super::find;
-use crate::base::text::counted;
-use crate::cli::output::{confirm, print_json, print_lines};
-use crate::client::groups::GroupOffsets;
-use crate::client::{ClientError, Cluster};
-use crate::command::options::{ConnectArgs, PartitionList, distinct, parse_partitions};
-use crate::command::{Column, Failure, Listing};
+use ringmain_base::text::counted;
+use ringmain_client::groups::GroupOffsets;
+use ringmain_client::{ClientError, Cluster};
+use ringmain_tools::command::options::{ConnectArgs, PartitionList, distinct, parse_partitions};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{confirm, print_json, print_lines};
 
 /// Delete a group's committed offsets in some topics, and keep the group.
 #[derive(Debug, Args)]

@@ -6,11 +6,11 @@ use clap::Args;
 use serde::Serialize;
 
 use super::find;
-use crate::base::text::{counted, printable};
-use crate::cli::output::print_result;
-use crate::client::groups::MemberInfo;
-use crate::client::lag::{self, LagReader};
-use crate::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_base::text::{counted, printable};
+use ringmain_client::groups::MemberInfo;
+use ringmain_client::lag::{self, LagReader};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::output::print_result;
 
 /// Show a group's members, committed offsets and lag.
 #[derive(Debug, Args)]

@@ -3,10 +3,10 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::output::{print_json, print_line, print_lines};
-use crate::client::lag::{self, LagReader, PartitionLag};
-use crate::client::{ClientError, Cluster};
-use crate::command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_client::lag::{self, LagReader, PartitionLag};
+use ringmain_client::{ClientError, Cluster};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 
 /// List consumer groups and share groups with their lag.
 #[derive(Debug, Args)]

@@ -9,13 +9,15 @@ use clap::Args;
 use super::report::print_notes;
 use super::status::{ago, causes, causes_in, time_left};
 use super::{Selection, listed};
-use crate::base::text::counted;
-use crate::cli::output::{Consent, confirm, print_json, print_line, print_lines};
-use crate::client::Cluster;
-use crate::command::options::parse_timeout;
-use crate::command::progress::poll_until_done;
-use crate::command::{Column, Failure, Listing, tell};
-use crate::mirror::api::{self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored};
+use ringmain_base::text::counted;
+use ringmain_client::Cluster;
+use ringmain_node::mirror::api::{
+    self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored,
+};
+use ringmain_tools::command::options::parse_timeout;
+use ringmain_tools::command::progress::poll_until_done;
+use ringmain_tools::command::{Column, Failure, Listing, tell};
+use ringmain_tools::output::{Consent, confirm, print_json, print_line, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time between two lines about what it waits for, and the most.

@@ -1,11 +1,11 @@
 //! Prints what a new link copies, and what it does not.
 
 use super::{CreateArgs, listed};
-use crate::base::text::{counted, grouped};
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_line, print_lines};
-use crate::command::{Column, Failure, Listing};
-use crate::mirror::api::{Note, Report, ReportedTopic};
+use ringmain_base::text::{counted, grouped};
+use ringmain_base::units::show_bytes;
+use ringmain_node::mirror::api::{Note, Report, ReportedTopic};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{print_line, print_lines};
 
 pub(super) fn print(report: &Report, args: &CreateArgs) -> Result<(), Failure> {
     let brokers = counted(report.source_brokers as u64, "broker");

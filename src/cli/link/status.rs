@@ -7,12 +7,12 @@ use serde_json::json;
 
 use super::listed;
 use super::report::print_notes;
-use crate::base::TimestampMs;
-use crate::base::text::{counted, grouped};
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_json, print_line, print_lines};
-use crate::command::{Column, ConnectArgs, Failure, Listing};
-use crate::mirror::api::{self, LinkStatus, PartitionState, Stage};
+use ringmain_base::TimestampMs;
+use ringmain_base::text::{counted, grouped};
+use ringmain_base::units::show_bytes;
+use ringmain_node::mirror::api::{self, LinkStatus, PartitionState, Stage};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 
 /// Show the lag, rate and time left of links, and each stopped partition with its cause
 #[derive(Debug, Args)]

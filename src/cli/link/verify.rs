@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::Selection;
 use super::report::print_notes;
-use crate::base::text::{counted, grouped};
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_json, print_line, print_lines};
-use crate::client::Client;
-use crate::command::{Column, Failure, Listing};
-use crate::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
-use crate::partition::mirror::comparison::Tally;
+use ringmain_base::text::{counted, grouped};
+use ringmain_base::units::show_bytes;
+use ringmain_client::Client;
+use ringmain_engine::partition::mirror::comparison::Tally;
+use ringmain_node::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 
 const PARTITIONS_PER_REQUEST: usize = 1000;
 

@@ -9,10 +9,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::base::text::counted;
-use crate::cli::topic::joined;
-use crate::client::reassignments::{Reassignments, TopicPartition};
+use crate::topic::joined;
 use placement::{Measure, Placement, Role};
+use ringmain_base::text::counted;
+use ringmain_client::reassignments::{Reassignments, TopicPartition};
 
 /// Only the partitions that change.
 pub type Plan = Reassignments;

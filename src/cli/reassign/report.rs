@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use super::planner::Plan;
 use super::snapshot::Snapshot;
-use crate::base::compact::SortCompact;
-use crate::base::text::counted;
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_json, print_lines};
-use crate::cli::topic::joined;
-use crate::client::reassignment_progress::Move;
-use crate::command::{Column, Failure, Listing};
+use crate::topic::joined;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::counted;
+use ringmain_base::units::show_bytes;
+use ringmain_client::reassignment_progress::Move;
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{print_json, print_lines};
 
 /// Moves in the text; JSON has all.
 const ROWS_MAX: usize = 40;

@@ -1,12 +1,12 @@
 //! Reads what a plan is made from.
 
 use super::planner::{Layout, Node, Partition};
-use crate::cli::Failure;
-use crate::client::configs::Resource;
-use crate::client::reassignments::Reassignments;
-use crate::client::topics::PartitionSizes;
-use crate::client::{ClientError, Cluster};
-use crate::config::dir_moves::ALL_DIRS_CORDONED;
+use crate::Failure;
+use ringmain_client::configs::Resource;
+use ringmain_client::reassignments::Reassignments;
+use ringmain_client::topics::PartitionSizes;
+use ringmain_client::{ClientError, Cluster};
+use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
 
 pub struct Snapshot {
     /// As it will be after the running moves.

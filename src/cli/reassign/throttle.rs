@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::base::units::{parse_bytes, show_bytes};
-use crate::client::Cluster;
-use crate::client::configs::Resource;
-use crate::command::{Failure, tell};
+use ringmain_base::units::{parse_bytes, show_bytes};
+use ringmain_client::Cluster;
+use ringmain_client::configs::Resource;
+use ringmain_tools::command::{Failure, tell};
 
 const SETTING: &str = "ringmain.reassignment.throttled.rate";
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::{Duration, Instant};
 
-use crate::base::compact::CollectCompact;
-use crate::base::text::counted;
-use crate::client::reassignment_progress::progress;
-use crate::client::reassignments::{Reassignments, TopicPartition};
-use crate::client::{Client, ClientError, Cluster};
-use crate::command::{Failure, tell, watch};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::counted;
+use ringmain_client::reassignment_progress::progress;
+use ringmain_client::reassignments::{Reassignments, TopicPartition};
+use ringmain_client::{Client, ClientError, Cluster};
+use ringmain_tools::command::{Failure, tell, watch};
 
 pub const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
 

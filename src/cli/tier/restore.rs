@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use clap::Args;
 
 use super::NodeArgs;
-use crate::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
-use crate::base::text::{counted, printable};
-use crate::base::units::show_bytes;
-use crate::cli::output::{print_json, print_lines};
-use crate::client::Cluster;
-use crate::client::groups::GroupOffsets;
-use crate::command::{Column, Failure, Listing};
+use crate::cluster::admin::StatusPages;
+use ringmain_base::text::{counted, printable};
+use ringmain_base::units::show_bytes;
+use ringmain_client::Cluster;
+use ringmain_client::groups::GroupOffsets;
+use ringmain_node::admin::tier::restore::{Outcome, RestoreReport, RestoreRequest};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{print_json, print_lines};
 
 /// Bring back a topic, or all of a cluster, from the object store alone.
 ///

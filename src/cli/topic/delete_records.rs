@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
-use crate::base::compact::CollectCompact;
-use crate::base::text::counted;
-use crate::cli::output::{confirm, print_json, print_lines};
-use crate::cli::when::{When, offsets_at, parse_when, ranges};
-use crate::client::topics::all_of;
-use crate::client::{Cluster, TopicInfo};
-use crate::command::options::{ConnectArgs, PartitionList, parse_partitions, select_partitions};
-use crate::command::{Column, Failure, Listing};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::counted;
+use ringmain_client::topics::all_of;
+use ringmain_client::{Cluster, TopicInfo};
+use ringmain_tools::command::options::{
+    ConnectArgs, PartitionList, parse_partitions, select_partitions,
+};
+use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::output::{confirm, print_json, print_lines};
+use ringmain_tools::when::{When, offsets_at, parse_when, ranges};
 
 /// Delete a topic's records before an offset or time.
 #[derive(Debug, Args)]

@@ -1,10 +1,10 @@
 //! `ringmain topic alter --replication-factor`.
 
-use crate::cli::Failure;
-use crate::cli::reassign::snapshot::Snapshot;
-use crate::cli::reassign::{MoveArgs, execute, planner};
-use crate::client::Cluster;
-use crate::client::configs::Resource;
+use crate::Failure;
+use crate::reassign::snapshot::Snapshot;
+use crate::reassign::{MoveArgs, execute, planner};
+use ringmain_client::Cluster;
+use ringmain_client::configs::Resource;
 
 pub(super) fn change(
     cluster: &mut Cluster,

@@ -12,10 +12,10 @@ use super::network::{self, Interface};
 use super::sizing::Host;
 use super::topology::{Device, Placement};
 use super::{points, process, system};
-use crate::base::compact::SortCompact;
-use crate::config::{BrokerConfig, Entries, memory};
-use crate::io::probe::ProbeError;
-use crate::shard::partitions::OTHER_RESERVE_BYTES;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::{BrokerConfig, Entries, memory};
+use ringmain_engine::shard::partitions::OTHER_RESERVE_BYTES;
+use ringmain_io::probe::ProbeError;
 
 /// The broker that is to run here, and what only trying tells.
 #[derive(Debug)]

@@ -6,9 +6,9 @@ use super::finding::{Level, Setting, Unseen, Verdict};
 use super::machine::DataDir;
 use super::system::chosen;
 use super::topology::{Device, Placement, among};
-use crate::base::units::show_bytes;
-use crate::config::cores::core_list;
-use crate::io::mounts;
+use ringmain_base::units::show_bytes;
+use ringmain_config::cores::core_list;
+use ringmain_io::mounts;
 
 /// What the kernel says of a disk.
 #[derive(Debug, Clone)]
@@ -91,7 +91,7 @@ pub fn direct_io(is_there: bool) -> Verdict {
 pub fn free_space(dir: &DataDir, core_count: usize, log_bytes: u64, other_bytes: u64) -> Verdict {
     let missing_logs = core_count.saturating_sub(dir.commit_logs) as u64;
     let reserve_bytes = log_bytes * core_count as u64 + other_bytes;
-    let reserve_bytes = reserve_bytes.min(dir.total_bytes / crate::storage::log::RESERVE_PART);
+    let reserve_bytes = reserve_bytes.min(dir.total_bytes / ringmain_storage::log::RESERVE_PART);
     let wanted_bytes = reserve_bytes + missing_logs * log_bytes;
     let found = format!(
         "{} of {}",

@@ -9,10 +9,10 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use super::finding::Unseen;
-use crate::base::compact::SortCompact;
-use crate::io::disk::Space;
-use crate::io::mounts;
-use crate::io::topology::{Cores, Topology};
+use ringmain_base::compact::SortCompact;
+use ringmain_io::disk::Space;
+use ringmain_io::mounts;
+use ringmain_io::topology::{Cores, Topology};
 
 /// The files of a machine, below a root: tests lay out their own.
 #[derive(Debug, Clone)]

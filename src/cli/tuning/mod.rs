@@ -26,14 +26,14 @@ mod tests;
 
 use std::path::PathBuf;
 
-use crate::cluster::quorum::is_single_node;
-use crate::command::{Failure, one_line};
-use crate::config::{BrokerConfig, Overrides};
-use crate::io::backend;
-use crate::node::check_apart;
 use check::{Directory, Plan};
 use machine::DataDir;
 pub(crate) use report::Report;
+use ringmain_cluster::quorum::is_single_node;
+use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_io::backend;
+use ringmain_node::check_apart;
+use ringmain_tools::command::{Failure, one_line};
 use sizing::Host;
 
 /// How a broker would run here. `data_dirs` and `cores` override its configuration file.

@@ -2,10 +2,10 @@
 
 use super::finding::{Level, Setting, Unseen, Verdict};
 use super::topology::{Device, Placement, without};
-use crate::base::limits::{DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_PROCESS_MAX};
-use crate::base::text::counted;
-use crate::config::cores::core_list;
-use crate::io::socket::LISTEN_BACKLOG;
+use ringmain_base::limits::{DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_PROCESS_MAX};
+use ringmain_base::text::counted;
+use ringmain_config::cores::core_list;
+use ringmain_io::socket::LISTEN_BACKLOG;
 
 /// An interface with a device, not one that the kernel imitates.
 #[derive(Debug, Clone)]

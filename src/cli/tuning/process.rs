@@ -3,14 +3,14 @@
 use procfs_core::process::{Limit, LimitValue};
 
 use super::finding::{Level, Verdict};
-use crate::base::limits::OPEN_SEGMENTS_PER_PROCESS_MAX;
-use crate::base::text::{counted, grouped};
-use crate::base::units::show_bytes;
-use crate::config::cores::core_list;
-use crate::config::format_cores;
-use crate::config::io::IoBackend;
-use crate::io::memlock;
-use crate::io::probe::{KERNEL_VERSION_MIN, ProbeError};
+use ringmain_base::limits::OPEN_SEGMENTS_PER_PROCESS_MAX;
+use ringmain_base::text::{counted, grouped};
+use ringmain_base::units::show_bytes;
+use ringmain_config::cores::core_list;
+use ringmain_config::format_cores;
+use ringmain_config::io::IoBackend;
+use ringmain_io::memlock;
+use ringmain_io::probe::{KERNEL_VERSION_MIN, ProbeError};
 
 /// A quarter for segments, the rest for connections.
 pub const OPEN_FILES: u64 = 4 * OPEN_SEGMENTS_PER_PROCESS_MAX as u64;

@@ -22,21 +22,21 @@ use indicatif::ProgressBar;
 
 use super::check::Plan;
 use super::topology::without;
-use crate::base::compact::SortCompact;
-use crate::base::units::show_bytes;
-use crate::bench::scratch::ScratchBroker;
-use crate::client::error::io_reason;
-use crate::cluster::directory_check::{check_directory, check_further_directory};
-use crate::cluster::identity::is_one_of_several;
-use crate::command::Failure;
-use crate::config::Entries;
-use crate::config::cores::core_list;
-use crate::config::io::IO_BACKEND;
-use crate::config::memory::COMMIT_LOG;
-use crate::io::{backend, features};
 use busy::Disturbance;
 pub(crate) use goal::Goal;
 use goal::{Candidate, Figure, Load};
+use ringmain_base::compact::SortCompact;
+use ringmain_base::units::show_bytes;
+use ringmain_client::error::io_reason;
+use ringmain_cluster::directory_check::{check_directory, check_further_directory};
+use ringmain_cluster::identity::is_one_of_several;
+use ringmain_config::Entries;
+use ringmain_config::cores::core_list;
+use ringmain_config::io::IO_BACKEND;
+use ringmain_config::memory::COMMIT_LOG;
+use ringmain_io::{backend, features};
+use ringmain_tools::bench::scratch::ScratchBroker;
+use ringmain_tools::command::Failure;
 use text::Profile;
 
 /// Each run writes its commit logs first, so they are smaller than the default unless their size is set.

@@ -4,12 +4,12 @@ use serde::Serialize;
 
 use super::finding::{Finding, Level};
 use super::points;
-use crate::base::compact::SortCompact;
-use crate::base::text::{counted, printable};
-use crate::command::Failure;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::{counted, printable};
+use ringmain_tools::command::Failure;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// The broker starts here and loses nothing that it acknowledged.
     pub is_fit: bool,
     pub points: Vec<Finding>,

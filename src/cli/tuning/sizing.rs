@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use procfs_core::{FromRead, Meminfo};
 
-use crate::base::ShardId;
-use crate::base::units::show_bytes;
-use crate::cluster::pools::CoreLayout;
-use crate::command::Failure;
-use crate::config::memory::{self, COMMIT_LOG, MEMORY};
-use crate::config::{BrokerConfig, Entries};
-use crate::io::cgroup::CgroupLimits;
-use crate::io::device::within;
-use crate::io::disk::Space;
-use crate::io::{features, mounts};
-use crate::storage::checkpoint::core_dir;
-use crate::storage::commit::files::{FILE_COUNT, file_path};
-use crate::storage::log::RESERVE_PART;
+use ringmain_base::ShardId;
+use ringmain_base::units::show_bytes;
+use ringmain_cluster::pools::CoreLayout;
+use ringmain_config::memory::{self, COMMIT_LOG, MEMORY};
+use ringmain_config::{BrokerConfig, Entries};
+use ringmain_io::cgroup::CgroupLimits;
+use ringmain_io::device::within;
+use ringmain_io::disk::Space;
+use ringmain_io::{features, mounts};
+use ringmain_storage::checkpoint::core_dir;
+use ringmain_storage::commit::files::{FILE_COUNT, file_path};
+use ringmain_storage::log::RESERVE_PART;
+use ringmain_tools::command::Failure;
 
 const COMMIT_LOG_BYTES_MIN: u64 = 4 << 20;
 /// For one of several disks.
@@ -26,7 +26,7 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// What the process may use.
 #[derive(Debug, Clone)]
-pub(crate) struct Host {
+pub struct Host {
     /// The cores of `ringmain.cores`, ascending.
     pub cores: Vec<usize>,
     pub cpu_quota: Option<f64>,
@@ -79,7 +79,7 @@ fn commit_logs_bytes_max(space: Space, existing: &[u64]) -> u64 {
 
 /// A configuration that fits its host.
 #[derive(Debug)]
-pub(crate) struct Fitted {
+pub struct Fitted {
     pub config: BrokerConfig,
     /// What each shard calls its core. Unpinned shards are numbered from 0.
     pub shards: Vec<usize>,
@@ -230,7 +230,7 @@ pub(crate) fn cores_of(config: &BrokerConfig) -> Result<Vec<usize>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Overrides;
+    use ringmain_config::Overrides;
 
     const MIB: u64 = 1 << 20;
     const GIB: u64 = 1 << 30;

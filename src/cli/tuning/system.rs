@@ -1,9 +1,9 @@
 //! How the kernel treats memory, and what processors do while they have no work.
 
 use super::finding::{Level, Setting, Verdict};
-use crate::base::compact::SortCompact;
-use crate::base::units::show_bytes;
-use crate::io::probe::parse_release;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::units::show_bytes;
+use ringmain_io::probe::parse_release;
 
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const CLOCK: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";

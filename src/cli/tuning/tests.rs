@@ -10,9 +10,9 @@ use super::finding::{Finding, Level, Unseen, Verdict};
 use super::network::{self, Interface};
 use super::topology::{Device, Interrupt, Placement};
 use super::{Report, points, process, system};
-use crate::config::io::IoBackend;
-use crate::io::probe::ProbeError;
 use fake::{FakeMachine, plan};
+use ringmain_config::io::IoBackend;
+use ringmain_io::probe::ProbeError;
 
 /// What is not well, with the commands against it.
 fn complaints(findings: &[Finding]) -> String {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use super::finding::{Level, Unseen, Verdict};
 use super::machine::Machine;
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::base::text::counted;
-use crate::config::cores::core_list;
-use crate::config::format_cores;
-use crate::io::topology::{Cores, parse_list};
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_base::text::counted;
+use ringmain_config::cores::core_list;
+use ringmain_config::format_cores;
+use ringmain_io::topology::{Cores, parse_list};
 
 /// A disk or a network interface.
 #[derive(Debug, Clone, Default)]

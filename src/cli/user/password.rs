@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::command::{Failure, interrupt};
+use ringmain_tools::command::{Failure, interrupt};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 

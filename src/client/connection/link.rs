@@ -1,22 +1,19 @@
-//! The request of [`crate::protocol::link`].
+//! The request of [`ringmain_protocol::link`].
 
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Client;
-use crate::client::error::ClientError;
-use crate::protocol::frame::patch_length;
-use crate::protocol::link::{LINK_API_KEY, LINK_API_VERSION};
-use crate::protocol::wire::Writer;
+use crate::error::ClientError;
+use ringmain_protocol::frame::patch_length;
+use ringmain_protocol::link::{LINK_API_KEY, LINK_API_VERSION};
+use ringmain_protocol::wire::Writer;
 
 impl Client {
     /// Returns the response's body. The broker has `patience` for it, or the usual timeout if that is longer.
-    pub(crate) fn call_links(
-        &mut self,
-        body: &[u8],
-        patience: Duration,
-    ) -> Result<Bytes, ClientError> {
+    #[doc(hidden)]
+    pub fn call_links(&mut self, body: &[u8], patience: Duration) -> Result<Bytes, ClientError> {
         if self.must_reauthenticate() {
             self.reauthenticate()?;
         }

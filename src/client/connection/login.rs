@@ -8,8 +8,8 @@ use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest, SaslHandshakeReq
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::{Client, body_writer};
-use crate::client::error::ClientError;
-use crate::protocol::wire::{Reader, WireError};
+use crate::error::ClientError;
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// Kafka refuses a second re-authentication within one second.
 const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_millis(1100);
@@ -25,7 +25,7 @@ pub(super) struct Session {
 
 impl Client {
     /// Does nothing without SASL.
-    pub(in crate::client) fn log_in(&mut self) -> Result<(), ClientError> {
+    pub fn log_in(&mut self) -> Result<(), ClientError> {
         let connector = self.connector.clone();
         let Some(sasl) = connector.sasl() else {
             return Ok(());
@@ -76,12 +76,14 @@ impl Client {
     }
 
     /// Whether [`Self::reauthenticate`] must come before the next request.
-    pub(crate) fn must_reauthenticate(&self) -> bool {
+    #[doc(hidden)]
+    pub fn must_reauthenticate(&self) -> bool {
         self.session.renew_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// The socket must be blocking.
-    pub(crate) fn reauthenticate(&mut self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn reauthenticate(&mut self) -> Result<(), ClientError> {
         self.wait_while_throttled();
         if let Some(at) = self.session.renewed_at {
             std::thread::sleep(REAUTHENTICATION_INTERVAL_MIN.saturating_sub(at.elapsed()));

@@ -7,20 +7,22 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
 use super::{Asked, Client};
-use crate::client::error::ClientError;
-use crate::client::produced::read_produce_answer_with_throttle;
-use crate::protocol::wire::Reader;
+use crate::error::ClientError;
+use crate::produced::read_produce_answer_with_throttle;
+use ringmain_protocol::wire::Reader;
 
 /// More than any caller has in flight.
 const EARLY_RESPONSES_MAX: usize = 16;
 
 impl Client {
     /// The end of the throttle time that the last Produce or Fetch response had. It may be in the past.
-    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+    #[doc(hidden)]
+    pub fn throttled_until(&self) -> Option<Instant> {
         self.throttled_until
     }
 
-    pub(crate) fn set_throttle(&mut self, throttle_ms: i32) {
+    #[doc(hidden)]
+    pub fn set_throttle(&mut self, throttle_ms: i32) {
         let throttle_ms = u64::try_from(throttle_ms).ok().filter(|it| *it > 0);
         self.throttled_until = throttle_ms.map(|it| Instant::now() + Duration::from_millis(it));
     }

@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use crate::protocol::batch::{Compression, assign};
-use crate::protocol::builder::BatchBuilder;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_protocol::batch::{Compression, assign};
+use ringmain_protocol::builder::BatchBuilder;
 
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;

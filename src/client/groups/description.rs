@@ -5,15 +5,15 @@ use kafka_protocol::messages::{
 };
 
 use super::{GroupInfo, MemberInfo, id, read_assignment};
-use crate::client::responses::{read_structs, skip_throttle_time};
-use crate::client::{Client, ClientError};
-use crate::protocol::wire::{Reader, WireError};
+use crate::responses::{read_structs, skip_throttle_time};
+use crate::{Client, ClientError};
+use ringmain_protocol::wire::{Reader, WireError};
 
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const UNSUPPORTED_VERSION: i16 = 35;
 
 #[derive(Debug, Default)]
-pub(crate) struct DescribedGroup {
+pub struct DescribedGroup {
     pub info: GroupInfo,
     /// Each member's `group.instance.id`, in the order of the members.
     pub instance_ids: Vec<Option<String>>,
@@ -42,10 +42,8 @@ impl Client {
         Ok(self.describe_group(group)?.map(|it| it.info))
     }
 
-    pub(crate) fn describe_group(
-        &mut self,
-        group: &str,
-    ) -> Result<Option<DescribedGroup>, ClientError> {
+    #[doc(hidden)]
+    pub fn describe_group(&mut self, group: &str) -> Result<Option<DescribedGroup>, ClientError> {
         if self.offers(ApiKey::ConsumerGroupDescribe) {
             let version = self.version(ApiKey::ConsumerGroupDescribe, 0, 1)?;
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id(group)]);

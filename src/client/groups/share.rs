@@ -15,14 +15,14 @@ use kafka_protocol::messages::{
 };
 
 use super::{GroupOffsets, id};
-use crate::client::responses::{Status, read_structs, skip_throttle_time};
-use crate::client::topics::topic_name;
-use crate::client::{Client, ClientError};
-use crate::protocol::wire::{Reader, WireError};
+use crate::responses::{Status, read_structs, skip_throttle_time};
+use crate::topics::topic_name;
+use crate::{Client, ClientError};
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// The committed offsets of a consumer group, or the start offsets of a share group.
 #[derive(Debug, Default)]
-pub(crate) struct Positions {
+pub struct Positions {
     pub offsets: GroupOffsets,
     /// Of a share group, whose lag leaves out the finished records above the start offset.
     pub lags: GroupOffsets,
@@ -30,7 +30,8 @@ pub(crate) struct Positions {
 
 impl Client {
     /// Of a group of any type.
-    pub(crate) fn group_positions(&mut self, group: &str) -> Result<Positions, ClientError> {
+    #[doc(hidden)]
+    pub fn group_positions(&mut self, group: &str) -> Result<Positions, ClientError> {
         const API: ApiKey = ApiKey::DescribeShareGroupOffsets;
         let offsets = self.group_offsets(group)?;
         if !offsets.is_empty() || !self.offers(API) {
@@ -54,7 +55,8 @@ impl Client {
     }
 
     /// Sets start offsets of a share group without members, which is created if necessary.
-    pub(crate) fn reset_share_offsets(
+    #[doc(hidden)]
+    pub fn reset_share_offsets(
         &mut self,
         group: &str,
         offsets: &GroupOffsets,
@@ -88,11 +90,8 @@ impl Client {
         statuses.iter().try_for_each(|it| it.check(&what, &[]))
     }
 
-    pub(crate) fn delete_share_offsets(
-        &mut self,
-        group: &str,
-        topic: &str,
-    ) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub fn delete_share_offsets(&mut self, group: &str, topic: &str) -> Result<(), ClientError> {
         let topics =
             vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(topic))];
         let request = DeleteShareGroupOffsetsRequest::default()

@@ -17,17 +17,17 @@ use kafka_protocol::messages::{ApiKey, ProduceRequest};
 use super::{
     Failure, Filled, GATHER_TIME, GATHERED_BYTES_ENOUGH, ProducerOptions, Queue, Shared, State,
 };
-use crate::base::compact::CollectCompact;
-use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
-use crate::client::cluster::Cluster;
-use crate::client::connection::{Asked, Client};
-use crate::client::connector::Connector;
-use crate::client::error::ClientError;
-use crate::client::metadata::TopicInfo;
-use crate::client::produced::{ProducedPartition, read_produce_answer};
-use crate::client::retry::{BACKOFF, Retry};
-use crate::client::topics::topic_name;
-use crate::protocol::batch::Compression;
+use crate::cluster::Cluster;
+use crate::connection::{Asked, Client};
+use crate::connector::Connector;
+use crate::error::ClientError;
+use crate::metadata::TopicInfo;
+use crate::produced::{ProducedPartition, read_produce_answer};
+use crate::retry::{BACKOFF, Retry};
+use crate::topics::topic_name;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::limits::PRODUCER_BATCHES_REMEMBERED;
+use ringmain_protocol::batch::Compression;
 
 /// The versions of Produce that name topics by name.
 const PRODUCE_VERSIONS: (i16, i16) = (3, 12);

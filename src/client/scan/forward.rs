@@ -5,17 +5,17 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use super::{PARTITIONS_PER_ROUND_MAX, SCAN_TIME_MAX, Scan, Scanned, Span, Visitor};
-use crate::base::TimestampMs;
-use crate::client::ClientError;
-use crate::client::positions::When;
-use crate::protocol::contents::RecordContents;
+use crate::ClientError;
+use crate::positions::When;
+use ringmain_base::TimestampMs;
+use ringmain_protocol::contents::RecordContents;
 
 /// Fetches that wait would all have to return before any could be used, so the ends are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Where a scan continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     /// Where a partition without an offset begins.
     pub from: When,
     /// The next offset of each partition; `None` until its leader has responded.

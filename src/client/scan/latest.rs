@@ -5,9 +5,9 @@ use std::slice;
 
 use super::page::Rank;
 use super::{Cursor, PARTITIONS_PER_ROUND_MAX, Scan, Scanned, Span, Visitor};
-use crate::client::ClientError;
-use crate::client::positions::When;
-use crate::protocol::contents::RecordContents;
+use crate::ClientError;
+use crate::positions::When;
+use ringmain_protocol::contents::RecordContents;
 
 /// The time of ListOffsets that finds the record with the highest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::contents::RecordContents;
+use ringmain_protocol::contents::RecordContents;
 
 /// Of a key, of a value, and of a record's header values together.
 const FIELD_BYTES_MAX: usize = 64 << 10;
@@ -18,7 +18,7 @@ pub(super) type Rank = (i64, i64, i32);
 
 /// The first bytes of a key or a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Field {
+pub struct Field {
     pub bytes: Vec<u8>,
     /// Of the whole.
     pub size: usize,
@@ -35,7 +35,7 @@ impl Field {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ScannedRecord {
+pub struct ScannedRecord {
     pub partition: i32,
     pub offset: i64,
     pub timestamp_ms: i64,

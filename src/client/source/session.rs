@@ -8,12 +8,12 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
 
 use super::{FetchLimits, SourceFetch, SourceFetched, fetch_request};
-use crate::base::TopicId;
-use crate::client::fetched::{FetchHead, TOPIC_IDS_FROM};
+use crate::fetched::{FetchHead, TOPIC_IDS_FROM};
+use ringmain_base::TopicId;
 
 /// What one broker remembers of a fetcher. If the broker grants no session, each request is a full one.
 #[derive(Debug, Default)]
-pub(crate) struct FetchSession {
+pub struct FetchSession {
     id: i32,
     /// Of the next request. 0 makes it a full one, which replaces the session `id`.
     epoch: i32,

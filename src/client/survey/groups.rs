@@ -11,20 +11,18 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable;
 
 use super::{Gap, Survey};
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::client::groups::description::{
-    read_classic_groups, read_consumer_groups, read_share_groups,
-};
-use crate::client::groups::share::{offsets_request, read_share_offsets};
-use crate::client::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
-use crate::client::responses::{read_structs, skip_throttle_time, text};
-use crate::protocol::wire::WireError;
+use crate::groups::description::{read_classic_groups, read_consumer_groups, read_share_groups};
+use crate::groups::share::{offsets_request, read_share_offsets};
+use crate::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
+use crate::responses::{read_structs, skip_throttle_time, text};
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_protocol::wire::WireError;
 
 /// Bounds the work of one request on a broker's core, and the size of its response.
-pub(crate) const GROUPS_PER_REQUEST_MAX: usize = 128;
+pub const GROUPS_PER_REQUEST_MAX: usize = 128;
 
 #[derive(Debug)]
-pub(crate) struct SurveyedGroup {
+pub struct SurveyedGroup {
     pub listing: GroupListing,
     pub coordinator: i32,
     /// Like `offsets`, `None` until the coordinator has described it.

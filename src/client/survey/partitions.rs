@@ -14,24 +14,22 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable;
 
 use super::{Found, Gap, Survey};
-use crate::base::compact::CollectCompact;
-use crate::client::TopicInfo;
-use crate::client::fetched::read_fetch_answer;
-use crate::client::responses::{read_structs, skip_throttle_time};
-use crate::client::topics::{
-    EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name,
-};
-use crate::client::transactions::{OpenWriter, read_producers};
-use crate::protocol::wire::WireError;
+use crate::TopicInfo;
+use crate::fetched::read_fetch_answer;
+use crate::responses::{read_structs, skip_throttle_time};
+use crate::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name};
+use crate::transactions::{OpenWriter, read_producers};
+use ringmain_base::compact::CollectCompact;
+use ringmain_protocol::wire::WireError;
 
 /// What one node sends for one fetch, apart from a first batch that is larger.
-pub(crate) const FETCH_BYTES_MAX: i32 = 4 << 20;
+pub const FETCH_BYTES_MAX: i32 = 4 << 20;
 
 const LOG_DIRS_VERSION: i16 = 4;
 const FETCH_VERSION: i16 = 12;
 
 /// By topic and partition.
-pub(crate) type PerTopic<T> = BTreeMap<String, BTreeMap<i32, Found<T>>>;
+pub type PerTopic<T> = BTreeMap<String, BTreeMap<i32, Found<T>>>;
 
 /// Topics with the partitions that one node leads.
 type Led<'a> = Vec<(&'a str, Vec<i32>)>;
@@ -43,7 +41,7 @@ type Results<T> = Vec<(String, Vec<(i32, Found<T>)>)>;
 type Listed = (i64, i64);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchPosition {
+pub struct FetchPosition {
     pub partition: i32,
     pub leader: i32,
     pub offset: i64,
@@ -51,7 +49,7 @@ pub(crate) struct FetchPosition {
 }
 
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     pub records: Bytes,
     /// Producer id and first offset of each aborted transaction that the records touch.
     pub aborted: Vec<(i64, i64)>,

@@ -3,35 +3,35 @@
 use std::collections::BTreeSet;
 
 use super::Answer;
-use crate::base::NodeId;
-use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
-use crate::cluster::controller::draft::Drafts;
-use crate::cluster::controller::elect_leaders::{self, ElectionResults, ElectionType};
-use crate::cluster::controller::group_configs::{self, GroupEdits, GroupRefusals};
-use crate::cluster::controller::links::{self, LinkCommand, LinkReply};
-use crate::cluster::controller::reassign::{self, ReassignErrors, Reassignments};
-use crate::cluster::controller::security::{self, SecurityRefusals};
-use crate::cluster::controller::tiers::{self, TierRequest};
-use crate::cluster::controller::{
+use crate::controller::draft::Drafts;
+use crate::controller::elect_leaders::{self, ElectionResults, ElectionType};
+use crate::controller::group_configs::{self, GroupEdits, GroupRefusals};
+use crate::controller::links::{self, LinkCommand, LinkReply};
+use crate::controller::reassign::{self, ReassignErrors, Reassignments};
+use crate::controller::security::{self, SecurityRefusals};
+use crate::controller::tiers::{self, TierRequest};
+use crate::controller::{
     Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
 };
-use crate::cluster::entries::{MetadataEntry, encode_entries};
-use crate::cluster::events::Events;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::reports::DamagedReplicas;
-use crate::cluster::store::BATCH_BYTES_MAX;
-use crate::security::image::SecurityChange;
-use crate::security::sasl::credential::UserCredential;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::{MetadataEntry, encode_entries};
+use crate::events::Events;
+use crate::image::MetadataImage;
+use crate::quorum::{QuorumDescription, QuorumRequest};
+use crate::records::MetadataRecord;
+use crate::reports::DamagedReplicas;
+use crate::store::BATCH_BYTES_MAX;
+use ringmain_base::NodeId;
+use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use ringmain_security::image::SecurityChange;
+use ringmain_security::sasl::credential::UserCredential;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The commands that share one append, and the bytes of records after which no further one joins.
 const GROUP_COMMANDS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
 /// Each channel has room for its one answer.
-pub(crate) enum Request {
+pub enum Request {
     Command(Command, flume::Sender<Answer>),
     Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
@@ -58,7 +58,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    pub(crate) fn refuse(&self, error: ControllerError) {
+    pub fn refuse(&self, error: ControllerError) {
         match self {
             Self::Quorum(_, reply) => drop(reply.try_send(Err(error))),
             Self::Command(_, reply) => drop(reply.try_send(Err(error))),
@@ -86,7 +86,7 @@ fn respond<T: Send + 'static>(reply: &flume::Sender<Answer<T>>, answer: Answer<T
 }
 
 /// Dropping it answers nobody, so its requests can be decided again.
-pub(crate) struct Batch {
+pub struct Batch {
     /// The image after the entries.
     pub image: MetadataImage,
     pub entries: Vec<MetadataEntry>,
@@ -235,7 +235,7 @@ impl Batch {
             )));
         }
         let image = self.image.with_entries(&entries).map_err(|error| {
-            tracing::error!(%error, "the controller decided records that do not fit");
+            ringmain_base::log::error!(%error, "the controller decided records that do not fit");
             ControllerErrorKind::UnknownServerError.with(error.to_string())
         })?;
         self.events

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tracing::error;
+use ringmain_base::log::error;
 
 use super::draft::Drafts;
 use super::elect_leaders::{self, ElectionType};
@@ -14,18 +14,16 @@ use super::failover::{Deadlines, Failover};
 use super::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
 use super::{features, internal_topics, isr};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{
-    BrokerImage, ELECTION_SETTINGS, MetadataImage, Overrides, Registration,
-};
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::reports::{DamagedReplicas, IsrChange};
-use crate::config::Endpoint;
-use crate::config::cluster::InternalTopics;
-use crate::protocol::versions::FeatureRange;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::image::{BrokerImage, ELECTION_SETTINGS, MetadataImage, Overrides, Registration};
+use crate::records::MetadataRecord;
+use crate::reports::{DamagedReplicas, IsrChange};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_config::Endpoint;
+use ringmain_config::cluster::InternalTopics;
+use ringmain_protocol::versions::FeatureRange;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Registration requests that may wait. Further ones are dropped, and their senders repeat them.
 const PENDING_REGISTRATIONS_MAX: usize = 256;
@@ -34,7 +32,7 @@ const PENDING_REGISTRATIONS_MAX: usize = 256;
 const PARTITIONS_PER_PAUSE_MS: usize = 500;
 
 #[derive(Debug, Clone)]
-pub(crate) struct ControllerSettings {
+pub struct ControllerSettings {
     /// `None` on a single node, whose session never expires.
     pub session_timeout: Option<Duration>,
     pub leader_rebalance_interval: Option<Duration>,
@@ -47,7 +45,7 @@ pub(crate) struct ControllerSettings {
 }
 
 #[derive(Debug)]
-pub(crate) struct Controller {
+pub struct Controller {
     settings: ControllerSettings,
     /// On a dedicated controller, those that were heard last.
     broker_defaults: Option<BrokerDefaults>,
@@ -78,7 +76,7 @@ struct PendingRegistration {
 
 /// What to log once a decision is applied.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub struct Changes {
     pub brokers: Vec<(NodeId, String)>,
     pub partitions: Drafts,
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::base::text::shortened;
-use crate::config::tier;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::shortened;
+use ringmain_config::tier;
 
 use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;

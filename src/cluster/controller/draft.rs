@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::compact::CollectCompact;
-use crate::base::{LeaderEpoch, NodeId};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, ReplicaStates, TopicImage};
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::image::{MetadataImage, NO_LEADER, PartitionImage, ReplicaStates, TopicImage};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_storage::log_manager::PartitionKey;
 
 mod outcome;
 mod repair;
@@ -19,7 +19,7 @@ pub(crate) use outcome::PartitionOutcome;
 const PARTITIONS_PER_DECISION_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Election {
+pub enum Election {
     InSync,
     Preferred,
     Eligible,
@@ -28,7 +28,7 @@ pub(crate) enum Election {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReplicaChange {
+pub enum ReplicaChange {
     ReassignmentStarted,
     ReassignmentCompleted,
     ReassignmentCancelled,
@@ -137,7 +137,7 @@ impl PartitionDraft {
 
 /// The partitions that one decision changes.
 #[derive(Debug, Default)]
-pub(crate) struct Drafts(BTreeMap<PartitionKey, PartitionDraft>);
+pub struct Drafts(BTreeMap<PartitionKey, PartitionDraft>);
 
 impl Drafts {
     pub(super) fn is_full(&self) -> bool {

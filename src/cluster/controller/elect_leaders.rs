@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
-use crate::base::NodeId;
-use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage};
-use crate::cluster::reports::DamagedReplicas;
-use crate::storage::log_manager::PartitionKey;
+use crate::image::{MetadataImage, NO_LEADER, PartitionImage};
+use crate::reports::DamagedReplicas;
+use ringmain_base::NodeId;
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ElectionType {
+pub enum ElectionType {
     Preferred,
     /// For partitions without a leader, whatever `unclean.leader.election.enable` says.
     Unclean,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ElectionResult {
+pub enum ElectionResult {
     Elected,
     NotNeeded,
     PreferredNotAvailable,
@@ -24,10 +24,10 @@ pub(crate) enum ElectionResult {
 }
 
 /// Unknown partitions are left out. If all partitions were asked for, so are those that need no election.
-pub(crate) type ElectionResults = BTreeMap<PartitionKey, ElectionResult>;
+pub type ElectionResults = BTreeMap<PartitionKey, ElectionResult>;
 
 /// `None` asks for all partitions.
-pub(crate) fn decide(
+pub fn decide(
     image: &MetadataImage,
     kind: ElectionType,
     wanted: Option<&BTreeSet<PartitionKey>>,

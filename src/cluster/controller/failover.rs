@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::registration::Restart;
 use super::sessions::{Session, Sessions};
-use crate::base::compact::SortCompact;
-use crate::base::{LeaderEpoch, NodeId};
-use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
-use crate::storage::log_manager::PartitionKey;
+use crate::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// How long an election by log end waits for further replicas after the first one has answered.
 const LOG_END_WAIT_MAX: Duration = Duration::from_secs(5);

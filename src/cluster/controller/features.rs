@@ -6,7 +6,7 @@ use super::super::image::MetadataImage;
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
 use super::{Decision, Reply};
-use crate::protocol::versions::{FeatureRange, SHARE_VERSION};
+use ringmain_protocol::versions::{FeatureRange, SHARE_VERSION};
 
 /// Which way a level may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,20 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::{ConfigEdit, ControllerError, ControllerErrorKind};
-use crate::base::limits::GROUP_CONFIGS_BYTES_MAX;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{MetadataImage, Overrides};
+use crate::entries::MetadataEntry;
+use crate::image::{MetadataImage, Overrides};
+use ringmain_base::limits::GROUP_CONFIGS_BYTES_MAX;
 
 /// The edit for each group; an edit validates its result.
-pub(crate) type GroupEdits = BTreeMap<String, ConfigEdit>;
+pub type GroupEdits = BTreeMap<String, ConfigEdit>;
 
 /// The groups whose edit was refused.
-pub(crate) type GroupRefusals = BTreeMap<String, ControllerError>;
+pub type GroupRefusals = BTreeMap<String, ControllerError>;
 
-pub(crate) fn decide(
-    image: &MetadataImage,
-    edits: GroupEdits,
-) -> (Vec<MetadataEntry>, GroupRefusals) {
+pub fn decide(image: &MetadataImage, edits: GroupEdits) -> (Vec<MetadataEntry>, GroupRefusals) {
     let mut used_bytes: usize = image
         .configured_groups()
         .map(|(group, it)| memory_bytes(group, it))

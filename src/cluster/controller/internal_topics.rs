@@ -3,10 +3,10 @@
 use super::assign::Placer;
 use super::draft::{Drafts, PartitionDraft};
 use super::partitions::{OFFSETS_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{MIN_IN_SYNC, MetadataImage, NO_LEADER, TopicImage};
-use crate::cluster::records::MetadataRecord;
-use crate::config::cluster::InternalTopics;
+use crate::entries::MetadataEntry;
+use crate::image::{MIN_IN_SYNC, MetadataImage, NO_LEADER, TopicImage};
+use crate::records::MetadataRecord;
+use ringmain_config::cluster::InternalTopics;
 
 /// The reassignments to start, and all entries for them.
 pub(super) fn grow(image: &MetadataImage, wanted: InternalTopics) -> (Vec<MetadataEntry>, Drafts) {

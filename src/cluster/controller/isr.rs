@@ -1,10 +1,10 @@
 //! The ISR changes that leaders ask for.
 
-use tracing::debug;
+use ringmain_base::log::debug;
 
 use super::draft::{Drafts, PartitionDraft};
-use crate::cluster::image::MetadataImage;
-use crate::cluster::reports::IsrChange;
+use crate::image::MetadataImage;
+use crate::reports::IsrChange;
 
 /// Whether the change was made for the partition's present state. If not, a newer image has answered it.
 pub(super) fn is_current(image: &MetadataImage, change: &IsrChange) -> bool {

@@ -1,26 +1,26 @@
 //! Decisions about links. Each may be made again after an unknown outcome. [`following`] has those that follow the source.
 
-pub(crate) mod following;
+pub mod following;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ControllerContext, ControllerError, ControllerErrorKind, producer_ids};
-use crate::base::limits::LINKS_MAX;
-use crate::base::text::shortened;
-use crate::base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{MetadataImage, TopicImage};
-use crate::cluster::links::{
+use crate::entries::MetadataEntry;
+use crate::image::{MetadataImage, TopicImage};
+use crate::links::{
     Link, LinkChange, LinkSpec, Mirror, NameFilter, PROMOTED_EPOCH, Phase, Seal, Skipping, Stop,
 };
-use crate::cluster::records::MetadataRecord;
-use crate::security::image::SecurityChange;
-use crate::storage::log_manager::PartitionKey;
+use crate::records::MetadataRecord;
 use following::SourceTopics;
+use ringmain_base::limits::LINKS_MAX;
+use ringmain_base::text::shortened;
+use ringmain_base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
+use ringmain_security::image::SecurityChange;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// An empty list of topics means all mirrors of the link.
 #[derive(Debug, Clone)]
-pub(crate) enum LinkCommand {
+pub enum LinkCommand {
     Create {
         spec: Box<LinkSpec>,
         source_cluster_id: String,
@@ -61,11 +61,11 @@ pub(crate) enum LinkCommand {
 }
 
 /// The topics that a user's command has changed, or what the link could not follow and why.
-pub(crate) type LinkReply = Vec<(String, String)>;
+pub type LinkReply = Vec<(String, String)>;
 
 type Decided<T> = Result<T, ControllerError>;
 
-pub(crate) fn decide(
+pub fn decide(
     image: &MetadataImage,
     name: &str,
     command: &LinkCommand,
@@ -149,7 +149,7 @@ pub(crate) fn decide(
     Ok(draft.finish())
 }
 
-pub(crate) fn no_link(image: &MetadataImage, name: &str) -> ControllerError {
+pub fn no_link(image: &MetadataImage, name: &str) -> ControllerError {
     let names: Vec<&str> = image.links().iter().map(|(it, _)| it.as_str()).collect();
     let advice = match names.is_empty() {
         true => "create one with `ringmain link create`".to_owned(),
@@ -159,7 +159,7 @@ pub(crate) fn no_link(image: &MetadataImage, name: &str) -> ControllerError {
 }
 
 /// The named mirrors of a link, or all, by name.
-pub(crate) fn select<'a>(
+pub fn select<'a>(
     image: &'a MetadataImage,
     link: &'a str,
     topics: &[String],
@@ -180,11 +180,7 @@ pub(crate) fn select<'a>(
 }
 
 /// A mirror with a stopped partition can only be failed over.
-pub(crate) fn check_none_stopped(
-    image: &MetadataImage,
-    link: &str,
-    topics: &[String],
-) -> Decided<()> {
+pub fn check_none_stopped(image: &MetadataImage, link: &str, topics: &[String]) -> Decided<()> {
     for (topic, mirror) in select(image, link, topics)? {
         if let Some((partition, stop)) = mirror.stops.first_key_value()
             && mirror.is_fetching()

@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::compact::CollectCompact;
-use crate::base::{ProducerId, TopicId};
-use crate::protocol::versions::FeatureRange;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{ProducerId, TopicId};
+use ringmain_protocol::versions::FeatureRange;
 
 use super::image::{BrokerImage, MetadataImage, Overrides};
 use super::records::MetadataRecord;
@@ -22,24 +22,24 @@ mod assign;
 mod configs;
 mod error;
 mod features;
-pub(crate) mod group_configs;
+pub mod group_configs;
 mod partitions;
 mod topics;
 
 pub(crate) mod active;
 pub(crate) mod draft;
-pub(crate) mod elect_leaders;
+pub mod elect_leaders;
 mod failover;
 mod internal_topics;
 mod isr;
-pub(crate) mod links;
-pub(crate) mod producer_ids;
-pub(crate) mod reassign;
-pub(crate) mod recovery;
+pub mod links;
+pub mod producer_ids;
+pub mod reassign;
+pub mod recovery;
 pub(crate) mod registration;
 pub(crate) mod security;
 pub(crate) mod sessions;
-pub(crate) mod tiers;
+pub mod tiers;
 pub(crate) mod unregister;
 
 pub use assign::check_replicas;
@@ -91,7 +91,8 @@ pub enum Command {
 }
 
 impl Command {
-    pub(crate) fn create_topics(topics: Vec<NewTopic>) -> Self {
+    #[doc(hidden)]
+    pub fn create_topics(topics: Vec<NewTopic>) -> Self {
         Self::CreateTopics {
             topics,
             validate_only: false,
@@ -166,10 +167,11 @@ pub struct ControllerContext {
     pub validate_broker_configs: Box<ValidateConfigs>,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl ControllerContext {
     /// Has no features, and accepts all settings.
-    pub(crate) fn permissive(
+    #[doc(hidden)]
+    pub fn permissive(
         defaults: Defaults,
         new_topic_id: impl FnMut() -> TopicId + Send + 'static,
     ) -> Self {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::super::records::MetadataRecord;

@@ -12,9 +12,9 @@ use super::{
     ControllerContext, ControllerError, ControllerErrorKind, Decision, PRODUCER_ID_BLOCK_COUNT,
     ProducerIdBlock, Reply,
 };
-use crate::base::ProducerId;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::records::MetadataRecord;
+use crate::image::MetadataImage;
+use crate::records::MetadataRecord;
+use ringmain_base::ProducerId;
 
 const UNIQUE_ID_MIN: i64 = 1 << 48;
 const START_BITS: u32 = 52;
@@ -23,12 +23,12 @@ const JUMP_MIN: i64 = 1 << 36;
 const JUMP_BITS: u32 = 42;
 
 /// False for an id of a cluster that counted from 0, which another cluster may have handed out too.
-pub(crate) fn is_unique(id: ProducerId) -> bool {
+pub fn is_unique(id: ProducerId) -> bool {
     id.0 >= UNIQUE_ID_MIN
 }
 
 /// Whether the cluster has left the range of this id, so that a cached block of it must be dropped.
-pub(crate) fn is_abandoned(image: &MetadataImage, id: ProducerId) -> bool {
+pub fn is_abandoned(image: &MetadataImage, id: ProducerId) -> bool {
     image.next_producer_id().0.saturating_sub(id.0) >= JUMP_MIN
 }
 

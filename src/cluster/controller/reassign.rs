@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 use super::assign::check_uncordoned;
 use super::draft::{Drafts, PartitionDraft};
 use super::{ControllerError, ControllerErrorKind, check_replicas};
-use crate::base::NodeId;
-use crate::cluster::image::{MetadataImage, NO_LEADER};
-use crate::storage::log_manager::PartitionKey;
+use crate::image::{MetadataImage, NO_LEADER};
+use ringmain_base::NodeId;
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Reassignments {
+pub struct Reassignments {
     /// `None` cancels.
     pub targets: BTreeMap<PartitionKey, Option<Vec<NodeId>>>,
     pub keeps_replication_factor: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ReassignError {
+pub enum ReassignError {
     #[error("The partition is not being reassigned.")]
     NotInProgress,
     #[error(transparent)]
     Refused(#[from] ControllerError),
 }
 
-pub(crate) type ReassignErrors = BTreeMap<PartitionKey, ReassignError>;
+pub type ReassignErrors = BTreeMap<PartitionKey, ReassignError>;
 
-pub(crate) fn decide(image: &MetadataImage, request: &Reassignments) -> (Drafts, ReassignErrors) {
+pub fn decide(image: &MetadataImage, request: &Reassignments) -> (Drafts, ReassignErrors) {
     let (mut drafts, mut errors) = (Drafts::default(), ReassignErrors::new());
     for (&key, target) in &request.targets {
         match reassign(

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
-use crate::base::{LeaderEpoch, NodeId, ProducerId};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{BrokerImage, MetadataImage};
-use crate::cluster::records::MetadataRecord;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::image::{BrokerImage, MetadataImage};
+use crate::records::MetadataRecord;
+use ringmain_base::{LeaderEpoch, NodeId, ProducerId};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The lost voters may have gone on without the survivor. Leader epochs and terms skip so many, because clients and
 /// nodes that saw the later ones would ignore lower ones, and logs may hold them.
@@ -16,21 +16,21 @@ pub(crate) const EPOCH_GAP: u16 = 10_000;
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 
 #[derive(Debug)]
-pub(crate) struct RecoveryPlan {
+pub struct RecoveryPlan {
     pub entries: Vec<MetadataEntry>,
     /// The partitions that have no complete replica on a surviving node, in the order of their topics' names.
     pub at_risk: Vec<(PartitionKey, Risk)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Risk {
+pub enum Risk {
     /// The surviving replicas were out of sync. The one with the longest log is elected.
     OutOfSync,
     /// It stays offline, in case one of its nodes returns.
     NoReplica,
 }
 
-pub(crate) fn plan(image: &MetadataImage, lost: &BTreeSet<NodeId>) -> RecoveryPlan {
+pub fn plan(image: &MetadataImage, lost: &BTreeSet<NodeId>) -> RecoveryPlan {
     let (mut drafts, mut at_risk) = (Drafts::default(), Vec::new());
     for (key, topic, partition) in all_partitions(image) {
         let mut draft = PartitionDraft::new(image, key, topic, partition);

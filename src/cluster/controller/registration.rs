@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::base::versions::VersionRange;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{BrokerImage, MetadataImage, Overrides, Registration};
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
-use crate::config::Endpoint;
-use crate::config::cluster::InternalTopics;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::image::{BrokerImage, MetadataImage, Overrides, Registration};
+use crate::records::MetadataRecord;
+use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::versions::VersionRange;
+use ringmain_config::Endpoint;
+use ringmain_config::cluster::InternalTopics;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// What a broker registers with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BrokerIdentity {
+pub struct BrokerIdentity {
     pub directory_id: String,
     /// The epoch of the last process on this directory, if it stopped cleanly.
     pub previous_epoch: Option<BrokerEpoch>,
@@ -48,14 +48,14 @@ impl BrokerIdentity {
 
 /// The settings in a broker's file that decisions depend on. A dedicated controller's own file seldom has them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BrokerDefaults {
+pub struct BrokerDefaults {
     pub elections: Overrides,
     pub internal_topics: InternalTopics,
 }
 
 /// Repeated until the sender's image has its incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RegistrationRequest {
+pub struct RegistrationRequest {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub identity: BrokerIdentity,
@@ -70,7 +70,7 @@ pub(crate) struct RegistrationRequest {
 
 /// The answer to a request whose node id seems to be in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RegistrationReply {
+pub enum RegistrationReply {
     /// Goes to the address of the registered process. If the requester receives it there, that process is gone. This
     /// tells a restart from a running copy of the directory.
     Probe(BrokerEpoch),

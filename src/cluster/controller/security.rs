@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use super::{ControllerError, ControllerErrorKind};
-use crate::base::limits::{ACLS_BYTES_MAX, CREDENTIALS_BYTES_MAX, QUOTAS_BYTES_MAX};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::MetadataImage;
-use crate::security::image::{CredentialSet, SecurityChange, SecurityImage};
-use crate::security::sasl::credential::UserCredential;
+use crate::entries::MetadataEntry;
+use crate::image::MetadataImage;
+use ringmain_base::limits::{ACLS_BYTES_MAX, CREDENTIALS_BYTES_MAX, QUOTAS_BYTES_MAX};
+use ringmain_security::image::{CredentialSet, SecurityChange, SecurityImage};
+use ringmain_security::sasl::credential::UserCredential;
 
 /// The changes that were refused, by their position in the request.
 pub(crate) type SecurityRefusals = BTreeMap<usize, ControllerError>;
 
-pub(crate) fn decide(
+pub fn decide(
     image: &MetadataImage,
     changes: &[SecurityChange],
 ) -> (Vec<MetadataEntry>, SecurityRefusals) {
@@ -102,9 +102,9 @@ fn check_size(security: &SecurityImage, change: &SecurityChange) -> Result<(), C
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::acl::{Acl, Operation, Permission};
-    use crate::security::quota::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
-    use crate::security::sasl::credential::{ScramCredential, ScramMechanism};
+    use ringmain_security::acl::{Acl, Operation, Permission};
+    use ringmain_security::quota::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
+    use ringmain_security::sasl::credential::{ScramCredential, ScramMechanism};
 
     fn credential(byte: u8) -> ScramCredential {
         ScramCredential {

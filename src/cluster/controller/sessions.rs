@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::compact::CollectCompact;
-use crate::base::{LeaderEpoch, NodeId};
-use crate::cluster::reports::{BrokerEpoch, LogEnd, ReplicaReport};
-use crate::storage::log_manager::PartitionKey;
+use crate::reports::{BrokerEpoch, LogEnd, ReplicaReport};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     pub node: NodeId,
     pub epoch: BrokerEpoch,
     /// Rises with each heartbeat, so that a late one is ignored.

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ControllerContext, ControllerError, ControllerErrorKind, NewTopic, Reply, topics};
-use crate::base::{LeaderEpoch, PartitionIndex, ProducerId, TopicId};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::image::tiers::{TIER_LEVEL, TierChange, TierState};
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::reports::LogEnd;
-use crate::config::tier::is_tiered;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::image::MetadataImage;
+use crate::image::tiers::{TIER_LEVEL, TierChange, TierState};
+use crate::records::MetadataRecord;
+use crate::reports::LogEnd;
 use crate::tier::keys::{Origin, Stamp};
+use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerId, TopicId};
+use ringmain_config::tier::is_tiered;
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone)]
-pub(crate) enum TierRequest {
+pub enum TierRequest {
     /// One that is refused is left out: its sender sees the outcome in the image.
     Commit(Vec<TierCommit>),
     Restore(Box<RestoredTopic>),
@@ -29,7 +29,7 @@ pub(crate) enum TierRequest {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TierCommit {
+pub struct TierCommit {
     pub key: PartitionKey,
     /// Names the leader, and a new manifest.
     pub stamp: Stamp,
@@ -37,7 +37,7 @@ pub(crate) struct TierCommit {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum TierUpdate {
+pub enum TierUpdate {
     /// Raises the log start, and the tier end with it where that is lower.
     Start(LogEnd),
     Manifest {
@@ -49,7 +49,7 @@ pub(crate) enum TierUpdate {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct RestoredTopic {
+pub struct RestoredTopic {
     pub topic: NewTopic,
     /// Higher than that of any origin.
     pub generation: u32,
@@ -57,7 +57,7 @@ pub(crate) struct RestoredTopic {
     pub states: Vec<(PartitionIndex, TierState)>,
 }
 
-pub(crate) fn decide(
+pub fn decide(
     image: &MetadataImage,
     request: &TierRequest,
     context: &mut ControllerContext,

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::compact::CollectCompact;
-use crate::base::limits::TOPIC_NAME_CHARS_MAX;
-use crate::base::{NodeId, TopicId};
-use crate::config::tier;
-use crate::protocol::METADATA_TOPIC;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::limits::TOPIC_NAME_CHARS_MAX;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_config::tier;
+use ringmain_protocol::METADATA_TOPIC;
 
 use super::super::image::{MetadataImage, Overrides, PartitionImage};
 use super::super::records::MetadataRecord;

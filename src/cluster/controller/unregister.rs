@@ -2,14 +2,11 @@
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::{ControllerError, ControllerErrorKind};
-use crate::base::NodeId;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::MetadataImage;
+use crate::entries::MetadataEntry;
+use crate::image::MetadataImage;
+use ringmain_base::NodeId;
 
-pub(crate) fn decide(
-    image: &MetadataImage,
-    node: NodeId,
-) -> Result<Vec<MetadataEntry>, ControllerError> {
+pub fn decide(image: &MetadataImage, node: NodeId) -> Result<Vec<MetadataEntry>, ControllerError> {
     let refuse = |message| Err(ControllerErrorKind::InvalidRequest.with(message));
     if image.dedicated_controller(node).is_some() {
         return match image.is_in_service(node) {

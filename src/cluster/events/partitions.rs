@@ -1,11 +1,11 @@
 //! The lines for changes of a partition's replicas, leader and ISR.
 
-use tracing::{debug, info, warn};
+use ringmain_base::log::{debug, info, warn};
 
 use super::TARGET;
-use crate::base::NodeId;
-use crate::cluster::controller::draft::{Election, PartitionOutcome, ReplicaChange};
-use crate::cluster::image::NO_LEADER;
+use crate::controller::draft::{Election, PartitionOutcome, ReplicaChange};
+use crate::image::NO_LEADER;
+use ringmain_base::NodeId;
 
 pub(super) fn log(outcome: &PartitionOutcome) {
     let PartitionOutcome { before, after, .. } = outcome;

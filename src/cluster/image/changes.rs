@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{MetadataImage, TopicImage};
-use crate::base::compact::SortCompact;
-use crate::base::{PartitionIndex, PartitionKey};
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{PartitionIndex, PartitionKey};
 
 /// Some partitions of a topic.
 #[derive(Debug)]
-pub(crate) struct ChangedPartitions<'a> {
+pub struct ChangedPartitions<'a> {
     pub topic: &'a Arc<TopicImage>,
     indexes: BTreeSet<PartitionIndex>,
 }
@@ -41,10 +41,8 @@ impl MetadataImage {
 
     /// The partitions that are new, or have another assignment, replica state or tier state, or whose topic has other
     /// settings. In order of their topics' names. Changes of brokers and their defaults do not count.
-    pub(crate) fn partitions_changed_since<'a>(
-        &'a self,
-        former: &Self,
-    ) -> Vec<ChangedPartitions<'a>> {
+    #[doc(hidden)]
+    pub fn partitions_changed_since<'a>(&'a self, former: &Self) -> Vec<ChangedPartitions<'a>> {
         let mut found = BTreeMap::<&str, ChangedPartitions<'a>>::new();
         let mut add = |topic: &'a Arc<TopicImage>, index: PartitionIndex| {
             let none = || ChangedPartitions {

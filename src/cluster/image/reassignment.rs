@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::{MetadataImage, TopicImage};
-use crate::base::NodeId;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Reassignment {
+pub struct Reassignment {
     /// What a cancellation returns to. A change of the target keeps it.
     pub original: Vec<NodeId>,
     pub target: Vec<NodeId>,
@@ -21,18 +21,21 @@ impl Reassignment {
 }
 
 impl MetadataImage {
-    pub(crate) fn reassignment(&self, key: PartitionKey) -> Option<&Reassignment> {
+    #[doc(hidden)]
+    pub fn reassignment(&self, key: PartitionKey) -> Option<&Reassignment> {
         self.replica_states(key)?.reassignment.as_ref()
     }
 
-    pub(crate) fn reassignments(&self) -> impl Iterator<Item = (PartitionKey, &Reassignment)> {
+    #[doc(hidden)]
+    pub fn reassignments(&self) -> impl Iterator<Item = (PartitionKey, &Reassignment)> {
         self.replica_states
             .iter()
             .filter_map(|(key, it)| Some((*key, it.reassignment.as_ref()?)))
     }
 
     /// Whether the partition exists and has no replica on `node`.
-    pub(crate) fn is_assigned_elsewhere(&self, key: PartitionKey, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_assigned_elsewhere(&self, key: PartitionKey, node: NodeId) -> bool {
         self.partition(key)
             .is_some_and(|(_, it)| !it.replicas.contains(&node))
     }

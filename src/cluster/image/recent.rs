@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::MetadataImage;
-use crate::base::PartitionKey;
+use ringmain_base::PartitionKey;
 
 /// Whoever has missed more must look at all that it has.
 const CHANGES_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub(crate) struct RecentChanges {
+pub struct RecentChanges {
     /// It has all changes of the images after this version.
     complete_since: i64,
     /// With the version of the image and the topic's name, oldest first.

@@ -6,23 +6,23 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ApplyError, MetadataImage, Overrides, PartitionImage, Reassignment, TopicImage};
-use crate::base::versions::VersionRange;
-use crate::base::{NodeId, PartitionIndex, TopicId};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::reports::{BrokerEpoch, Incarnation};
-use crate::config::Endpoint;
-use crate::config::cluster::CORDONED;
-use crate::config::dir_moves::ALL_DIRS_CORDONED;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::reports::{BrokerEpoch, Incarnation};
+use ringmain_base::versions::VersionRange;
+use ringmain_base::{NodeId, PartitionIndex, TopicId};
+use ringmain_config::Endpoint;
+use ringmain_config::cluster::CORDONED;
+use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
+use ringmain_storage::log_manager::PartitionKey;
 
-pub(crate) const NO_LEADER: NodeId = NodeId(-1);
+pub const NO_LEADER: NodeId = NodeId(-1);
 
-pub(crate) const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 
 /// The broker settings that elections depend on. All nodes of a cluster take them from the metadata.
-pub(crate) const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
+pub const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
 
 /// The process that last registered under a node id.
 ///
@@ -30,7 +30,7 @@ pub(crate) const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UN
 /// sees it. It has no `listeners`, and its `inter_broker` is its controller listener.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Registration {
+pub struct Registration {
     pub epoch: BrokerEpoch,
     pub incarnation: Incarnation,
     pub directory_id: String,
@@ -50,7 +50,7 @@ pub(crate) struct Registration {
 /// What is known about a partition's replicas beyond its ISR. Most partitions have none of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ReplicaStates {
+pub struct ReplicaStates {
     /// The ELR (KIP-966): the high watermark has not moved since they left the ISR.
     pub eligible: Vec<NodeId>,
     /// The eligible ones that have restarted without a clean stop.
@@ -99,19 +99,21 @@ impl ReplicaStates {
 
 /// The whole new state of a partition. A tuple, because an entry may hold very many.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartitionChange(
+pub struct PartitionChange(
     pub PartitionIndex,
     pub PartitionImage,
     pub Option<ReplicaStates>,
 );
 
 impl MetadataImage {
-    pub(crate) fn registration(&self, node: NodeId) -> Option<&Registration> {
+    #[doc(hidden)]
+    pub fn registration(&self, node: NodeId) -> Option<&Registration> {
         self.registrations.get(&node)
     }
 
     /// Whether the broker is registered, not fenced and not shutting down.
-    pub(crate) fn is_active(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_active(&self, node: NodeId) -> bool {
         self.broker(node).is_some_and(|broker| !broker.fenced)
             && self
                 .registration(node)
@@ -124,12 +126,14 @@ impl MetadataImage {
     }
 
     /// The brokers, then the dedicated controllers.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+    #[doc(hidden)]
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         let controllers = self.dedicated_controllers().map(|(node, _)| node);
         self.brokers().map(|it| it.id).chain(controllers)
     }
 
-    pub(crate) fn dedicated_controllers(&self) -> impl Iterator<Item = (NodeId, &Registration)> {
+    #[doc(hidden)]
+    pub fn dedicated_controllers(&self) -> impl Iterator<Item = (NodeId, &Registration)> {
         self.registrations()
             .filter(|(node, _)| self.broker(*node).is_none())
     }
@@ -140,18 +144,21 @@ impl MetadataImage {
     }
 
     /// Whether the node is an active broker, or a dedicated controller that is neither down nor stopping.
-    pub(crate) fn is_in_service(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_in_service(&self, node: NodeId) -> bool {
         let controller = self.dedicated_controller(node);
         controller.map_or_else(|| self.is_active(node), |it| !it.is_shutting_down)
     }
 
     /// Whether placement must give the broker no new replicas.
-    pub(crate) fn is_cordoned(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, CORDONED) || self.has_all_dirs_cordoned(node)
     }
 
     /// Then it gets no new replicas from an explicit assignment either.
-    pub(crate) fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn has_all_dirs_cordoned(&self, node: NodeId) -> bool {
         self.is_set_for(node, ALL_DIRS_CORDONED)
     }
 
@@ -160,16 +167,19 @@ impl MetadataImage {
         text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }
 
-    pub(crate) fn uncordoned_broker_count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn uncordoned_broker_count(&self) -> usize {
         self.brokers().filter(|it| !self.is_cordoned(it.id)).count()
     }
 
-    pub(crate) fn is_disk_full(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_disk_full(&self, node: NodeId) -> bool {
         self.registration(node).is_some_and(|it| it.is_disk_full)
     }
 
     /// Whether a replica that has caught up may join the ISR. One on a full disk only fills it up to its minimum.
-    pub(crate) fn may_join_isr(&self, key: PartitionKey, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn may_join_isr(&self, key: PartitionKey, node: NodeId) -> bool {
         let is_needed = || {
             self.partition(key)
                 .is_some_and(|(_, it)| it.isr.len() < self.min_in_sync(key))
@@ -181,13 +191,15 @@ impl MetadataImage {
             && (!self.is_disk_full(node) || is_needed())
     }
 
-    pub(crate) fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
+    #[doc(hidden)]
+    pub fn partition(&self, key: PartitionKey) -> Option<(&TopicImage, &PartitionImage)> {
         let topic = self.topic_by_id(key.topic_id)?;
         Some((topic, topic.partition(key.partition)?))
     }
 
     /// The effective `min.insync.replicas`: at most the number of replicas, without those that are being added.
-    pub(crate) fn min_in_sync(&self, key: PartitionKey) -> usize {
+    #[doc(hidden)]
+    pub fn min_in_sync(&self, key: PartitionKey) -> usize {
         let Some((topic, partition)) = self.partition(key) else {
             return 1;
         };
@@ -210,7 +222,8 @@ impl MetadataImage {
     }
 
     /// Whether a crash may cost a replica records that it has acknowledged.
-    pub(crate) fn has_relaxed_flushing(&self, topic: &TopicImage) -> bool {
+    #[doc(hidden)]
+    pub fn has_relaxed_flushing(&self, topic: &TopicImage) -> bool {
         self.election_setting(topic, "flush.messages", FLUSH_MESSAGES)
             .is_some_and(|text| text.parse() != Ok(1_u64))
     }
@@ -230,12 +243,14 @@ impl MetadataImage {
     }
 
     /// What replaces the [`ELECTION_SETTINGS`] of every node's file. `None` until a second broker registers.
-    pub(crate) fn election_defaults(&self) -> Option<&Overrides> {
+    #[doc(hidden)]
+    pub fn election_defaults(&self) -> Option<&Overrides> {
         self.election_defaults.as_deref()
     }
 
     /// Whether nothing outside the topics differs that an election depends on.
-    pub(crate) fn has_same_brokers_and_defaults(&self, other: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn has_same_brokers_and_defaults(&self, other: &Self) -> bool {
         self.brokers == other.brokers
             && self.registrations == other.registrations
             && self.broker_overrides == other.broker_overrides
@@ -243,24 +258,28 @@ impl MetadataImage {
             && self.election_defaults == other.election_defaults
     }
 
-    pub(crate) fn replica_states(&self, key: PartitionKey) -> Option<&ReplicaStates> {
+    #[doc(hidden)]
+    pub fn replica_states(&self, key: PartitionKey) -> Option<&ReplicaStates> {
         self.replica_states.get(&key).map(|it| &**it)
     }
 
-    pub(crate) fn eligible_leaders(&self, key: PartitionKey) -> Vec<NodeId> {
+    #[doc(hidden)]
+    pub fn eligible_leaders(&self, key: PartitionKey) -> Vec<NodeId> {
         self.replica_states(key)
             .map(|it| it.eligible.clone())
             .unwrap_or_default()
     }
 
     /// Only a sole replica stays the leader while it is offline. To clients and operators, the partition has no leader.
-    pub(crate) fn has_offline_leader(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
+    #[doc(hidden)]
+    pub fn has_offline_leader(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
         self.replica_states(key)
             .is_some_and(|it| it.offline.contains(&partition.leader))
     }
 
     /// The replicas on fenced brokers, and those that could not be opened.
-    pub(crate) fn offline_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
+    #[doc(hidden)]
+    pub fn offline_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
         let reported = self.replica_states(key).map_or(&[][..], |it| &it.offline);
         let replicas = self.partition(key).map_or(&[][..], |(_, it)| &it.replicas);
         let is_offline = |node: &NodeId| {

@@ -101,7 +101,7 @@ fn a_change_names_only_the_partitions_that_it_concerns() {
         generation: 1,
         origins: Vec::new(),
     };
-    let mirror = crate::cluster::links::Mirror::new("link", id(9), crate::base::TimestampMs(0));
+    let mirror = crate::links::Mirror::new("link", id(9), ringmain_base::TimestampMs(0));
     let mirrored = LinkChange::MirrorReplaced { id: id(1), mirror };
     for (entry, expected) in [
         (reassigned(1, &[2], None), vec![1]),
@@ -172,9 +172,9 @@ fn totals_and_indexes_follow_the_topics() {
 #[test]
 fn a_tier_commit_changes_its_partition_and_not_its_topic() {
     let commit = |partition, offset| {
-        let state = tiers::TierState::empty_at(crate::cluster::reports::LogEnd {
+        let state = tiers::TierState::empty_at(crate::reports::LogEnd {
             epoch: LeaderEpoch(0),
-            offset: crate::base::Offset(offset),
+            offset: ringmain_base::Offset(offset),
         });
         let states = vec![(partition, state)];
         tiers::TierChange::Partitions { id: id(1), states }.into_entry()

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{ApplyError, MetadataImage, TopicImage};
-use crate::base::shared_map::SharedMap;
-use crate::base::{Offset, PartitionIndex, TopicId};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::reports::LogEnd;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::MetadataEntry;
+use crate::reports::LogEnd;
 use crate::tier::keys::{Origin, Place, Stamp, topic_prefix};
 use crate::tier::writers::Writer;
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::{Offset, PartitionIndex, TopicId};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The metadata level that tiered storage needs.
 pub(crate) const TIER_LEVEL: u16 = 2;
@@ -21,7 +21,7 @@ pub(crate) const TIER_LEVEL: u16 = 2;
 /// Of one partition. Its leader commits it before it uploads anything, and from then on only commits move the log start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TierState {
+pub struct TierState {
     /// The log start.
     pub start: Offset,
     /// The tier end: the manifest has all records from `start` up to here. Never below `start`.
@@ -49,7 +49,7 @@ impl TierState {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TopicTier {
+pub struct TopicTier {
     /// See [`Stamp::generation`].
     pub generation: u32,
     pub origins: Vec<Origin>,
@@ -59,7 +59,7 @@ pub(crate) struct TopicTier {
 /// The objects of a topic that was deleted, or is no longer tiered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Purge {
+pub struct Purge {
     pub topic_id: TopicId,
     /// Objects of later generations stay.
     pub generation: u32,
@@ -81,7 +81,7 @@ impl Purge {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Tiers {
+pub struct Tiers {
     pub topics: SharedMap<TopicId, Arc<TopicTier>>,
     pub purges: BTreeMap<TopicId, Purge>,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Tiers {
 /// As the metadata log stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum TierChange {
+pub enum TierChange {
     Partitions {
         id: TopicId,
         states: Vec<(PartitionIndex, TierState)>,
@@ -111,16 +111,19 @@ impl TierChange {
 }
 
 impl MetadataImage {
-    pub(crate) fn tiers(&self) -> &Tiers {
+    #[doc(hidden)]
+    pub fn tiers(&self) -> &Tiers {
         &self.tiers
     }
 
-    pub(crate) fn tier(&self, key: PartitionKey) -> Option<TierState> {
+    #[doc(hidden)]
+    pub fn tier(&self, key: PartitionKey) -> Option<TierState> {
         let topic = self.tiers.topics.get(&key.topic_id)?;
         topic.partitions.get(&key.partition).copied()
     }
 
-    pub(crate) fn tier_place(&self, key: PartitionKey) -> Place {
+    #[doc(hidden)]
+    pub fn tier_place(&self, key: PartitionKey) -> Place {
         let topic = self.tiers.topics.get(&key.topic_id);
         Place {
             cluster_id: Arc::clone(&self.cluster_id),
@@ -131,7 +134,8 @@ impl MetadataImage {
     }
 
     /// The registered processes.
-    pub(crate) fn tier_writers(&self) -> BTreeSet<Writer> {
+    #[doc(hidden)]
+    pub fn tier_writers(&self) -> BTreeSet<Writer> {
         let writers = self.registrations().map(|(node, it)| Writer {
             node,
             directory_id: it.directory_id.clone(),
@@ -160,13 +164,15 @@ impl MetadataImage {
         keys
     }
 
-    pub(crate) fn has_broker_configs_of(&self, other: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn has_broker_configs_of(&self, other: &Self) -> bool {
         self.broker_overrides == other.broker_overrides
             && self.broker_default_overrides == other.broker_default_overrides
     }
 
     /// Whether all that a [`crate::tier::catalog::Catalog`] is made from is unchanged. It walks no topics.
-    pub(crate) fn has_catalog_of(&self, former: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn has_catalog_of(&self, former: &Self) -> bool {
         self.topics.by_id.is_clone_of(&former.topics.by_id)
             && self.group_overrides.is_clone_of(&former.group_overrides)
             && self.security.is_clone_of(&former.security)

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{MetadataImage, PartitionImage, TopicImage};
-use crate::base::shared_map::SharedMap;
-use crate::base::{NodeId, TopicId};
-use crate::config::pools::pool_of_topic;
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_config::pools::pool_of_topic;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Topics {
@@ -103,7 +103,8 @@ impl MetadataImage {
         self.topics.replica_counts.iter().copied()
     }
 
-    pub(crate) fn replica_count(&self, node: NodeId) -> usize {
+    #[doc(hidden)]
+    pub fn replica_count(&self, node: NodeId) -> usize {
         let own = self.replica_counts().filter(|((_, it), _)| *it == node);
         own.map(|(_, count)| count).sum()
     }

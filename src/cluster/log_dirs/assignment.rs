@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ReplicaDirs;
-use crate::base::TopicId;
-use crate::cluster::{MetadataImage, TopicImage};
+use crate::{MetadataImage, TopicImage};
+use ringmain_base::TopicId;
 
 /// The nodes of all replicas, and the directories of this node's, at one moment.
-pub(crate) struct Assignment {
+pub struct Assignment {
     pub image: MetadataImage,
     pub replicas: Arc<ReplicaDirs>,
 }
@@ -39,11 +39,11 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::base::{NodeId, PartitionKey};
-    use crate::cluster::entries::MetadataEntry;
-    use crate::cluster::image::{Overrides, PartitionChange};
-    use crate::cluster::log_dirs::DirIndex;
-    use crate::cluster::{MetadataRecord, PartitionImage};
+    use crate::entries::MetadataEntry;
+    use crate::image::{Overrides, PartitionChange};
+    use crate::log_dirs::DirIndex;
+    use crate::{MetadataRecord, PartitionImage};
+    use ringmain_base::{NodeId, PartitionKey};
 
     #[test]
     fn replicas_directories_and_settings_count_but_leaders_and_isrs_do_not() {

@@ -1,13 +1,13 @@
 //! Which cores serve which disk. Each such pair has a commit log, so there are as few as keep all cores and all disks in
 //! use.
 
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
 /// A NUMA node, if it is known.
 pub(crate) type MemoryNode = Option<u32>;
 
 /// The shards of each disk, ascending. Shares differ by one at most; within that, a disk gets cores of its own NUMA node.
-pub(crate) fn bind(shards: &[MemoryNode], disks: &[MemoryNode]) -> Vec<Vec<ShardId>> {
+pub fn bind(shards: &[MemoryNode], disks: &[MemoryNode]) -> Vec<Vec<ShardId>> {
     let id = |shard: usize| ShardId(shard as u16);
     if shards.len() < disks.len() {
         let owners = share_out(disks, shards).into_iter();

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::LogDirs;
-use crate::cluster::MetadataImage;
-use crate::config::BrokerConfig;
-use crate::protocol::dir_details::{DirDetails, FailedMove};
+use crate::MetadataImage;
+use ringmain_config::BrokerConfig;
+use ringmain_protocol::dir_details::{DirDetails, FailedMove};
 
 impl LogDirs {
     /// In the order of the directories. `config` has the settings in force.

@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use futures_lite::future::{FutureExt, or, pending};
 
 use super::{DirIndex, Homes, LogDir, LogDirs};
-use crate::base::NodeId;
-use crate::cluster::MetadataImage;
-use crate::io::device::Device;
-use crate::storage::log_manager::PartitionKey;
+use crate::MetadataImage;
+use ringmain_base::NodeId;
+use ringmain_io::device::Device;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Resolves with `other`, or when one of the disks has stalled, resumed or failed since this call.
-pub(crate) fn or_disk_change<'a>(
+pub fn or_disk_change<'a>(
     other: impl Future<Output = ()>,
     devices: impl Iterator<Item = &'a Arc<Device>>,
 ) -> impl Future<Output = ()> {
@@ -28,26 +28,26 @@ pub(crate) fn or_disk_change<'a>(
 }
 
 /// Whether no other node is known to have all committed records.
-pub(crate) fn is_last_copy(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
+pub fn is_last_copy(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
     let isr = image.partition(key).map_or(&[][..], |(_, it)| &it.isr);
     !isr.iter().any(|it| *it != node && image.is_active(*it))
 }
 
 /// Whether the controller has yet to act on the replica's failure. It does nothing for a single replica.
-pub(crate) fn is_unconfirmed(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
+pub fn is_unconfirmed(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
     let partition = image.partition(key);
     partition.is_some_and(|(_, it)| it.replicas.len() > 1 && it.isr.contains(&node))
 }
 
 /// Whether the replica may be opened empty.
-pub(crate) fn is_released(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
+pub fn is_released(image: &MetadataImage, key: PartitionKey, node: NodeId) -> bool {
     let (partition, states) = (image.partition(key), image.replica_states(key));
     partition.is_none_or(|(_, it)| it.replicas.len() == 1)
         || states.is_some_and(|it| it.awaits_rebuild(node))
 }
 
 /// `topic-0`
-pub(crate) fn name_of(image: &MetadataImage, key: PartitionKey) -> String {
+pub fn name_of(image: &MetadataImage, key: PartitionKey) -> String {
     let topic = image.topic_by_id(key.topic_id).map_or("", |it| &it.name);
     format!("{topic}-{}", key.partition)
 }
@@ -156,8 +156,8 @@ mod tests {
 
     use super::super::{ReplicaDirs, file};
     use super::*;
-    use crate::base::{ShardId, TopicId};
-    use crate::cluster::store::RealFiles;
+    use crate::store::RealFiles;
+    use ringmain_base::{ShardId, TopicId};
 
     fn dir(id: &str, has_metadata: bool) -> LogDir {
         let path = format!("/{id}").into();

@@ -18,14 +18,16 @@ use serde::{Deserialize, Serialize};
 
 use super::replicas::Rows;
 use super::{DirIndex, ReplicaDirs};
-use crate::cluster::store::files::{MetadataFile, MetadataFiles, publish_file, temporary_path};
+use crate::store::files::{MetadataFile, MetadataFiles, publish_file, temporary_path};
 
 /// A smaller map is always written whole. Those of simulations are tiny.
-const APPENDABLE_BYTES_MIN: usize = if cfg!(test) { 1 } else { 16 << 10 };
+fn appendable_bytes_min() -> usize {
+    ringmain_base::limits::small_in_tests(1, 16 << 10)
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct KnownDir {
+pub struct KnownDir {
     pub id: String,
     /// Where it was last. Only the id identifies it; the path tells an unmounted disk from a new one.
     pub path: String,
@@ -35,18 +37,18 @@ pub(crate) struct KnownDir {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StoredDirs {
+pub struct StoredDirs {
     pub directories: Vec<KnownDir>,
     pub replicas: ReplicaDirs,
 }
 
-pub(crate) fn path_in(metadata_dir: &Path) -> PathBuf {
+pub fn path_in(metadata_dir: &Path) -> PathBuf {
     metadata_dir.join("metadata").join("replica-dirs")
 }
 
 /// # Errors
 /// One line that says what to do.
-pub(crate) fn read(files: &impl MetadataFiles, metadata_dir: &Path) -> Result<StoredDirs, String> {
+pub fn read(files: &impl MetadataFiles, metadata_dir: &Path) -> Result<StoredDirs, String> {
     let path = path_in(metadata_dir);
     let bytes = files.read(&path).map_err(|error| error.to_string());
     bytes.and_then(|it| decode(&it)).map_err(|reason| {
@@ -85,7 +87,7 @@ fn decode_line(line: &[u8]) -> Option<Rows> {
 }
 
 #[derive(Debug)]
-pub(crate) enum MapWrite {
+pub enum MapWrite {
     Whole(String),
     Line { position: usize, text: String },
 }
@@ -113,7 +115,7 @@ impl Written {
     ) -> io::Result<(MapWrite, Self)> {
         let position_of = |dir: DirIndex| Some(DirIndex(indexes.binary_search(&dir).ok()? as u16));
         if let Some(former) = former
-            && former.whole_bytes >= APPENDABLE_BYTES_MIN
+            && former.whole_bytes >= appendable_bytes_min()
             && former.map.directories == map.directories
         {
             let mut rows = map.replicas.changes_since(&former.map.replicas);
@@ -153,17 +155,13 @@ impl Written {
 struct InDoubt(io::Error);
 
 /// Whether the next startup may find either version after this error of [`write`].
-pub(crate) fn is_in_doubt(error: &io::Error) -> bool {
+pub fn is_in_doubt(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|it| it.is::<InDoubt>())
 }
 
 /// # Errors
 /// The file is as it was, unless the error [`is_in_doubt`]. A line may be there, whole or torn.
-pub(crate) fn write(
-    files: &impl MetadataFiles,
-    metadata_dir: &Path,
-    change: &MapWrite,
-) -> io::Result<()> {
+pub fn write(files: &impl MetadataFiles, metadata_dir: &Path, change: &MapWrite) -> io::Result<()> {
     let path = path_in(metadata_dir);
     let bytes = match change {
         MapWrite::Whole(text) => text.as_bytes(),
@@ -187,10 +185,10 @@ pub(crate) fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{PartitionKey, TopicId};
-    use crate::cluster::log_dirs::{LogDir, LogDirs};
-    use crate::cluster::store::RealFiles;
-    use crate::cluster::store::sim::{Faults, SimFiles};
+    use crate::log_dirs::{LogDir, LogDirs};
+    use crate::store::RealFiles;
+    use crate::store::sim::{Faults, SimFiles};
+    use ringmain_base::{PartitionKey, TopicId};
 
     const WITH_LINES: &str = include_str!("../../../tests/fixtures/replica-dirs-with-lines");
 

@@ -7,14 +7,14 @@
 //! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
 //! [`assignment`] (what has changed), [`failure`], [`details`] (for operators). All but [`LogDirs::update`] is pure.
 
-pub(crate) mod assignment;
-pub(crate) mod binding;
+pub mod assignment;
+pub mod binding;
 mod details;
-pub(crate) mod failure;
-pub(crate) mod file;
-pub(crate) mod moves;
+pub mod failure;
+pub mod file;
+pub mod moves;
 pub(crate) mod replicas;
-pub(crate) mod survey;
+pub mod survey;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,29 +31,29 @@ use super::placement::shard_of;
 use super::pools::CoreLayout;
 use super::store::RealFiles;
 use super::{MetadataImage, TopicImage};
-use crate::base::sync::lock;
-use crate::base::{NodeId, ShardId, TopicId};
-use crate::config::BrokerConfig;
-use crate::config::dir_moves::CordonedDirs;
-use crate::io::ballast::Ballast;
-use crate::io::device::Device;
-use crate::io::runtime::Runtime;
-use crate::storage::checkpoint::core_dir;
-use crate::storage::core_folders::BALLAST;
-use crate::storage::error::is_full;
-use crate::storage::log_manager::PartitionKey;
 use file::{KnownDir, MapWrite, StoredDirs, Written};
 use moves::DirMoves;
 use replicas::Candidate;
-pub(crate) use replicas::ReplicaDirs;
+pub use replicas::ReplicaDirs;
+use ringmain_base::sync::lock;
+use ringmain_base::{NodeId, ShardId, TopicId};
+use ringmain_config::BrokerConfig;
+use ringmain_config::dir_moves::CordonedDirs;
+use ringmain_io::ballast::Ballast;
+use ringmain_io::device::Device;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::checkpoint::core_dir;
+use ringmain_storage::core_folders::BALLAST;
+use ringmain_storage::error::is_full;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A directory by its position in `log.dirs` in this run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct DirIndex(pub u16);
+pub struct DirIndex(pub u16);
 
 /// The file system of a directory, as of the last look.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct DirSpace {
+pub struct DirSpace {
     pub total_bytes: u64,
     pub free_bytes: u64,
     /// Only the reserve is free, so appends are refused.
@@ -61,7 +61,7 @@ pub(crate) struct DirSpace {
 }
 
 #[derive(Debug)]
-pub(crate) struct LogDir {
+pub struct LogDir {
     /// As in its `ringmain.json`.
     pub id: String,
     /// As configured.
@@ -149,19 +149,19 @@ impl LogDir {
 }
 
 /// Of a data directory with so many cores.
-pub(crate) fn ballast_of(dir: &Path, cores: usize) -> Ballast {
+pub fn ballast_of(dir: &Path, cores: usize) -> Ballast {
     Ballast::new(core_dir(dir, ShardId(0)).join(BALLAST), cores)
 }
 
 /// Without `.` components or a trailing slash. Symbolic links stay.
-pub(crate) fn absolute(path: &Path) -> PathBuf {
+pub fn absolute(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     absolute.components().collect()
 }
 
 /// Shared by all threads of a node. Shards route by their own copy of the map, so no request takes its locks.
 #[derive(Debug)]
-pub(crate) struct LogDirs {
+pub struct LogDirs {
     dirs: Vec<LogDir>,
     shard_count: u16,
     /// Where the map is stored. `None` if the only directory has the metadata too: it then has all replicas.
@@ -327,7 +327,7 @@ impl LogDirs {
         match self.place_since(if is_retry { &empty } else { former }, image, config) {
             Err(error) if is_full(&error) => {
                 if !self.has_unplaced.swap(true, SeqCst) {
-                    tracing::warn!(%error, "cannot write metadata/replica-dirs, so new replicas wait; free some space");
+                    ringmain_base::log::warn!(%error, "cannot write metadata/replica-dirs, so new replicas wait; free some space");
                 }
             }
             Ok(()) if is_retry => {
@@ -440,7 +440,7 @@ impl LogDirs {
 
 /// Where replicas lie, and which shard opens them, by one version of the map.
 #[derive(Debug, Clone)]
-pub(crate) struct Homes {
+pub struct Homes {
     pub dirs: Arc<LogDirs>,
     pub replicas: Arc<ReplicaDirs>,
 }

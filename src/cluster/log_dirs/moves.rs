@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::DirIndex;
-use crate::base::sync::lock;
-use crate::base::token_bucket::TokenBucket;
-use crate::base::{PartitionIndex, TopicId};
-use crate::cluster::TopicImage;
-use crate::storage::log_manager::PartitionKey;
+use crate::TopicImage;
+use ringmain_base::sync::lock;
+use ringmain_base::token_bucket::TokenBucket;
+use ringmain_base::{PartitionIndex, TopicId};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Directories that are remembered for replicas which the node does not have yet. Further replicas are placed as usual.
 const PREFERENCES_MAX: usize = 10_000;
@@ -21,7 +21,7 @@ const PREFERENCES_MAX: usize = 10_000;
 const BURST: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(crate) struct DirMoves {
+pub struct DirMoves {
     state: Mutex<State>,
     changed: Notify,
     throttle: Mutex<Option<TokenBucket>>,
@@ -41,7 +41,7 @@ struct State {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Move {
+pub struct Move {
     pub topic: Arc<str>,
     /// Of the metadata in which the node had the replica.
     pub image_version: i64,
@@ -54,7 +54,7 @@ pub(crate) struct Move {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub struct Progress {
     pub copied_bytes: u64,
     pub offset_lag: u64,
 }
@@ -183,7 +183,7 @@ impl DirMoves {
 }
 
 /// The right to work on a move, which stays in the table meanwhile.
-pub(crate) struct Claim<'a> {
+pub struct Claim<'a> {
     moves: &'a DirMoves,
     pub key: PartitionKey,
 }

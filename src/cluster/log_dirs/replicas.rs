@@ -10,11 +10,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::DirIndex;
-use crate::base::shared_map::SharedMap;
-use crate::base::{NodeId, PartitionIndex, TopicId};
-use crate::cluster::placement::shard_of;
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::storage::log_manager::PartitionKey;
+use crate::placement::shard_of;
+use crate::{MetadataImage, TopicImage};
+use ringmain_base::shared_map::SharedMap;
+use ringmain_base::{NodeId, PartitionIndex, TopicId};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// For each topic, the directory of each partition.
 pub(crate) type Rows = BTreeMap<TopicId, Vec<Option<DirIndex>>>;
@@ -22,7 +22,7 @@ pub(crate) type Rows = BTreeMap<TopicId, Vec<Option<DirIndex>>>;
 /// Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Rows", into = "Rows")]
-pub(crate) struct ReplicaDirs {
+pub struct ReplicaDirs {
     topics: SharedMap<TopicId, Arc<Vec<Option<DirIndex>>>>,
     totals: Counts<DirIndex>,
 }
@@ -43,7 +43,7 @@ impl From<ReplicaDirs> for Rows {
 
 /// A directory that may get a new replica.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Candidate {
+pub struct Candidate {
     pub dir: DirIndex,
     pub shard_count: u16,
     /// It is chosen only if all are.

@@ -5,7 +5,7 @@ use super::file::KnownDir;
 
 /// What a configured path holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Content {
+pub enum Content {
     /// Missing, or without a broker's files.
     Blank,
     Unreadable(String),
@@ -20,7 +20,7 @@ pub(crate) enum Content {
 
 /// What a configured path is in this run. The numbers are positions among the known directories.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Role {
+pub enum Role {
     Known(usize),
     Failed { known: usize, reason: String },
     New,
@@ -30,7 +30,7 @@ pub(crate) enum Role {
 ///
 /// # Errors
 /// One line that says what to do.
-pub(crate) fn survey(
+pub fn survey(
     listed: &[(String, Content)],
     known: &[KnownDir],
     replica_counts: &[usize],

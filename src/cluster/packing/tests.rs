@@ -3,7 +3,7 @@
 use std::f64::consts::TAU;
 
 use super::*;
-use crate::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 const CORES: usize = 64;
 /// What a core costs just for being in use.

@@ -4,15 +4,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
-use crate::base::NodeId;
-use crate::cluster::control::{Batch, QUEUED_COMMANDS_MAX, Request};
-use crate::cluster::controller::{ControllerContext, ControllerError, ControllerErrorKind};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::quorum::Outcome;
-use crate::cluster::reports::DamagedReplicas;
+use crate::control::{Batch, QUEUED_COMMANDS_MAX, Request};
+use crate::controller::{ControllerContext, ControllerError, ControllerErrorKind};
+use crate::entries::MetadataEntry;
+use crate::image::MetadataImage;
+use crate::quorum::Outcome;
+use crate::reports::DamagedReplicas;
+use ringmain_base::NodeId;
 
 /// After this long without a batch being applied, all waiting commands get NOT_CONTROLLER, which clients retry.
 const STALL_MAX: Duration = Duration::from_secs(5);

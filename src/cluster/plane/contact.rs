@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ControlPlane;
-use crate::cluster::control::Request;
-use crate::cluster::controller::ControllerError;
-use crate::cluster::controller::security::SecurityRefusals;
-use crate::cluster::reports::QuorumContact;
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
+use crate::control::Request;
+use crate::controller::ControllerError;
+use crate::controller::security::SecurityRefusals;
+use crate::reports::QuorumContact;
+use crate::store::MetadataFiles;
+use ringmain_config::Endpoint;
 
 #[derive(Default)]
 pub(super) struct Contact {

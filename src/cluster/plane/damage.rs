@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::message::BrokerMessage;
 use super::{Action, ControlPlane, Message};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::addressing::Destination;
-use crate::cluster::controller::sessions::Heartbeat;
-use crate::cluster::reports::DamagedReplicas;
-use crate::cluster::store::MetadataFiles;
-use crate::storage::log_manager::PartitionKey;
+use crate::addressing::Destination;
+use crate::controller::sessions::Heartbeat;
+use crate::reports::DamagedReplicas;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Each node's last report and its time, unless it was empty.
 pub(super) type DamageReports = BTreeMap<NodeId, (Vec<PartitionKey>, Duration)>;

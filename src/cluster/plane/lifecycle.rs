@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use super::PlaneSettings;
 use super::message::BrokerMessage;
-use crate::base::NodeId;
-use crate::cluster::controller::registration::{
-    BrokerIdentity, RegistrationReply, RegistrationRequest,
-};
-use crate::cluster::controller::sessions::Heartbeat;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::reports::{BrokerEpoch, Incarnation, ReplicaReport};
-use crate::config::Endpoint;
+use crate::controller::registration::{BrokerIdentity, RegistrationReply, RegistrationRequest};
+use crate::controller::sessions::Heartbeat;
+use crate::image::MetadataImage;
+use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
+use ringmain_base::NodeId;
+use ringmain_config::Endpoint;
 
 /// A newly elected leader drops messages until it is the active controller, so a broker that waits repeats them sooner.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,7 +42,7 @@ struct Situation {
 }
 
 /// Whether the node may run as a dedicated controller, which would never serve its replicas.
-pub(crate) fn check_controller_role(image: &MetadataImage, node: NodeId) -> Result<(), String> {
+pub fn check_controller_role(image: &MetadataImage, node: NodeId) -> Result<(), String> {
     match image.replica_count(node) {
         0 => Ok(()),
         count => Err(format!(

@@ -2,15 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::controller::registration::{
-    BrokerDefaults, RegistrationReply, RegistrationRequest,
-};
-use crate::cluster::controller::sessions::Heartbeat;
-use crate::cluster::quorum;
-use crate::cluster::reports::{Incarnation, IsrChange};
+use crate::controller::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest};
+use crate::controller::sessions::Heartbeat;
+use crate::quorum;
+use crate::reports::{Incarnation, IsrChange};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Message {
+pub enum Message {
     Quorum(quorum::Message),
     /// For the active controller of that cluster. Its other nodes only note the damage that a heartbeat reports.
     ToController {
@@ -24,7 +22,7 @@ pub(crate) enum Message {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum BrokerMessage {
+pub enum BrokerMessage {
     Register(Box<RegistrationRequest>),
     Heartbeat(Heartbeat),
     IsrChanges(Vec<IsrChange>),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::addressing::{Destination, Greeting};
 use super::control::Request;
@@ -20,9 +20,9 @@ use super::image::{ELECTION_SETTINGS, MetadataImage};
 use super::quorum::{Outcome, Quorum, QuorumStatus};
 use super::reports::{BrokerEpoch, Incarnation, IsrChange, ReplicaReport};
 use super::store::MetadataFiles;
-use crate::base::NodeId;
-use crate::config::cluster::ClusterConfig;
-use crate::config::{Endpoint, Entries};
+use ringmain_base::NodeId;
+use ringmain_config::cluster::ClusterConfig;
+use ringmain_config::{Endpoint, Entries};
 
 mod commands;
 mod contact;
@@ -34,14 +34,14 @@ mod quorum_calls;
 mod readiness;
 mod shutdown;
 
-pub(crate) use super::controller::registration::BrokerIdentity;
+pub use super::controller::registration::BrokerIdentity;
 use commands::Commands;
 use contact::Contact;
 use damage::DamageReports;
 use lifecycle::Lifecycle;
-pub(crate) use lifecycle::check_controller_role;
+pub use lifecycle::check_controller_role;
 use message::BrokerMessage;
-pub(crate) use message::Message;
+pub use message::Message;
 use publisher::Publisher;
 use quorum_calls::QuorumCalls;
 use readiness::Readiness;
@@ -51,11 +51,11 @@ use shutdown::Shutdown;
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How often [`Event::Tick`] is due on a clustered node.
-pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(50);
+pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Who this process is.
 #[derive(Debug, Clone)]
-pub(crate) struct PlaneSettings {
+pub struct PlaneSettings {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub cluster: ClusterConfig,
@@ -63,7 +63,7 @@ pub(crate) struct PlaneSettings {
     pub static_entries: Entries,
 }
 
-pub(crate) enum Event {
+pub enum Event {
     Tick,
     /// A message names its sender and its cluster itself.
     Message(Message),
@@ -93,7 +93,7 @@ pub(crate) enum Event {
     clippy::large_enum_variant,
     reason = "nearly all actions send a message"
 )]
-pub(crate) enum Action {
+pub enum Action {
     /// To a controller listener. The message may be lost.
     Send { to: Destination, message: Message },
     /// An empty node has joined a cluster; its shards can start with [`ControlPlane::image`].
@@ -110,14 +110,14 @@ pub(crate) enum Action {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct PlaneStatus {
+pub struct PlaneStatus {
     pub quorum: QuorumStatus,
 
     /// Why the node is not ready now. The control plane logs a reason that lasts.
     pub not_ready: Option<String>,
 }
 
-pub(crate) struct ControlPlane<F: MetadataFiles> {
+pub struct ControlPlane<F: MetadataFiles> {
     quorum: Quorum<F>,
     settings: PlaneSettings,
     context: ControllerContext,

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::cluster::image::MetadataImage;
-use crate::cluster::records::MetadataRecord;
+use crate::image::MetadataImage;
+use crate::records::MetadataRecord;
 
 #[derive(Debug)]
 pub(super) struct Publisher {

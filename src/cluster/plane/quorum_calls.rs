@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ControlPlane;
-use crate::cluster::control::QUEUED_COMMANDS_MAX;
-use crate::cluster::controller::{ControllerError, ControllerErrorKind};
-use crate::cluster::quorum::{QuorumDescription, QuorumRequest, VOTER_CHECK_TIMEOUTS};
-use crate::cluster::store::MetadataFiles;
+use crate::control::QUEUED_COMMANDS_MAX;
+use crate::controller::{ControllerError, ControllerErrorKind};
+use crate::quorum::{QuorumDescription, QuorumRequest, VOTER_CHECK_TIMEOUTS};
+use crate::store::MetadataFiles;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// In addition to the leader's check of the voters.

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{Action, ControlPlane};
-use crate::base::NodeId;
-use crate::base::compact::SortCompact;
-use crate::cluster::image::ELECTION_SETTINGS;
-use crate::cluster::store::MetadataFiles;
-use crate::config::cluster::format_voters;
-use crate::config::{BrokerSettings, Entries, replicas};
-use crate::observability::rate_limit::RateLimit;
+use crate::image::ELECTION_SETTINGS;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::cluster::format_voters;
+use ringmain_config::{BrokerSettings, Entries, replicas};
+use ringmain_observability::rate_limit::RateLimit;
 
 /// A reason is logged once it has lasted from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

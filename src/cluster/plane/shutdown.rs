@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::{Action, ControlPlane};
-use crate::cluster::control::stopping;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
+use crate::control::stopping;
+use crate::image::MetadataImage;
+use crate::store::MetadataFiles;
+use ringmain_config::Endpoint;
 
 /// After this long the node stops anyway, and its partitions fail over as after a crash.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(30);

@@ -1,9 +1,9 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::base::{NodeId, TopicId};
-use crate::cluster::{MetadataImage, MetadataRecord, PartitionImage};
-use crate::config::BrokerSettings;
+use crate::{MetadataImage, MetadataRecord, PartitionImage};
+use ringmain_base::{NodeId, TopicId};
+use ringmain_config::BrokerSettings;
 
 /// The shards are 0 to 3.
 const CORES: [usize; 4] = [4, 5, 6, 7];

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::CoreLayout;
-use crate::base::text::nearest_name;
-use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::log_dirs::Homes;
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::config::pools::{PINNED, PoolSettings, pool_of_topic};
-use crate::config::{BrokerConfig, format_cores};
+use crate::log_dirs::Homes;
+use crate::{MetadataImage, TopicImage};
+use ringmain_base::text::nearest_name;
+use ringmain_base::{NodeId, PartitionIndex};
+use ringmain_config::pools::{PINNED, PoolSettings, pool_of_topic};
+use ringmain_config::{BrokerConfig, format_cores};
 
 /// Finding the nearest name reads all topics, so further warnings are left out.
-pub(crate) const WARNINGS_MAX: usize = 20;
+pub const WARNINGS_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Warning {
+pub struct Warning {
     pub text: String,
     /// Those that the text names.
     pub topics: Vec<String>,
@@ -32,7 +32,7 @@ impl Warning {
 }
 
 /// All that an operator should know about a node's pools and pins, or `only` what concerns one topic.
-pub(crate) fn of_node(
+pub fn of_node(
     layout: &CoreLayout,
     config: &BrokerConfig,
     image: &MetadataImage,
@@ -67,7 +67,7 @@ pub(crate) fn of_node(
 }
 
 /// One for each topic with a replica on a disk that none of its cores serves.
-pub(crate) fn of_disks(
+pub fn of_disks(
     layout: &CoreLayout,
     node: NodeId,
     image: &MetadataImage,
@@ -125,7 +125,7 @@ fn missing_pools<'a>(
 }
 
 /// `topics` ask for a pool that is not among the node's `pools`.
-pub(crate) fn missing_pool<'a>(
+pub fn missing_pool<'a>(
     pool: &str,
     topics: &[&str],
     pools: impl Iterator<Item = &'a str>,
@@ -145,7 +145,7 @@ pub(crate) fn missing_pool<'a>(
 }
 
 /// `listeners` are the node's.
-pub(crate) fn of_pool(name: &str, pool: &PoolSettings, listeners: &[&str]) -> Vec<String> {
+pub fn of_pool(name: &str, pool: &PoolSettings, listeners: &[&str]) -> Vec<String> {
     let key = format!("`ringmain.pool.{name}.listeners`");
     let unknown = pool.listeners.iter();
     let unknown = unknown.filter(|it| !listeners.contains(&it.as_str()));
@@ -167,7 +167,7 @@ pub(crate) fn of_pool(name: &str, pool: &PoolSettings, listeners: &[&str]) -> Ve
     warnings
 }
 
-pub(crate) fn unknown_topic<'a>(
+pub fn unknown_topic<'a>(
     topic: &str,
     partition: PartitionIndex,
     topics: impl Iterator<Item = &'a str>,
@@ -183,7 +183,7 @@ pub(crate) fn unknown_topic<'a>(
 }
 
 /// For a pin of a topic that exists. `pools` are the topic's and the core's.
-pub(crate) fn of_pin(
+pub fn of_pin(
     topic: &str,
     partition: PartitionIndex,
     partition_count: usize,

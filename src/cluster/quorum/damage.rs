@@ -6,14 +6,14 @@
 
 use std::path::Path;
 
-use tracing::{error, info, warn};
+use ringmain_base::log::{error, info, warn};
 
 use super::file::path_in;
 use super::{QuorumError, QuorumSettings};
-use crate::cluster::identity::{DATA_FORMAT_VERSION, Identity, read_identity_on};
-use crate::cluster::store::files::publish_file;
-use crate::cluster::store::{MetadataFiles, StoreError};
-use crate::storage::error::is_unreadable;
+use crate::identity::{DATA_FORMAT_VERSION, Identity, read_identity_on};
+use crate::store::files::publish_file;
+use crate::store::{MetadataFiles, StoreError};
+use ringmain_storage::error::is_unreadable;
 
 /// The identity to rejoin with, if other nodes can repair what `error` reports.
 pub(super) fn identity_to_rejoin(

@@ -8,11 +8,11 @@ use raft::{GetEntriesContext, Storage};
 
 use super::Quorum;
 use super::state::Proposal;
-use crate::base::TopicId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::entries::{MetadataEntry, decode_entries};
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::store::MetadataFiles;
+use crate::entries::{MetadataEntry, decode_entries};
+use crate::records::MetadataRecord;
+use crate::store::MetadataFiles;
+use ringmain_base::TopicId;
+use ringmain_base::compact::CollectCompact;
 
 impl<F: MetadataFiles> Quorum<F> {
     /// Since the last snapshot.

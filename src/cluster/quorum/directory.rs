@@ -7,18 +7,18 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use raft::prelude::{Entry, EntryType};
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::file::{Contents, QuorumFile, path_in};
 use super::log::RaftLog;
 use super::state::{RaftId, State};
 use super::{QuorumError, QuorumSettings};
-use crate::cluster::identity::{
+use crate::identity::{
     DATA_FORMAT_VERSION, Identity, read_identity_file, read_identity_on, write_identity,
 };
-use crate::cluster::image::MetadataImage;
-use crate::cluster::store::{LocalMetadataStore, MetadataFiles, RealFiles, StoreError, io_error};
-use crate::storage::names::parse_file_name;
+use crate::image::MetadataImage;
+use crate::store::{LocalMetadataStore, MetadataFiles, RealFiles, StoreError, io_error};
+use ringmain_storage::names::parse_file_name;
 
 /// The files of a node that belongs to a cluster.
 pub(super) struct Stored<F: MetadataFiles> {
@@ -122,7 +122,7 @@ fn format_1_files(files: &impl MetadataFiles, data_dir: &Path) -> Vec<String> {
 }
 
 /// Whether the metadata is in the quorum's file, and not in the files of format 1.
-pub(in crate::cluster) fn is_migrated(files: &impl MetadataFiles, data_dir: &Path) -> bool {
+pub(crate) fn is_migrated(files: &impl MetadataFiles, data_dir: &Path) -> bool {
     matches!(
         read_identity_on(files, data_dir),
         Ok(Some((_, DATA_FORMAT_VERSION)))
@@ -130,7 +130,7 @@ pub(in crate::cluster) fn is_migrated(files: &impl MetadataFiles, data_dir: &Pat
 }
 
 /// Whether the directory belongs to a node that is the only member of its cluster. Changes no file.
-pub(crate) fn is_single_node(data_dir: &Path) -> bool {
+pub fn is_single_node(data_dir: &Path) -> bool {
     let Ok(Some((identity, format))) = read_identity_on(&RealFiles, data_dir) else {
         return false;
     };
@@ -147,7 +147,7 @@ pub(crate) fn is_single_node(data_dir: &Path) -> bool {
 }
 
 /// The image that a start would begin with, without a change to any file.
-pub(in crate::cluster) fn read_image(
+pub fn read_image(
     files: &impl MetadataFiles,
     data_dir: &Path,
     cluster_id: &str,

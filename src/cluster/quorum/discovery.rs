@@ -13,10 +13,10 @@ use std::time::Duration;
 use super::Quorum;
 use super::joining::{REPLY_AGE_MAX, printable};
 use super::messages::{Body, Sender};
-use crate::base::NodeId;
-use crate::cluster::addressing::Destination;
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
+use crate::addressing::Destination;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_config::Endpoint;
 
 #[derive(Default)]
 pub(super) struct Discovery {

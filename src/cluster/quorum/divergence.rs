@@ -7,19 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ringmain_base::log::error;
 use serde::{Deserialize, Serialize};
-use tracing::error;
 
 use super::history::History;
 use super::messages::{Body, Message, Refusal, Sender};
 use super::state::{RaftId, proposal_id};
 use super::{MEMBERS_MAX, Quorum, QuorumError};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::addressing::Destination;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::store::MetadataFiles;
-use crate::observability::rate_limit::RateLimit;
+use crate::addressing::Destination;
+use crate::image::MetadataImage;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_observability::rate_limit::RateLimit;
 
 /// A conflict further back is found by the node that is ahead, which has its whole history to compare with.
 const TERMS_PER_MESSAGE: usize = 3;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use super::Quorum;
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
+use crate::store::MetadataFiles;
+use ringmain_config::Endpoint;
 
 /// The voters campaign so many ticks apart, so that they do not split the vote.
 const TICKS_BETWEEN_CANDIDATES: u32 = 3;

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::log::RaftLog;
 use super::messages::{StoredEntry, are_consecutive};
 use super::state::{COUNTER_MAX, RaftId, State, encode};
-use crate::cluster::store::files::{publish_file, temporary_path};
-use crate::cluster::store::{
+use crate::store::files::{publish_file, temporary_path};
+use crate::store::{
     Damage, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, io_error, is_disk_full,
 };
 
@@ -32,7 +32,7 @@ const FRAME_HEADER_BYTES: usize = 12;
 const RESERVE_BYTES_MAX: u64 = 256 << 10;
 const RESERVE_BYTES_MIN: u64 = 4 << 10;
 
-pub(in crate::cluster) fn path_in(data_dir: &Path) -> PathBuf {
+pub fn path_in(data_dir: &Path) -> PathBuf {
     data_dir.join("metadata/quorum.log")
 }
 
@@ -199,7 +199,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         let open = || {
             let mut file = files.open(&path)?;
             if let Some(last) = bytes[contents.end..].iter().rposition(|byte| *byte != 0) {
-                tracing::warn!(path = %path.display(), position = end, bytes = last + 1, "dropping an incomplete last write of the metadata");
+                ringmain_base::log::warn!(path = %path.display(), position = end, bytes = last + 1, "dropping an incomplete last write of the metadata");
                 file.write_all_at(&vec![0; last + 1], end)?;
             }
             // After a copy of the directory, the zeros may share their blocks and so reserve nothing.

@@ -8,10 +8,10 @@ use super::file::{QuorumFile, path_in};
 use super::log::{RaftLog, snapshot_of};
 use super::messages::{Body, Message, RaftMessage, Sender};
 use super::state::{Proposal, State, encode, entries_json};
-use crate::base::NodeId;
-use crate::cluster::MetadataImage;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::store::{MetadataFiles, SnapshotPolicy, StoreError};
+use crate::MetadataImage;
+use crate::entries::MetadataEntry;
+use crate::store::{MetadataFiles, SnapshotPolicy, StoreError};
+use ringmain_base::NodeId;
 
 /// Replays `quorum.log`.
 pub fn read_log(
@@ -43,14 +43,14 @@ pub fn write_log(
 }
 
 /// Runs the checks that a message passes before raft-rs sees it.
-pub(crate) fn check(message: Message) {
+pub fn check(message: Message) {
     if let Body::Raft(raft) = message.body {
         raft.checked(message.from.id, 100);
     }
 }
 
 /// An append and a snapshot, whose nested encodings a fuzzer would not find.
-pub(crate) fn raft_messages(image: MetadataImage) -> [Message; 2] {
+pub fn raft_messages(image: MetadataImage) -> [Message; 2] {
     let state = State::founded(1, NodeId(1), image);
     [MessageType::MsgAppend, MessageType::MsgSnapshot].map(|msg_type| {
         let mut message = raft::prelude::Message {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::RngExt;
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::levels::level_problem;
 use super::log::RaftLog;
@@ -18,15 +18,15 @@ use super::messages::{Body, Refusal, Sender};
 use super::peers::Moves;
 use super::state::{RaftId, State};
 use super::{Quorum, QuorumError, raw_node};
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::base::versions::VersionRange;
-use crate::base::{NodeId, TopicId};
-use crate::cluster::addressing::Destination;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
-use crate::config::cluster::format_voters;
-use crate::observability::rate_limit::RateLimit;
+use crate::addressing::Destination;
+use crate::image::MetadataImage;
+use crate::store::MetadataFiles;
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_base::versions::VersionRange;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_config::Endpoint;
+use ringmain_config::cluster::format_voters;
+use ringmain_observability::rate_limit::RateLimit;
 
 const JOIN_INTERVAL: Duration = Duration::from_millis(100);
 /// A voter that has not replied for longer counts as unreachable.

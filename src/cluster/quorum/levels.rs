@@ -1,10 +1,10 @@
 //! The cluster's metadata level: when it rises, and which nodes it excludes.
 
 use super::{Quorum, QuorumError};
-use crate::base::NodeId;
-use crate::base::versions::VersionRange;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::store::MetadataFiles;
+use crate::entries::MetadataEntry;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::versions::VersionRange;
 
 impl<F: MetadataFiles> Quorum<F> {
     /// A higher level that all registered nodes support, stopped ones too. Voters that have yet to register prevent it.

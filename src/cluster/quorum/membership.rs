@@ -2,13 +2,13 @@
 //! caught up. Later, a learner is promoted by itself only to replace the voter that it was before its disk was wiped,
 //! or before the quorum was recovered.
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::messages::Sender;
 use super::state::{MembershipChange, RaftId, encode};
 use super::{MEMBERS_MAX, Quorum};
-use crate::base::NodeId;
-use crate::cluster::store::MetadataFiles;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
 
 /// A learner may be so many entries behind and still be promoted.
 const PROMOTION_LAG_MAX: u64 = 8;

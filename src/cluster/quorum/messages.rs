@@ -9,12 +9,12 @@ use super::divergence::Position;
 use super::log::snapshot_of;
 use super::requests::{Call, QuorumResponse};
 use super::state::{COUNTER_MAX, Proposal, RaftId, State, trailing};
-use crate::base::NodeId;
-use crate::base::versions::VersionRange;
-use crate::config::Endpoint;
+use ringmain_base::NodeId;
+use ringmain_base::versions::VersionRange;
+use ringmain_config::Endpoint;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Message {
+pub struct Message {
     pub(super) from: Sender,
     pub(super) body: Body,
     /// `None` from a node of peer protocol version 1 or 2. Nothing may follow it in a frame.

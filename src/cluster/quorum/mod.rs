@@ -46,20 +46,20 @@ use super::addressing::Destination;
 use super::identity::{DataDirectoryError, Identity};
 use super::image::MetadataImage;
 use super::store::{MetadataFiles, SnapshotPolicy, StoreError};
-use crate::base::NodeId;
-use crate::base::compact::SortCompact;
-use crate::config::Endpoint;
-use crate::config::cluster::ClusterConfig;
 use directory::Stored;
 use log::RaftLog;
 use messages::{Body, RaftMessage, Sender};
+use ringmain_base::NodeId;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::Endpoint;
+use ringmain_config::cluster::ClusterConfig;
 use state::{RaftId, State};
 
-pub(crate) use directory::is_single_node;
-pub(crate) use messages::Message;
+pub use directory::is_single_node;
+pub use messages::Message;
 pub(crate) use proposals::Outcome;
-pub(crate) use recovery::Survivor;
-pub(crate) use requests::{MemberDescription, QuorumDescription, QuorumRequest, QuorumResponse};
+pub use recovery::Survivor;
+pub use requests::{MemberDescription, QuorumDescription, QuorumRequest, QuorumResponse};
 pub(crate) use voters::VOTER_CHECK_TIMEOUTS;
 
 const TICKS_PER_ELECTION: usize = 10;
@@ -71,7 +71,7 @@ const SNAPSHOT_TIMEOUTS: u32 = 4;
 const MEMBERS_MAX: usize = 256;
 
 #[derive(Debug, Clone)]
-pub(crate) struct QuorumSettings {
+pub struct QuorumSettings {
     pub node: NodeId,
     pub data_dir: PathBuf,
     pub cluster: ClusterConfig,
@@ -82,7 +82,7 @@ pub(crate) struct QuorumSettings {
 
 /// The process must end with this message.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum QuorumError {
+pub enum QuorumError {
     #[error(transparent)]
     Directory(#[from] DataDirectoryError),
     #[error(transparent)]
@@ -118,14 +118,14 @@ pub(crate) enum QuorumError {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct QuorumStatus {
+pub struct QuorumStatus {
     pub term: u64,
     pub leader: Option<NodeId>,
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
 }
 
-pub(crate) struct Quorum<F: MetadataFiles> {
+pub struct Quorum<F: MetadataFiles> {
     files: F,
     settings: QuorumSettings,
     random: ChaCha12Rng,

@@ -10,11 +10,11 @@ use super::joining::REPLY_AGE_MAX;
 use super::messages::{Body, Message, Refusal, Sender};
 use super::state::RaftId;
 use super::{MEMBERS_MAX, Quorum};
-use crate::base::NodeId;
-use crate::base::compact::SortCompact;
-use crate::cluster::addressing::{Destination, Greeting};
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
+use crate::addressing::{Destination, Greeting};
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::Endpoint;
 
 /// A node of this cluster, or an empty one, that was heard.
 pub(super) struct Peer {

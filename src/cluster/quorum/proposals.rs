@@ -11,16 +11,16 @@ use rand::RngExt;
 use super::messages::Body;
 use super::state::{Proposal, RaftId, encode, entries_json};
 use super::{Quorum, QuorumError};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::store::MetadataFiles;
+use crate::entries::MetadataEntry;
+use crate::records::MetadataRecord;
+use crate::store::MetadataFiles;
 
 /// How long the leader keeps the turn of a proposer that has to decide again. Without it, a node far from the leader
 /// would lose every race.
 const TURN_TIME_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Applied,
     /// Another change came first; decide again.
     Conflict,

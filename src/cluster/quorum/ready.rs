@@ -5,15 +5,15 @@
 
 use raft::RawNode;
 use raft::prelude::{Entry, EntryType, MessageType};
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::file::{QuorumFile, path_in};
 use super::log::RaftLog;
 use super::messages::{Body, RaftMessage};
 use super::state::{MembershipChange, State, proposal_id};
 use super::{Outcome, Quorum, QuorumError, damage, directory};
-use crate::cluster::identity::Identity;
-use crate::cluster::store::MetadataFiles;
+use crate::identity::Identity;
+use crate::store::MetadataFiles;
 
 impl<F: MetadataFiles> Quorum<F> {
     pub(super) fn process_ready(&mut self) -> Result<(), QuorumError> {

@@ -13,16 +13,16 @@ use super::log::RaftLog;
 use super::ready::apply_entry;
 use super::state::{Membership, RaftId, State};
 use super::{QuorumError, directory, raw_node};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::controller::recovery::{EPOCH_GAP, RecoveryPlan};
-use crate::cluster::identity::Identity;
-use crate::cluster::image::MetadataImage;
-use crate::cluster::store::files::publish_file;
-use crate::cluster::store::{MetadataFiles, SnapshotPolicy, io_error};
+use crate::controller::recovery::{EPOCH_GAP, RecoveryPlan};
+use crate::identity::Identity;
+use crate::image::MetadataImage;
+use crate::store::files::publish_file;
+use crate::store::{MetadataFiles, SnapshotPolicy, io_error};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
 
 /// The metadata of a stopped node, with all entries of its log applied: the lost voters may have committed any of them.
-pub(crate) struct Survivor {
+pub struct Survivor {
     node: NodeId,
     path: PathBuf,
     /// The file as it was read.

@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::Quorum;
 use super::messages::Body;
 use super::state::RaftId;
-use crate::base::NodeId;
-use crate::base::compact::SortCompact;
-use crate::cluster::store::MetadataFiles;
-use crate::config::Endpoint;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::Endpoint;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum QuorumRequest {
+pub enum QuorumRequest {
     Describe,
     /// Succeeds without a change if the node already has that role.
     SetVoter {
@@ -24,11 +24,11 @@ pub(crate) enum QuorumRequest {
 }
 
 /// The quorum after the request, or why the request is refused.
-pub(crate) type QuorumResponse = Result<QuorumDescription, String>;
+pub type QuorumResponse = Result<QuorumDescription, String>;
 
 /// Offsets count Raft entries.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct QuorumDescription {
+pub struct QuorumDescription {
     pub leader: NodeId,
     pub term: u64,
     pub high_watermark: u64,
@@ -38,7 +38,7 @@ pub(crate) struct QuorumDescription {
 
 /// The leader knows nothing of a member's progress until it has responded in this term.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct MemberDescription {
+pub struct MemberDescription {
     pub node: NodeId,
     pub is_voter: bool,
     pub directory_id: Option<String>,

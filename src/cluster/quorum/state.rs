@@ -10,10 +10,10 @@ use raft::prelude::{
 use serde::{Deserialize, Serialize};
 
 use super::history::History;
-use crate::base::compact::CollectCompact;
-use crate::base::{NodeId, TopicId};
-use crate::cluster::entries::{MetadataEntry, decode_entries, encode_entries};
-use crate::cluster::image::MetadataImage;
+use crate::entries::{MetadataEntry, decode_entries, encode_entries};
+use crate::image::MetadataImage;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{NodeId, TopicId};
 
 /// Random for each metadata directory, so that a wiped node cannot vote twice in a term. Never zero.
 pub(super) type RaftId = u64;
@@ -55,7 +55,7 @@ pub(super) struct Proposal {
     /// Random. It comes first, for [`proposal_id`].
     pub id: u64,
     pub base_version: i64,
-    /// JSON, as in [`crate::cluster::entries`].
+    /// JSON, as in [`crate::entries`].
     pub entries: String,
 }
 

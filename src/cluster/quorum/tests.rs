@@ -6,14 +6,14 @@ mod security;
 use std::path::Path;
 
 use super::*;
-use crate::base::ProducerId;
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::identity::write_identity;
-use crate::cluster::records::MetadataRecord;
-use crate::cluster::store::sim::{Faults, SimFiles};
-use crate::config::cluster::ControllerListener;
-use crate::config::{BrokerConfig, Overrides};
-use crate::io::sim_disk::SimRandom;
+use crate::entries::MetadataEntry;
+use crate::identity::write_identity;
+use crate::records::MetadataRecord;
+use crate::store::sim::{Faults, SimFiles};
+use ringmain_base::ProducerId;
+use ringmain_config::cluster::ControllerListener;
+use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_io::sim_disk::SimRandom;
 
 const DATA: &str = "/data";
 const STEP: Duration = Duration::from_millis(25);
@@ -351,7 +351,7 @@ fn a_misconfigured_node_is_told_why_and_changes_nothing() {
     reason = "only the retired writer makes directories of format 1"
 )]
 fn a_migration_survives_a_crash_at_every_step() {
-    use crate::cluster::store::{LocalMetadataStore, MetadataStore};
+    use crate::store::{LocalMetadataStore, MetadataStore};
 
     let identity = Identity {
         node_id: NodeId(1),

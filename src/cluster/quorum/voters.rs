@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::Quorum;
 use super::requests::Call;
 use super::state::{MembershipChange, RaftId};
-use crate::base::NodeId;
-use crate::base::compact::SortCompact;
-use crate::cluster::store::MetadataFiles;
+use crate::store::MetadataFiles;
+use ringmain_base::NodeId;
+use ringmain_base::compact::SortCompact;
 
 /// The voters have so many election timeouts to respond.
 pub(crate) const VOTER_CHECK_TIMEOUTS: u32 = 4;

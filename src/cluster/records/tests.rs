@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
-use crate::base::LeaderEpoch;
+use ringmain_base::LeaderEpoch;
 
 fn one_of_each() -> Vec<MetadataRecord> {
     let id = TopicId(Uuid::from_u128(0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f));

@@ -10,8 +10,8 @@ use super::{
     BATCH_BYTES_MAX, LocalMetadataStore, MetadataFile, MetadataFiles, RealFiles, SnapshotPolicy,
     StoreError, create_log, file_name, io_error, is_disk_full, recovery,
 };
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::{MetadataImage, MetadataRecord};
+use crate::entries::MetadataEntry;
+use crate::{MetadataImage, MetadataRecord};
 
 /// Records per frame of a snapshot, where they fit: a frame is read into memory whole.
 const SNAPSHOT_FRAME_RECORDS: usize = 256;

@@ -103,7 +103,7 @@ fn make_private(path: &Path) {
         mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o7700)),
     });
     if let Err(error) = result {
-        tracing::warn!(path = %path.display(), %error, "other users may be able to read stored credentials; run `chmod go=` on this path");
+        ringmain_base::log::warn!(path = %path.display(), %error, "other users may be able to read stored credentials; run `chmod go=` on this path");
     }
 }
 

@@ -160,7 +160,7 @@ pub fn read_image(data_dir: &Path, cluster_id: &str) -> Result<MetadataImage, St
 }
 
 /// Whether the store of a data directory has a log or snapshot that is longer than its header.
-pub(crate) fn has_records(data_dir: &Path) -> io::Result<bool> {
+pub fn has_records(data_dir: &Path) -> io::Result<bool> {
     if quorum::file::path_in(data_dir).exists() {
         return Ok(true);
     }
@@ -171,7 +171,7 @@ pub(crate) fn has_records(data_dir: &Path) -> io::Result<bool> {
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        if crate::storage::names::parse_file_name(&name.to_string_lossy()).is_some()
+        if ringmain_storage::names::parse_file_name(&name.to_string_lossy()).is_some()
             && entry.path().metadata()?.len() > FILE_HEADER_BYTES as u64
         {
             return Ok(true);
@@ -264,7 +264,7 @@ pub(super) fn is_disk_full(error: &io::Error) -> bool {
     )
 }
 
-#[cfg(test)]
-pub(crate) mod sim;
+#[cfg(any(test, feature = "testing"))]
+pub mod sim;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use super::super::image::MetadataImage;
 use super::files::{MetadataFile, MetadataFiles};
 use super::frame::{Damage, FILE_HEADER_BYTES, FileHeader, FileKind, contains_frame, decode_frame};
 use super::{ActiveLog, StoreError, create_log, file_name, io_error};
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 /// Counting on from here can neither overflow nor pass the versions that the quorum's file takes.
 const BASE_OFFSET_MAX: i64 = 1 << 60;
@@ -140,7 +140,7 @@ impl Listing {
             } else if let Some(offset) = offset(".snapshot") {
                 listing.snapshots.push(offset);
             } else {
-                tracing::warn!(name, "ignoring a file that is not the metadata store's");
+                ringmain_base::log::warn!(name, "ignoring a file that is not the metadata store's");
             }
         }
         listing.logs.sort_compact();
@@ -218,7 +218,7 @@ impl<F: MetadataFiles> LogReader<'_, F> {
                     position += frame.len;
                 }
                 Err(damage) if is_last && is_torn(&damage, &bytes[position + 1..]) => {
-                    tracing::warn!(
+                    ringmain_base::log::warn!(
                         path = %path.display(),
                         position,
                         bytes = bytes.len() - position,

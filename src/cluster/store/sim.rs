@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::files::{MetadataFile, MetadataFiles};
-use crate::io::sim_disk::SimRandom;
+use ringmain_io::sim_disk::SimRandom;
 
 const SECTOR_BYTES: usize = 512;
 
@@ -129,6 +129,7 @@ impl EntryChange {
 
 impl SimFiles {
     pub fn new(seed: u64) -> Self {
+        ringmain_base::testing::use_small_limits();
         Self(Rc::new(RefCell::new(State {
             inodes: Vec::new(),
             directories: BTreeMap::new(),

@@ -12,10 +12,10 @@ use super::super::image::PartitionImage;
 use super::frame::{FRAME_HEADER_BYTES, contains_frame, decode_frame, encode_frame};
 use super::sim::{Faults, SimFiles};
 use super::*;
-use crate::base::{NodeId, ProducerId, TopicId};
-use crate::cluster::MetadataRecord;
-use crate::cluster::entries::MetadataEntry;
-use crate::io::sim_disk::SimRandom;
+use crate::MetadataRecord;
+use crate::entries::MetadataEntry;
+use ringmain_base::{NodeId, ProducerId, TopicId};
+use ringmain_io::sim_disk::SimRandom;
 
 const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
 const DATA_DIR: &str = "/data";

@@ -21,22 +21,22 @@ use futures_lite::{StreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use ringmain_base::log::{info, warn};
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tracing::{info, warn};
 
 use super::directory;
 use super::store::{Listed, Store, StoreError, optional};
 use super::writers::{Access, WriteGuard};
-use crate::base::TimestampMs;
-use crate::base::sync::lock;
-use crate::base::time::monotonic_now;
-use crate::base::token_bucket::TokenBucket;
-use crate::config::tier::{Location, StoreConfig};
-use crate::io::ring::across_threads;
-use crate::observability::rate_limit::RateLimit;
-use crate::observability::tier::{Operation, TierMetrics};
+use ringmain_base::TimestampMs;
+use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::token_bucket::TokenBucket;
+use ringmain_config::tier::{Location, StoreConfig};
+use ringmain_io::ring::across_threads;
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_observability::tier::{Operation, TierMetrics};
 use upload::BucketUpload;
 
 /// Of each operation; further ones wait. So uploads and deletions cannot hold up reads.
@@ -50,7 +50,7 @@ const WRITE_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// Clones are the same.
 #[derive(Clone)]
-pub(crate) struct Bucket(Arc<Threads>);
+pub struct Bucket(Arc<Threads>);
 
 struct Threads {
     /// `None` only while it is dropped.

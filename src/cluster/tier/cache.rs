@@ -18,18 +18,18 @@ use futures_lite::future::or;
 use super::keys::{Place, Stamp};
 use super::manifest::{BatchRange, Batches, Manifest, Meta, Object};
 use super::store::{Store, StoreError};
-use crate::io::local::Notify;
-use crate::io::runtime::{Runtime, Task};
-use crate::storage::log_manager::PartitionKey;
 use pool::{Claim, FAILURE_KEPT, Id, Item, Pool, QUEUE_POLL, State, Value};
 use readers::Readers;
-pub(crate) use reading::{Found, RemoteRead};
+pub use reading::{Found, RemoteRead};
+use ringmain_io::local::Notify;
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Loads that wait for memory. Further misses start none, and their fetches come again.
 const QUEUED_MAX: usize = 1024;
 
 /// The executor that a cache runs on: a shard, or the simulation.
-pub(crate) trait Host: 'static {
+pub trait Host: 'static {
     type Runtime: Runtime;
     type Store: Store;
 
@@ -42,14 +42,14 @@ pub(crate) trait Host: 'static {
 pub(crate) type Lookup<T> = Result<Option<Arc<T>>, StoreError>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Demand {
+pub enum Demand {
     /// A reader waits for it.
     Now,
     /// It is loaded only if memory is to spare.
     Ahead,
 }
 
-pub(crate) struct Cache<H> {
+pub struct Cache<H> {
     host: Rc<H>,
     /// Manifests and `.meta` objects. Apart from the batches, which must not evict what is needed to find them.
     indexes: Rc<Pool>,

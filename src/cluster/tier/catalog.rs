@@ -17,24 +17,24 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::Origin;
 use super::store::{Store, StoreError};
-use crate::base::{NodeId, Offset, PartitionIndex, ProducerId, ShardId, TopicId};
-use crate::config::Entries;
-use crate::security::image::SecurityChange;
-use crate::storage::framing::{frame, unframe};
+use ringmain_base::{NodeId, Offset, PartitionIndex, ProducerId, ShardId, TopicId};
+use ringmain_config::Entries;
+use ringmain_security::image::SecurityChange;
+use ringmain_storage::framing::{frame, unframe};
 
-pub(crate) const CATALOGS: &str = "catalogs";
+pub const CATALOGS: &str = "catalogs";
 const MAGIC: &[u8; 4] = b"RMTC";
 
 /// An object's contents, and when they were written.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Saved<T> {
+pub struct Saved<T> {
     pub saved_at_ms: i64,
     pub contents: T,
 }
 
 /// It holds no credentials and no broker settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Catalog {
+pub struct Catalog {
     pub topics: Vec<SavedTopic>,
     pub group_configs: BTreeMap<String, Entries>,
     /// ACLs and quotas.
@@ -43,7 +43,7 @@ pub(crate) struct Catalog {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SavedTopic {
+pub struct SavedTopic {
     pub name: String,
     pub id: TopicId,
     pub partition_count: i32,
@@ -57,7 +57,7 @@ pub(crate) struct SavedTopic {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// Of the core's replicas of tiered partitions.
     pub high_watermarks: Vec<(TopicId, PartitionIndex, Offset)>,
     /// In tiered topics.
@@ -68,7 +68,7 @@ pub(crate) struct Progress {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SavedTier {
+pub struct SavedTier {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub generation: u32,
@@ -77,28 +77,28 @@ pub(crate) struct SavedTier {
 }
 
 /// The offsets of each partition that a restore has accounted for: it has restored them, or knows that they had expired.
-pub(crate) type RestoredRanges = BTreeMap<PartitionIndex, Range<Offset>>;
+pub type RestoredRanges = BTreeMap<PartitionIndex, Range<Offset>>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SavedOffsets {
+pub struct SavedOffsets {
     pub group: String,
     pub topic_id: TopicId,
     pub offsets: Vec<(PartitionIndex, Offset)>,
 }
 
-pub(crate) fn catalog_key(cluster_id: &str) -> String {
+pub fn catalog_key(cluster_id: &str) -> String {
     format!("{CATALOGS}/{cluster_id}/metadata")
 }
 
-pub(crate) fn ends_key(cluster_id: &str, node: NodeId, shard: ShardId) -> String {
+pub fn ends_key(cluster_id: &str, node: NodeId, shard: ShardId) -> String {
     format!("{CATALOGS}/{cluster_id}/ends-{node}-{shard}")
 }
 
-pub(crate) fn offsets_key(cluster_id: &str, coordinator: PartitionIndex) -> String {
+pub fn offsets_key(cluster_id: &str, coordinator: PartitionIndex) -> String {
     format!("{CATALOGS}/{cluster_id}/offsets-{coordinator}")
 }
 
-pub(crate) fn restored_key(cluster_id: &str, origin: TopicId, name: &str) -> String {
+pub fn restored_key(cluster_id: &str, origin: TopicId, name: &str) -> String {
     format!("{}/{name}", restored_prefix(cluster_id, origin))
 }
 
@@ -107,7 +107,7 @@ fn restored_prefix(cluster_id: &str, origin: TopicId) -> String {
 }
 
 /// The furthest that the cluster has restored a partition of `origin`. `None` if no restore has saved that.
-pub(crate) async fn load_restored_end(
+pub async fn load_restored_end(
     store: &impl Store,
     cluster_id: &str,
     origin: TopicId,
@@ -123,7 +123,7 @@ pub(crate) async fn load_restored_end(
     Ok(end)
 }
 
-pub(crate) fn encode(contents: &impl Serialize, saved_at_ms: i64) -> Bytes {
+pub fn encode(contents: &impl Serialize, saved_at_ms: i64) -> Bytes {
     let saved = Saved {
         saved_at_ms,
         contents,
@@ -144,7 +144,7 @@ pub(super) async fn load<T: DeserializeOwned + Send + 'static>(
 }
 
 /// `None` if the object is missing or damaged.
-pub(crate) async fn load_if_intact<T: DeserializeOwned + Send + 'static>(
+pub async fn load_if_intact<T: DeserializeOwned + Send + 'static>(
     store: &impl Store,
     key: String,
 ) -> Result<Option<T>, StoreError> {
@@ -153,7 +153,7 @@ pub(crate) async fn load_if_intact<T: DeserializeOwned + Send + 'static>(
 }
 
 /// The ids of the clusters that have a catalog.
-pub(crate) async fn list_clusters(store: &impl Store) -> Result<Vec<String>, StoreError> {
+pub async fn list_clusters(store: &impl Store) -> Result<Vec<String>, StoreError> {
     let listed = store.list(CATALOGS.to_owned()).await?;
     let id = |key: &str| {
         let id = key.split('/').nth(1)?;
@@ -162,7 +162,7 @@ pub(crate) async fn list_clusters(store: &impl Store) -> Result<Vec<String>, Sto
     Ok(listed.iter().filter_map(|it| id(&it.key)).collect())
 }
 
-pub(crate) async fn load_catalog(
+pub async fn load_catalog(
     store: &impl Store,
     cluster_id: &str,
 ) -> Result<Saved<Catalog>, StoreError> {
@@ -171,7 +171,7 @@ pub(crate) async fn load_catalog(
 
 /// What all cores have saved.
 #[derive(Debug, Default)]
-pub(crate) struct LastProgress {
+pub struct LastProgress {
     pub high_watermarks: BTreeMap<(TopicId, PartitionIndex), Offset>,
     pub offsets: Vec<SavedOffsets>,
     /// By topic, partition and generation.
@@ -180,7 +180,7 @@ pub(crate) struct LastProgress {
     pub problems: Vec<String>,
 }
 
-pub(crate) async fn load_progress(
+pub async fn load_progress(
     store: &impl Store,
     cluster_id: &str,
 ) -> Result<LastProgress, StoreError> {

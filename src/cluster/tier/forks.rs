@@ -23,7 +23,7 @@ fn has_same_objects(one: &SavedTopic, other: &SavedTopic) -> bool {
 }
 
 /// Saves the tiered topics of `fork` that a restore from `main` would miss, in whole or in part. Returns their number.
-pub(crate) async fn save(
+pub async fn save(
     store: &impl Store,
     cluster_id: &str,
     mut fork: Catalog,
@@ -48,7 +48,7 @@ pub(crate) async fn save(
 }
 
 /// Adds the forks' topics that still have objects to `main`, and returns their names there.
-pub(crate) async fn merge(
+pub async fn merge(
     store: &impl Store,
     cluster_id: &str,
     main: &mut Catalog,

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use super::keys::{MANIFEST, Place, Stamp, base_of_key};
 use super::manifest::{Batches, Manifest, Object};
 use super::store::{Store, StoreError};
-use crate::base::Offset;
-use crate::base::compact::SortCompact;
+use ringmain_base::Offset;
+use ringmain_base::compact::SortCompact;
 
 /// The sizes of a partition's objects, by key, also in its origins.
-pub(crate) struct Listing(pub BTreeMap<String, u64>);
+pub struct Listing(pub BTreeMap<String, u64>);
 
 impl Listing {
     pub async fn of(store: &impl Store, place: &Place) -> Result<Self, StoreError> {
@@ -85,7 +85,7 @@ impl Listing {
 }
 
 /// Reads all of an object, and checks its CRCs.
-pub(crate) async fn read_whole(
+pub async fn read_whole(
     store: &impl Store,
     place: &Place,
     object: &Object,
@@ -100,7 +100,7 @@ pub(crate) async fn read_whole(
 
 /// The highest manifest of the last generation that can be read. Even one that was never committed lists only committed
 /// records. A denied one above `committed` is an error, since it may list uploads that nothing else knows.
-pub(crate) async fn newest_manifest(
+pub async fn newest_manifest(
     store: &impl Store,
     place: &Place,
     listing: &Listing,

@@ -13,17 +13,17 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Object;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use ringmain_storage::log_manager::PartitionKey;
 
-pub(crate) const MANIFEST: &str = "manifest";
-pub(crate) const CLAIMED: &str = "claimed";
+pub const MANIFEST: &str = "manifest";
+pub const CLAIMED: &str = "claimed";
 
 /// Names one attempt of a leader to change the manifest, so no key is written twice. A commit needs a higher stamp than
 /// the one before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Stamp {
+pub struct Stamp {
     /// Of the topic. It rises when tiering is switched off, and with a restore.
     pub generation: u32,
     pub leader_epoch: LeaderEpoch,
@@ -56,12 +56,12 @@ impl Stamp {
     }
 }
 
-pub(crate) fn partition_of_key(key: &str) -> Option<PartitionIndex> {
+pub fn partition_of_key(key: &str) -> Option<PartitionIndex> {
     key.rsplit('/').nth(2)?.parse().ok()
 }
 
 /// Of a `.log` or `.meta` object.
-pub(crate) fn base_of_key(key: &str) -> Option<Offset> {
+pub fn base_of_key(key: &str) -> Option<Offset> {
     let name = key.rsplit('/').next()?;
     let base = name.strip_suffix(".log").or(name.strip_suffix(".meta"))?;
     base.parse()
@@ -73,7 +73,7 @@ pub(crate) fn base_of_key(key: &str) -> Option<Offset> {
 /// A topic from which another one was restored. Its objects are read in place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Origin {
+pub struct Origin {
     pub cluster_id: String,
     pub topic_id: TopicId,
     /// Of its objects.
@@ -94,7 +94,7 @@ pub(crate) fn topic_prefix(cluster_id: &str, topic_id: TopicId) -> String {
 
 /// Where the objects of one partition are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub struct Place {
     pub cluster_id: Arc<str>,
     pub key: PartitionKey,
     pub generation: u32,

@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Place, Stamp};
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{LeaderEpoch, Offset, ProducerId};
-use crate::storage::framing::{frame, unframe};
-use crate::storage::{AbortedTransaction, BatchFault, BatchView};
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{LeaderEpoch, Offset, ProducerId};
+use ringmain_storage::framing::{frame, unframe};
+use ringmain_storage::{AbortedTransaction, BatchFault, BatchView};
 
 const MANIFEST_MAGIC: &[u8; 4] = b"RMTM";
 const META_MAGIC: &[u8; 4] = b"RMTI";
@@ -21,7 +21,7 @@ const UNCOVERED_BYTES: usize = 21;
 
 /// All objects of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Manifest {
+pub struct Manifest {
     pub stamp: Stamp,
     /// The log start when it was written.
     pub start: Offset,
@@ -36,7 +36,7 @@ pub(crate) struct Manifest {
 
 /// A `.log` object with its `.meta` object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Object {
+pub struct Object {
     pub stamp: Stamp,
     pub base: Offset,
     pub end: Offset,
@@ -48,7 +48,7 @@ pub(crate) struct Object {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Meta {
+pub struct Meta {
     pub stamp: Stamp,
     pub ranges: Vec<BatchRange>,
     /// Producer, first offset and marker of each aborted transaction that overlaps the object, by marker.
@@ -59,7 +59,7 @@ pub(crate) struct Meta {
 
 /// Whole batches: the most that one request reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BatchRange {
+pub struct BatchRange {
     pub position: u64,
     pub bytes: u64,
     /// Behind its last record.
@@ -201,9 +201,9 @@ impl Meta {
 }
 
 /// A batch's base offset, length, leader epoch and CRC.
-pub(crate) type Fingerprint = [u8; UNCOVERED_BYTES];
+pub type Fingerprint = [u8; UNCOVERED_BYTES];
 
-pub(crate) fn fingerprint(batch: &BatchView<'_>) -> Fingerprint {
+pub fn fingerprint(batch: &BatchView<'_>) -> Fingerprint {
     std::array::from_fn(|at| batch.bytes()[at])
 }
 
@@ -219,7 +219,7 @@ impl BatchRange {
 
 /// The beginning of a batch in a [`BatchRange`], with what a read from there needs. The greater one saves more work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     /// In the object.
     pub position: u64,
     /// Behind the earlier batches.
@@ -254,7 +254,7 @@ impl Cursor {
 
 /// The verified contents of a [`BatchRange`], or of a part of one.
 #[derive(Debug)]
-pub(crate) struct Batches {
+pub struct Batches {
     bytes: Bytes,
     start: Cursor,
     /// The offset, the position in `bytes` and the checksum behind each batch.

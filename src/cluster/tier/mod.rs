@@ -6,17 +6,17 @@
 //!
 //! Deliberately absent: what to upload or delete, which is in `partition`, and which manifest counts, which is in `cluster`.
 
-pub(crate) mod bucket;
-pub(crate) mod cache;
-pub(crate) mod catalog;
+pub mod bucket;
+pub mod cache;
+pub mod catalog;
 mod directory;
-pub(crate) mod forks;
-pub(crate) mod inspect;
-pub(crate) mod keys;
-pub(crate) mod manifest;
-pub(crate) mod rebuild;
-pub(crate) mod store;
-pub(crate) mod writers;
+pub mod forks;
+pub mod inspect;
+pub mod keys;
+pub mod manifest;
+pub mod rebuild;
+pub mod store;
+pub mod writers;
 
 #[cfg(test)]
 mod tests;

@@ -8,9 +8,9 @@ use super::inspect::{Listing, newest_manifest};
 use super::keys::{Place, Stamp};
 use super::manifest::{BatchRange, Batches, Manifest, Object};
 use super::store::{Store, StoreError};
-use crate::base::{LeaderEpoch, Offset};
+use ringmain_base::{LeaderEpoch, Offset};
 
-pub(crate) struct Rebuild<'a, S> {
+pub struct Rebuild<'a, S> {
     pub store: &'a S,
     pub place: &'a Place,
     pub listing: &'a Listing,
@@ -19,7 +19,7 @@ pub(crate) struct Rebuild<'a, S> {
 }
 
 /// All that the store has of a partition.
-pub(crate) struct Newest {
+pub struct Newest {
     /// A rebuilt one has the stamp of its last object.
     pub manifest: Manifest,
     /// The offset from which no stored manifest lists the objects.

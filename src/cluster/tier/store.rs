@@ -11,7 +11,7 @@ use super::keys::{Place, Stamp};
 use super::manifest::{Manifest, Meta, Object};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StoreError {
+pub enum StoreError {
     /// It is down, slow or throttling, or refuses the credentials.
     #[error("the object store is unavailable: {0}")]
     Unavailable(String),
@@ -34,7 +34,7 @@ impl From<StoreError> for String {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub struct Listed {
     pub key: String,
     pub bytes: u64,
 }
@@ -47,7 +47,7 @@ impl Listed {
 }
 
 /// No method blocks its thread.
-pub(crate) trait Store {
+pub trait Store {
     type Upload: Upload;
 
     /// `decode` runs on the store's threads. Its error means that the object is damaged.
@@ -106,7 +106,7 @@ pub(super) fn optional<T>(found: Result<T, StoreError>) -> Result<Option<T>, Sto
 }
 
 /// Dropping it aborts the upload.
-pub(crate) trait Upload {
+pub trait Upload {
     /// Resolves when there is room for more.
     async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError>;
 

@@ -11,12 +11,12 @@ use super::keys::{Place, Stamp};
 use super::manifest::{Batches, Cursor, Manifest, Meta, Object};
 use super::store::{Store, StoreError, Upload};
 use super::{catalog, forks, writers};
-use crate::base::ids::PartitionKey;
-use crate::base::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
-use crate::config::tier::{Location, StoreConfig};
-use crate::protocol::batch::{self, Compression};
-use crate::protocol::builder::BatchBuilder;
-use crate::storage::BatchView;
+use ringmain_base::ids::PartitionKey;
+use ringmain_base::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
+use ringmain_config::tier::{Location, StoreConfig};
+use ringmain_protocol::batch::{self, Compression};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_storage::BatchView;
 
 pub(super) const STAMP: Stamp = Stamp {
     generation: 1,
@@ -253,7 +253,7 @@ fn the_first_formats_of_writers_forks_and_restores_are_read() {
     let home = tempfile::tempdir().unwrap();
     let fixture = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/tests/fixtures/tier/writers-1.tar.gz"
+        "/../../tests/fixtures/tier/writers-1.tar.gz"
     );
     let mut tar = std::process::Command::new("tar");
     assert!(

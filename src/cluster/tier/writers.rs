@@ -9,7 +9,7 @@
 //! **Invariant:** a process writes its heartbeat before its first upload, and lists the heartbeats after the keys that it
 //! deletes. So it deletes no upload of a writer that it has not seen.
 
-pub(crate) mod tracker;
+pub mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -19,22 +19,22 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog;
 use super::store::{Store, StoreError};
-use crate::base::NodeId;
-use crate::base::sync::lock;
+use ringmain_base::NodeId;
+use ringmain_base::sync::lock;
 
-pub(crate) const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(5);
+pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const ADOPTED_BY: &str = "adopted-by.";
 
 /// One process of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Writer {
+pub struct Writer {
     pub node: NodeId,
     pub directory_id: String,
     pub incarnation: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     /// Rises with each one.
     pub sequence: u64,
     /// The last sequence that is durable in the writer's data directory. A copy of that directory has a lower one.
@@ -46,7 +46,7 @@ fn prefix(cluster_id: &str) -> String {
     format!("writers/{cluster_id}")
 }
 
-pub(crate) fn adoption_key(cluster_id: &str, adopter: &str) -> String {
+pub fn adoption_key(cluster_id: &str, adopter: &str) -> String {
     format!("{}/{ADOPTED_BY}{adopter}", prefix(cluster_id))
 }
 
@@ -68,14 +68,14 @@ impl Writer {
 }
 
 /// After this time without a change, the writer counts as stopped.
-pub(crate) fn timeout_of(heartbeat: Option<Heartbeat>) -> Duration {
+pub fn timeout_of(heartbeat: Option<Heartbeat>) -> Duration {
     let interval = heartbeat.map_or(Duration::MAX, |it| Duration::from_millis(it.interval_ms));
     2 * interval.min(HEARTBEAT_INTERVAL_MAX) + Duration::from_secs(2)
 }
 
 /// What the store lists for one cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Writers {
+pub struct Writers {
     pub processes: BTreeSet<Writer>,
     /// Cluster ids.
     pub adopters: Vec<String>,
@@ -99,7 +99,7 @@ impl Writers {
 /// `None` for one that is damaged, or was deleted after its listing.
 pub(crate) type Heartbeats = BTreeMap<Writer, Option<Heartbeat>>;
 
-pub(crate) async fn load_heartbeats(
+pub async fn load_heartbeats(
     store: &impl Store,
     cluster_id: &str,
     writers: BTreeSet<Writer>,
@@ -114,7 +114,7 @@ pub(crate) async fn load_heartbeats(
 
 /// What a node may do to the store, beside reading. Each level includes those before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Access {
+pub enum Access {
     /// It does not know the writers yet, the store may be the wrong one, or another cluster has adopted the objects.
     #[default]
     Read,
@@ -127,7 +127,7 @@ pub(crate) enum Access {
 
 /// The outcome of a node's last check of the writers.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Permission {
+pub struct Permission {
     pub access: Access,
     /// A node that finds another writer sends no heartbeat until it has something to upload. So an idle copy does not
     /// disturb the original.
@@ -138,7 +138,7 @@ pub(crate) struct Permission {
 
 /// Shares a node's [`Permission`] between its threads.
 #[derive(Debug, Default)]
-pub(crate) struct WriteGuard(Mutex<Guarded>, tokio::sync::Notify);
+pub struct WriteGuard(Mutex<Guarded>, tokio::sync::Notify);
 
 #[derive(Debug, Default)]
 struct Guarded {

@@ -1,6 +1,6 @@
 use super::*;
-use crate::config::tests::{broker, entries};
-use crate::config::value::Value;
+use crate::tests::{broker, entries};
+use crate::value::Value;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;

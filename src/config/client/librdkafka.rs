@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::config::layers::Entries;
-use crate::config::providers;
-use crate::config::security::{OAUTH_MODULE, PLAIN_MODULE, SecurityProtocol, jaas_entry};
+use crate::layers::Entries;
+use crate::providers;
+use crate::security::{OAUTH_MODULE, PLAIN_MODULE, SecurityProtocol, jaas_entry};
 
 const JAAS: &str = "sasl.jaas.config";
 const USERNAME: &str = "sasl.username";

@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::config::{BrokerConfig, ConfigError, Overrides, Warning};
+use crate::{BrokerConfig, ConfigError, Overrides, Warning};
 
 const NODE_1: &str = "
 listeners = 'PLAINTEXT://a:1,CONTROLLER://:2,INTERNAL://a:3'

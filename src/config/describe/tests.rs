@@ -1,6 +1,6 @@
 use super::super::TopicConfig;
 use super::*;
-use crate::config::tests::{broker, entries};
+use crate::tests::{broker, entries};
 
 fn topic_setting(broker: &BrokerSettings, own: &[(&str, &str)], name: &str) -> DescribedSetting {
     let names = [name.to_owned()];

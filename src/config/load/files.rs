@@ -8,12 +8,12 @@ use std::path::Path;
 
 use super::unknown::{Origin, cannot_be_secret, is_setting};
 use super::{Loading, Place, swallowed_line};
-use crate::base::compact::CollectCompact;
-use crate::config::error::Problem;
-use crate::config::families::{identity, setting_of};
-use crate::config::properties::{self, Property};
-use crate::config::secrets::{is_secret, shown_key};
-use crate::config::{encoding, file, providers};
+use crate::error::Problem;
+use crate::families::{identity, setting_of};
+use crate::properties::{self, Property};
+use crate::secrets::{is_secret, shown_key};
+use crate::{encoding, file, providers};
+use ringmain_base::compact::CollectCompact;
 
 /// Far above any configuration or key store. It keeps a wrong path, such as a device or a segment, from filling the memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -196,7 +196,7 @@ fn syntax_hint(text: &str, line: usize) -> Option<String> {
     }
 }
 
-pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?
         .take(FILE_BYTES_MAX + 1)

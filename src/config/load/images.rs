@@ -3,11 +3,11 @@
 use super::unknown::Origin;
 use super::variables::{ADVERTISED, LISTENERS};
 use super::{Loading, Place};
-use crate::config::environment::Variable;
-use crate::config::error::Problem;
-use crate::config::layers::BrokerSettings;
-use crate::config::security::{PLAIN_MODULE, jaas_entry};
-use crate::config::{initial_topics, listeners};
+use crate::environment::Variable;
+use crate::error::Problem;
+use crate::layers::BrokerSettings;
+use crate::security::{PLAIN_MODULE, jaas_entry};
+use crate::{initial_topics, listeners};
 
 const BIND_KEYS: [&str; 2] = ["host.name", "port"];
 const ADVERTISED_KEYS: [&str; 2] = ["advertised.host.name", "advertised.port"];

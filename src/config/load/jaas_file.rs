@@ -5,12 +5,10 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use super::{Loading, Place};
-use crate::config::jaas::{self, LoginEntry, SECTION};
-use crate::config::layers::BrokerSettings;
-use crate::config::security::{
-    OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings, jaas_entry,
-};
-use crate::config::{listeners, providers};
+use crate::jaas::{self, LoginEntry, SECTION};
+use crate::layers::BrokerSettings;
+use crate::security::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings, jaas_entry};
+use crate::{listeners, providers};
 
 const OPTION: &str = "-Djava.security.auth.login.config=";
 const MECHANISMS: [(&str, &str); 4] = [

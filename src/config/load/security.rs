@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 
 use super::{Loading, check};
-use crate::config::error::Problem;
-use crate::config::families::setting_of;
-use crate::config::layers::BrokerSettings;
-use crate::config::providers::{self, PROVIDERS, Providers};
-use crate::config::secrets::HIDDEN;
-use crate::config::{BrokerConfig, listeners, security_rules};
+use crate::error::Problem;
+use crate::families::setting_of;
+use crate::layers::BrokerSettings;
+use crate::providers::{self, PROVIDERS, Providers};
+use crate::secrets::HIDDEN;
+use crate::{BrokerConfig, listeners, security_rules};
 
 impl Loading {
     /// Replaces the placeholders, and checks the values that had any.

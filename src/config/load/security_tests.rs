@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::tests::{environment, file, load, properties, sources};
 use super::*;
-use crate::config::alter::{BrokerScope, Change, alter_broker};
-use crate::config::describe::describe_families;
-use crate::config::security::SecuritySettings;
+use crate::alter::{BrokerScope, Change, alter_broker};
+use crate::describe::describe_families;
+use crate::security::SecuritySettings;
 
 const SECURED: &str = r#"
 process.roles=broker,controller

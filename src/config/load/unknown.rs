@@ -4,9 +4,9 @@
 use strsim::damerau_levenshtein;
 
 use super::{Loading, Place};
-use crate::config::error::Problem;
-use crate::config::table::{self, Support};
-use crate::config::{families, listener_keys, providers, secrets};
+use crate::error::Problem;
+use crate::table::{self, Support};
+use crate::{families, listener_keys, providers, secrets};
 
 /// Kafka ignores these settings of clients, so they are common in brokers' files.
 const CLIENT_KEYS: [&str; 4] = [
@@ -119,7 +119,7 @@ impl Loading {
             );
         }
         if self.zookeeper.is_some() && !has_quorum {
-            self.set(crate::config::zookeeper::IGNORED, true.to_string());
+            self.set(crate::zookeeper::IGNORED, true.to_string());
         }
     }
 }

@@ -6,12 +6,12 @@ use std::path::Path;
 use super::images::ImageVariables;
 use super::unknown::{Origin, is_setting};
 use super::{ExtraSources, Loading, Place, Warning};
-use crate::config::endpoint::{Endpoint, parse_listeners};
-use crate::config::environment::{self, BITNAMI_PREFIX, Variable};
-use crate::config::error::Problem;
-use crate::config::families::setting_of;
-use crate::config::layers::BrokerSettings;
-use crate::config::{listeners, providers};
+use crate::endpoint::{Endpoint, parse_listeners};
+use crate::environment::{self, BITNAMI_PREFIX, Variable};
+use crate::error::Problem;
+use crate::families::setting_of;
+use crate::layers::BrokerSettings;
+use crate::{listeners, providers};
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const ADVERTISED: &str = "advertised.listeners";

@@ -1,10 +1,10 @@
 use std::path::Path;
 
 use super::*;
-use crate::config::alter::{BrokerScope, Change, alter_broker};
-use crate::config::describe::describe_families;
-use crate::config::load::ExtraSources;
-use crate::config::memory::{self, MEMORY};
+use crate::alter::{BrokerScope, Change, alter_broker};
+use crate::describe::describe_families;
+use crate::load::ExtraSources;
+use crate::memory::{self, MEMORY};
 
 const MIB: u64 = 1 << 20;
 

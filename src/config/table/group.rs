@@ -3,7 +3,7 @@
 use super::reasons::*;
 use super::{Setting, settings};
 
-pub(in crate::config) const ROWS: &[Setting] = settings! {
+pub(crate) const ROWS: &[Setting] = settings! {
     ["consumer.assignment.interval.ms", Int, "1000", AtLeast(0), Medium, ClusterWide, Effective,
       "The least time between two assignments of the consumer group, in milliseconds."],
     ["consumer.assignor.offload.enable", Boolean, "true", Any, Medium, ClusterWide, Inert(THREADS),

@@ -31,7 +31,7 @@ use std::sync::LazyLock;
 
 use super::validator::Validator;
 use super::value::{InvalidValue, Kind, Value};
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 pub use removed::removed;
 
@@ -137,7 +137,7 @@ macro_rules! settings {
         $update:ident, $support:expr, $summary:literal
     ],)*) => {{
         #[allow(unused_imports)]
-        use crate::config::{
+        use crate::{
             table::{Importance, Support::*, UpdateMode},
             validator::Validator::*,
             value::Kind,
@@ -145,7 +145,7 @@ macro_rules! settings {
         &[$(Setting {
             name: $name,
             kind: Kind::$kind,
-            default: $crate::config::table::default_text!($default),
+            default: $crate::table::default_text!($default),
             validator: $validator,
             importance: Importance::$importance,
             update: UpdateMode::$update,
@@ -300,7 +300,7 @@ fn nearest(
     unknown: &str,
     settings: impl Iterator<Item = &'static Setting>,
 ) -> Option<&'static str> {
-    crate::base::text::nearest_name(unknown, settings.map(|setting| setting.name))
+    ringmain_base::text::nearest_name(unknown, settings.map(|setting| setting.name))
 }
 
 type Index = BTreeMap<&'static str, &'static Setting>;

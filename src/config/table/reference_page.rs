@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{Setting, Support, UpdateMode, broker_settings, topic_settings, topic_synonyms};
-use crate::config::validator::Validator;
-use crate::config::{BrokerConfig, Overrides};
+use crate::validator::Validator;
+use crate::{BrokerConfig, Overrides};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const MARKER: &str = "<!-- The rest of this page is generated from src/config/table/. -->\n";
 
 #[test]

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::{header_text, http_url, text};
-use crate::config::error::Problem;
-use crate::config::layers::BrokerSettings;
+use crate::error::Problem;
+use crate::layers::BrokerSettings;
 
 const ACCESS_KEY: &str = "ringmain.tier.s3.access.key.id";
 const SECRET_KEY: &str = "ringmain.tier.s3.secret.access.key";
@@ -29,7 +29,7 @@ const SOURCES: [&[&str]; 5] = [
 ];
 
 #[derive(Clone)]
-pub(crate) enum Credentials {
+pub enum Credentials {
     Keys {
         id: String,
         secret: String,
@@ -56,7 +56,7 @@ pub(crate) enum Credentials {
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(crate::config::secrets::HIDDEN)
+        f.write_str(crate::secrets::HIDDEN)
     }
 }
 
@@ -137,7 +137,7 @@ fn container_url(text: &str) -> Result<String, Problem> {
             "has a placeholder whose provider is not in `config.providers`",
         ));
     }
-    let url = reqwest::Url::parse(text).ok();
+    let url = url::Url::parse(text).ok();
     let url =
         url.filter(|it| matches!(it.scheme(), "http" | "https") && !it.authority().contains('@'));
     let sentence =

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::partitions::Partitions;
-use crate::base::{PartitionIndex, TopicId};
-use crate::coordinator::Text;
+use crate::Text;
+use ringmain_base::{PartitionIndex, TopicId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {

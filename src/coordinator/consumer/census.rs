@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::heartbeat::wanted;
 use super::records::Subscription;
-use crate::coordinator::Text;
+use crate::Text;
 
 /// Members by name; no count is 0.
 type Counts = BTreeMap<Text, usize>;

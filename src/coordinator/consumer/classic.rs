@@ -16,18 +16,18 @@ use super::reconcile::Phase;
 use super::records::{ClassicMember, Subscription};
 use super::state::{ConsumerGroup, Member};
 use super::{Topics, named};
-use crate::base::TimestampMs;
-use crate::coordinator::embedded::{
+use crate::embedded::{
     EmbeddedSubscription, NamedPartitions, decode_assignment, encode_assignment,
 };
-use crate::coordinator::group::views::CONSUMER;
-use crate::coordinator::group::{Turn, members};
-use crate::coordinator::messages::{
+use crate::group::views::CONSUMER;
+use crate::group::{Turn, members};
+use crate::messages::{
     Assigned, JoinRefusal, JoinRequest, Joined, LeavingMember, Membership, Protocol, SyncRequest,
 };
-use crate::coordinator::notices::RebalanceReason;
-use crate::coordinator::records::{GroupMetadata, MemberMetadata};
-use crate::coordinator::{GroupError, Text};
+use crate::notices::RebalanceReason;
+use crate::records::{GroupMetadata, MemberMetadata};
+use crate::{GroupError, Text};
+use ringmain_base::TimestampMs;
 
 impl ConsumerGroup {
     pub(crate) fn handle_join(

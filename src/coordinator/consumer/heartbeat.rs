@@ -7,11 +7,11 @@ use super::reconcile::{Current, Phase};
 use super::records::{ConsumerRecord, Subscription};
 use super::state::{ConsumerGroup, Member, forgotten};
 use super::{Partitions, Topics};
-use crate::coordinator::group::Turn;
-use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, Membership};
-use crate::coordinator::notices::RebalanceReason;
-use crate::coordinator::{GroupError, Text};
-use crate::protocol::pattern::{Pattern, Subject};
+use crate::group::Turn;
+use crate::messages::{ConsumerBeat, ConsumerHeartbeat, Membership};
+use crate::notices::RebalanceReason;
+use crate::{GroupError, Text};
+use ringmain_protocol::pattern::{Pattern, Subject};
 
 /// Epochs with a meaning of their own.
 const JOINS: i32 = 0;

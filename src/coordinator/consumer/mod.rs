@@ -27,12 +27,12 @@ pub mod views;
 
 use super::Text;
 use super::embedded::NamedPartitions;
-use crate::base::TopicId;
+use ringmain_base::TopicId;
 
 pub use assignors::{Assignor, Topic};
 pub use partitions::Partitions;
 pub use records::ConsumerRecord;
-pub(crate) use rights::TopicRights;
+pub use rights::TopicRights;
 pub use state::ConsumerGroup;
 
 /// The cluster's topics, as the host knows them.

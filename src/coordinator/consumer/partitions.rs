@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{PartitionIndex, TopicId};
+use ringmain_base::{PartitionIndex, TopicId};
 
 /// Partitions by topic, ascending; no topic is without any.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -6,11 +6,11 @@ use std::rc::Rc;
 
 use super::records::{ConsumerRecord, Matches};
 use super::{ConsumerGroup, Topics};
-use crate::base::TimestampMs;
-use crate::coordinator::group::Turn;
-use crate::coordinator::messages::ConsumerHeartbeat;
-use crate::coordinator::{GroupError, Text};
-use crate::protocol::pattern::{Pattern, Subject};
+use crate::group::Turn;
+use crate::messages::ConsumerHeartbeat;
+use crate::{GroupError, Text};
+use ringmain_base::TimestampMs;
+use ringmain_protocol::pattern::{Pattern, Subject};
 
 /// Patterns are matched again when topics have changed, but not more often than this.
 const REFRESH_INTERVAL_MS: u64 = 1000;
@@ -28,7 +28,8 @@ pub(super) struct Resolution {
 
 impl ConsumerHeartbeat {
     /// The pattern that it subscribes to, unless the group has it already.
-    pub(crate) fn new_pattern(&self, group: Option<&ConsumerGroup>) -> Option<&Text> {
+    #[doc(hidden)]
+    pub fn new_pattern(&self, group: Option<&ConsumerGroup>) -> Option<&Text> {
         let pattern = self.pattern.as_ref().filter(|it| !it.is_empty())?;
         let is_known = group.is_some_and(|group| group.patterns.contains_key(pattern));
         (self.membership.generation >= 0 && !is_known).then_some(pattern)
@@ -36,7 +37,8 @@ impl ConsumerHeartbeat {
 }
 
 impl Matches {
-    pub(crate) fn new<'a>(
+    #[doc(hidden)]
+    pub fn new<'a>(
         names: impl IntoIterator<Item = &'a Text>,
         version: i64,
         matched_at: TimestampMs,
@@ -53,11 +55,8 @@ impl Matches {
 
 impl ConsumerGroup {
     /// The patterns to match again, if that is due; [`Self::end_refresh`] must follow then.
-    pub(crate) fn begin_refresh(
-        &mut self,
-        now: TimestampMs,
-        version: i64,
-    ) -> Option<BTreeSet<Text>> {
+    #[doc(hidden)]
+    pub fn begin_refresh(&mut self, now: TimestampMs, version: i64) -> Option<BTreeSet<Text>> {
         let state = &self.resolution;
         let is_early = state
             .refreshed_at
@@ -71,13 +70,15 @@ impl ConsumerGroup {
         self.resolution.is_refreshing.then_some(patterns)
     }
 
-    pub(crate) fn end_refresh(&mut self, now: TimestampMs) {
+    #[doc(hidden)]
+    pub fn end_refresh(&mut self, now: TimestampMs) {
         self.resolution.is_refreshing = false;
         self.resolution.refreshed_at = Some(now);
     }
 
     /// Only the topics that changed after this version have to be matched again. `None` after a load.
-    pub(crate) fn matched_version(&self, pattern: &str) -> Option<i64> {
+    #[doc(hidden)]
+    pub fn matched_version(&self, pattern: &str) -> Option<i64> {
         self.resolution.versions.get(pattern).copied()
     }
 
@@ -91,7 +92,8 @@ impl ConsumerGroup {
         };
     }
 
-    pub(crate) fn offer_matches(&mut self, pattern: &Text, matches: Matches) {
+    #[doc(hidden)]
+    pub fn offer_matches(&mut self, pattern: &Text, matches: Matches) {
         self.note_matched(pattern, matches.version);
         let known = self.patterns.get(pattern);
         if known.is_some_and(|known| known.topics == matches.topics) {
@@ -102,7 +104,8 @@ impl ConsumerGroup {
     }
 
     /// `changed` has the matching names among those that changed after [`Self::matched_version`].
-    pub(crate) fn offer_changes(
+    #[doc(hidden)]
+    pub fn offer_changes(
         &mut self,
         now: TimestampMs,
         topics: &dyn Topics,

@@ -10,7 +10,7 @@
 //! A partition is assigned only when nobody else has it. So no two members ever own the same one.
 
 use super::partitions::Partitions;
-use crate::base::{PartitionIndex, TopicId};
+use ringmain_base::{PartitionIndex, TopicId};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Phase {

@@ -18,11 +18,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::partitions::Partitions;
 use super::reconcile::{Current, Phase};
-use crate::base::{PartitionIndex, TimestampMs, TopicId};
-use crate::coordinator::Text;
-use crate::coordinator::messages::Protocol;
-use crate::coordinator::records::RecordError;
-use crate::protocol::wire::{Reader, WireError, Writer};
+use crate::Text;
+use crate::messages::Protocol;
+use crate::records::RecordError;
+use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 /// One thing that is known of a group from now on; `None` forgets it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,12 +8,12 @@ use std::fmt;
 use std::rc::Rc;
 
 use super::ConsumerGroup;
-use crate::coordinator::Text;
+use crate::Text;
 
 /// The topics that the sender of a heartbeat may describe. The host changes the version of its topics whenever the
 /// answers may have changed.
 #[derive(Clone)]
-pub(crate) struct TopicRights {
+pub struct TopicRights {
     /// Equal for senders with the same rights.
     pub holder: Text,
     pub may_describe: Rc<dyn Fn(&str) -> bool>,

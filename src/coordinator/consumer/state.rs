@@ -9,10 +9,10 @@ use super::patterns::Resolution;
 use super::reconcile::Current;
 use super::records::{AssignmentEpoch, ConsumerRecord, GroupEpoch, Matches, Subscription};
 use super::rights::MemberRights;
-use crate::base::{PartitionIndex, TimestampMs, TopicId};
-use crate::coordinator::Text;
-use crate::coordinator::group::Turn;
-use crate::coordinator::notices::Rebalance;
+use crate::Text;
+use crate::group::Turn;
+use crate::notices::Rebalance;
+use ringmain_base::{PartitionIndex, TimestampMs, TopicId};
 
 /// What a member costs beside its texts and partitions, in bytes.
 pub const MEMBER_OVERHEAD_BYTES: usize = 700;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::assignors::{Assignor, Subscriber, assign};
 use super::records::{ConsumerRecord, GroupEpoch};
 use super::{ConsumerGroup, Partitions, Topics};
-use crate::base::TimestampMs;
-use crate::coordinator::group::Turn;
-use crate::coordinator::notices::{Rebalance, RebalanceReason};
-use crate::coordinator::{ConsumerSettings, Text};
+use crate::group::Turn;
+use crate::notices::{Rebalance, RebalanceReason};
+use crate::{ConsumerSettings, Text};
+use ringmain_base::TimestampMs;
 
 impl ConsumerGroup {
     /// Begins a new epoch where members subscribe to something else, or topics are not as they were.

@@ -6,11 +6,9 @@ use super::Topics;
 use super::heartbeat::wanted;
 use super::records::Subscription;
 use super::state::ConsumerGroup;
-use crate::base::TopicId;
-use crate::coordinator::messages::{
-    CommitRequest, DescribedConsumer, DescribedConsumerGroup, Membership,
-};
-use crate::coordinator::{ConsumerSettings, GroupError, Text};
+use crate::messages::{CommitRequest, DescribedConsumer, DescribedConsumerGroup, Membership};
+use crate::{ConsumerSettings, GroupError, Text};
+use ringmain_base::TopicId;
 
 impl ConsumerGroup {
     /// As Kafka's tools print it.

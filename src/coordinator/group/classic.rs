@@ -5,14 +5,12 @@ use std::collections::BTreeSet;
 
 use super::Turn;
 use super::members::{ExpectedMembers, Member, Members};
-use crate::base::TimestampMs;
-use crate::base::limits::GROUP_RECORD_BYTES_MAX;
-use crate::coordinator::messages::{
-    Caller, Joined, JoinedMember, LeavingMember, Membership, Reply,
-};
-use crate::coordinator::notices::{Rebalance, RebalanceReason};
-use crate::coordinator::records::GroupMetadata;
-use crate::coordinator::{GroupError, Text};
+use crate::messages::{Caller, Joined, JoinedMember, LeavingMember, Membership, Reply};
+use crate::notices::{Rebalance, RebalanceReason};
+use crate::records::GroupMetadata;
+use crate::{GroupError, Text};
+use ringmain_base::TimestampMs;
+use ringmain_base::limits::GROUP_RECORD_BYTES_MAX;
 
 /// How long a member that does not know its id yet is kept while it waits for its first generation
 /// (Kafka's `group.coordinator.new.member.join.timeout.ms`): clients that gave up cannot say so.

@@ -3,10 +3,10 @@
 use super::classic::{ClassicGroup, State};
 use super::members::Member;
 use super::{Turn, classic};
-use crate::base::limits::MEMBER_ID_PREFIX_BYTES_MAX;
-use crate::coordinator::messages::{Caller, JoinRequest, Joined, Membership, Reply};
-use crate::coordinator::notices::RebalanceReason;
-use crate::coordinator::{GroupError, Text};
+use crate::messages::{Caller, JoinRequest, Joined, Membership, Reply};
+use crate::notices::RebalanceReason;
+use crate::{GroupError, Text};
+use ringmain_base::limits::MEMBER_ID_PREFIX_BYTES_MAX;
 
 impl JoinRequest {
     /// The id that a new member gets.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::coordinator::Text;
-use crate::coordinator::messages::{Caller, JoinRequest, Protocol};
+use crate::Text;
+use crate::messages::{Caller, JoinRequest, Protocol};
 
 /// What a member costs beside its texts and bytes, in bytes: the struct, tree nodes, its timer.
 const MEMBER_OVERHEAD_BYTES: usize = 600;
@@ -95,7 +95,7 @@ impl Member {
     }
 
     /// A member as the log describes it.
-    pub fn stored(stored: &crate::coordinator::records::MemberMetadata, protocol: &Text) -> Self {
+    pub fn stored(stored: &crate::records::MemberMetadata, protocol: &Text) -> Self {
         Self {
             id: stored.id.clone(),
             instance: stored.instance.clone(),

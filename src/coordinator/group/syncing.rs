@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::Turn;
 use super::classic::{ClassicGroup, State};
-use crate::coordinator::messages::{Assigned, Caller, Reply, SyncRequest};
-use crate::coordinator::notices::RebalanceReason;
-use crate::coordinator::{GroupError, Text};
+use crate::messages::{Assigned, Caller, Reply, SyncRequest};
+use crate::notices::RebalanceReason;
+use crate::{GroupError, Text};
 
 impl ClassicGroup {
     pub fn sync(&mut self, turn: &mut Turn<'_>, from: Caller, request: SyncRequest) {

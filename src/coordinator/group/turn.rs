@@ -1,11 +1,11 @@
 //! What a group has at hand while it deals with one event.
 
-use crate::base::TimestampMs;
-use crate::coordinator::consumer::ConsumerRecord;
-use crate::coordinator::machine::GroupSettings;
-use crate::coordinator::messages::{Caller, Decision, JoinRefusal, Reply, Timer, TimerChange};
-use crate::coordinator::records::{GroupMetadata, Record};
-use crate::coordinator::{GroupError, Text};
+use crate::consumer::ConsumerRecord;
+use crate::machine::GroupSettings;
+use crate::messages::{Caller, Decision, JoinRefusal, Reply, Timer, TimerChange};
+use crate::records::{GroupMetadata, Record};
+use crate::{GroupError, Text};
+use ringmain_base::TimestampMs;
 
 /// The event's time and the decision that grows with it.
 pub struct Turn<'a> {

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::classic::{ClassicGroup, State};
-use crate::coordinator::messages::{DescribedGroup, DescribedMember};
-use crate::coordinator::records::{GroupMetadata, MemberMetadata};
-use crate::protocol::wire::{Reader, WireError};
+use crate::messages::{DescribedGroup, DescribedMember};
+use crate::records::{GroupMetadata, MemberMetadata};
+use ringmain_protocol::wire::{Reader, WireError};
 
 /// The protocol type of consumers; other kinds of members (Connect's workers) have their own.
 pub const CONSUMER: &str = "consumer";

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::input::{Effects, Origin};
 use super::{Group, GroupCoordinator};
-use crate::base::limits::GROUP_TEXT_BYTES_MAX;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::coordinator::consumer::ConsumerGroup;
-use crate::coordinator::group::{ClassicGroup, State};
-use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit, TopicPartitions};
-use crate::coordinator::offsets::{OFFSET_OVERHEAD_BYTES, UnusedSince};
-use crate::coordinator::records::{CommittedOffset, LinkedKey, Record, stored_epoch};
-use crate::coordinator::{GroupError, Text};
+use crate::consumer::ConsumerGroup;
+use crate::group::{ClassicGroup, State};
+use crate::messages::{CommitRequest, Membership, OffsetToCommit, TopicPartitions};
+use crate::offsets::{OFFSET_OVERHEAD_BYTES, UnusedSince};
+use crate::records::{CommittedOffset, LinkedKey, Record, stored_epoch};
+use crate::{GroupError, Text};
+use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 
 /// Well within one message between nodes.
 const LINKED_PAGE_BYTES: usize = 256 << 10;
@@ -113,7 +113,8 @@ impl GroupCoordinator {
     }
 
     /// The next offsets that links have copied, in order. None if there are no more.
-    pub(crate) fn linked_offsets(&self, after: &LinkedKey) -> Vec<LinkedKey> {
+    #[doc(hidden)]
+    pub fn linked_offsets(&self, after: &LinkedKey) -> Vec<LinkedKey> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         let after = (after.0.as_str(), after.1.as_str(), after.2);
         for (id, group) in self.groups.range(Text::from(after.0)..) {

@@ -2,9 +2,9 @@
 
 use super::GroupCoordinator;
 use super::input::Origin;
-use crate::base::TimestampMs;
-use crate::coordinator::messages::{Decision, Event};
-use crate::coordinator::share::records::Encoded;
+use crate::messages::{Decision, Event};
+use crate::share::records::Encoded;
+use ringmain_base::TimestampMs;
 
 /// Share records that [`GroupCoordinator::handle`] could not return. In a broker there are none.
 #[derive(Default)]
@@ -18,7 +18,8 @@ impl GroupCoordinator {
         effects.decision
     }
 
-    pub(crate) fn take_unreturned(&mut self) -> Vec<Encoded> {
+    #[doc(hidden)]
+    pub fn take_unreturned(&mut self) -> Vec<Encoded> {
         std::mem::take(&mut self.unreturned.0)
     }
 }

@@ -4,21 +4,23 @@ use std::sync::Arc;
 
 use super::input::{Effects, Subscriber};
 use super::{Group, GroupCoordinator};
-use crate::base::TimestampMs;
-use crate::base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
-use crate::coordinator::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
-use crate::coordinator::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
-use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat};
-use crate::coordinator::records::Record;
-use crate::coordinator::{GroupError, Text};
+use crate::consumer::state::{MEMBER_OVERHEAD_BYTES, text_bytes};
+use crate::consumer::{Assignor, ConsumerGroup, ConsumerRecord, Topics};
+use crate::messages::{ConsumerBeat, ConsumerHeartbeat};
+use crate::records::Record;
+use crate::{GroupError, Text};
+use ringmain_base::TimestampMs;
+use ringmain_base::limits::{GROUP_TEXT_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 
 impl GroupCoordinator {
-    pub(crate) fn known_topics(&self) -> Arc<dyn Topics> {
+    #[doc(hidden)]
+    pub fn known_topics(&self) -> Arc<dyn Topics> {
         Arc::clone(&self.topics)
     }
 
     /// For a host that matches the group's patterns.
-    pub(crate) fn consumer_group(&mut self, id: &Text) -> Option<&mut ConsumerGroup> {
+    #[doc(hidden)]
+    pub fn consumer_group(&mut self, id: &Text) -> Option<&mut ConsumerGroup> {
         self.groups.get_mut(id)?.consumer.as_mut()
     }
 

@@ -1,14 +1,14 @@
 //! What goes into [`GroupCoordinator::decide`](super::GroupCoordinator::decide), and what comes out.
 
-use crate::coordinator::consumer::TopicRights;
-use crate::coordinator::consumer::records::Matches;
-use crate::coordinator::messages::Decision;
-use crate::coordinator::notices::Rebalance;
-use crate::coordinator::share::records::Encoded;
+use crate::consumer::TopicRights;
+use crate::consumer::records::Matches;
+use crate::messages::Decision;
+use crate::notices::Rebalance;
+use crate::share::records::Encoded;
 
 /// Who has sent a request, and what the host has looked up for it.
 #[derive(Default)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// Also for an event that is no request.
     #[default]
     Client,
@@ -19,7 +19,7 @@ pub(crate) enum Origin {
 }
 
 #[derive(Default)]
-pub(crate) struct Subscriber {
+pub struct Subscriber {
     /// The topics of its new pattern. A new pattern without them is refused.
     pub matches: Option<Matches>,
     /// `None` allows all topics.
@@ -27,7 +27,7 @@ pub(crate) struct Subscriber {
 }
 
 #[derive(Default)]
-pub(crate) struct Effects {
+pub struct Effects {
     pub decision: Decision,
     /// Already replayed. They are appended behind the decision's records.
     pub share_records: Vec<Encoded>,

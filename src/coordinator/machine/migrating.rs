@@ -11,16 +11,16 @@ use std::rc::Rc;
 
 use super::input::Effects;
 use super::{Group, GroupCoordinator};
-use crate::base::TimestampMs;
-use crate::coordinator::consumer::classic::member_of_classic;
-use crate::coordinator::consumer::reconcile::Current;
-use crate::coordinator::consumer::records::GroupEpoch;
-use crate::coordinator::consumer::{ConsumerGroup, ConsumerRecord};
-use crate::coordinator::group::{ClassicGroup, State};
-use crate::coordinator::messages::Membership;
-use crate::coordinator::notices::RebalanceReason;
-use crate::coordinator::records::Record;
-use crate::coordinator::{GroupError, Text};
+use crate::consumer::classic::member_of_classic;
+use crate::consumer::reconcile::Current;
+use crate::consumer::records::GroupEpoch;
+use crate::consumer::{ConsumerGroup, ConsumerRecord};
+use crate::group::{ClassicGroup, State};
+use crate::messages::Membership;
+use crate::notices::RebalanceReason;
+use crate::records::Record;
+use crate::{GroupError, Text};
+use ringmain_base::TimestampMs;
 
 impl GroupCoordinator {
     /// Begins a consumer group, or makes one of a classic group.

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::{Group, GroupCoordinator};
-use crate::base::{Offset, PartitionIndex};
-use crate::coordinator::Text;
-use crate::coordinator::embedded::assigned_topics;
+use crate::Text;
+use crate::embedded::assigned_topics;
+use ringmain_base::{Offset, PartitionIndex};
 
-pub(crate) struct GroupProgress {
+pub struct GroupProgress {
     pub group: Text,
     pub members: usize,
     /// Its offsets count the finished records, and are no positions to resume from.
@@ -21,7 +21,8 @@ pub(crate) struct GroupProgress {
 
 impl GroupCoordinator {
     /// Of the next group after `id`; of the first one for `None`.
-    pub(crate) fn progress_after(&self, id: Option<&Text>) -> Option<GroupProgress> {
+    #[doc(hidden)]
+    pub fn progress_after(&self, id: Option<&Text>) -> Option<GroupProgress> {
         let from = id.map_or(Bound::Unbounded, |id| Bound::Excluded(id.clone()));
         let (id, group) = self.groups.range((from, Bound::Unbounded)).next()?;
         let mut offsets: Vec<(Text, Vec<_>)> = Vec::new();

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use super::input::Effects;
 use super::{Group, GroupCoordinator};
-use crate::base::limits::GROUP_TEXT_BYTES_MAX;
-use crate::base::{Offset, PartitionKey, TimestampMs, TopicId};
-use crate::coordinator::consumer::Topic;
-use crate::coordinator::messages::{Request, Timer, TimerChange};
-use crate::coordinator::share::group::{ENTRY_BYTES, ShareGroup};
-use crate::coordinator::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome, Position};
-use crate::coordinator::share::records::ShareRecord;
-use crate::coordinator::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
-use crate::coordinator::{GroupError, Text};
+use crate::consumer::Topic;
+use crate::messages::{Request, Timer, TimerChange};
+use crate::share::group::{ENTRY_BYTES, ShareGroup};
+use crate::share::messages::{Beat, Heartbeat, JOINS, LEAVES, Outcome, Position};
+use crate::share::records::ShareRecord;
+use crate::share::state::{Snapshot, StateRequest, StateResponse, StoredPartition};
+use crate::{GroupError, Text};
+use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
+use ringmain_base::{Offset, PartitionKey, TimestampMs, TopicId};
 
 /// A member's subscription and ids are one record, which is stored again with each new assignment.
 const MEMBER_TEXT_BYTES_MAX: usize = 1 << 20;
@@ -31,12 +31,14 @@ fn session_timer(group: &Text, member: &Text, after_ms: Option<u32>) -> TimerCha
 }
 
 impl GroupCoordinator {
-    pub(crate) fn share_group(&self, id: &str) -> Outcome<&ShareGroup> {
+    #[doc(hidden)]
+    pub fn share_group(&self, id: &str) -> Outcome<&ShareGroup> {
         let group = self.groups.get(id).and_then(|it| it.share.as_deref());
         group.ok_or(GroupError::UnknownGroup)
     }
 
-    pub(crate) fn share_groups(&self) -> impl Iterator<Item = (&Text, &ShareGroup)> {
+    #[doc(hidden)]
+    pub fn share_groups(&self) -> impl Iterator<Item = (&Text, &ShareGroup)> {
         (self.groups.iter()).filter_map(|(id, group)| Some((id, group.share.as_deref()?)))
     }
 
@@ -62,7 +64,8 @@ impl GroupCoordinator {
     }
 
     /// Passes if the id is free, and a share group may take it.
-    pub(crate) fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
+    #[doc(hidden)]
+    pub fn check_new_share_group(&self, id: &Text) -> Outcome<()> {
         if id.trim().is_empty() || id.len() > GROUP_TEXT_BYTES_MAX {
             Err(GroupError::InvalidGroupId)
         } else if self.groups.contains_key(id) {
@@ -74,7 +77,8 @@ impl GroupCoordinator {
         }
     }
 
-    pub(crate) fn share_heartbeat(
+    #[doc(hidden)]
+    pub fn share_heartbeat(
         &mut self,
         id: &Text,
         request: &Heartbeat,
@@ -123,7 +127,8 @@ impl GroupCoordinator {
         Ok(beat)
     }
 
-    pub(crate) fn access_share_state(
+    #[doc(hidden)]
+    pub fn access_share_state(
         &mut self,
         id: &Text,
         key: PartitionKey,
@@ -153,7 +158,8 @@ impl GroupCoordinator {
     }
 
     /// Includes partitions that were added while the group had no members. Empty for an unknown group.
-    pub(crate) fn share_positions(&self, id: &str) -> BTreeMap<PartitionKey, Position> {
+    #[doc(hidden)]
+    pub fn share_positions(&self, id: &str) -> BTreeMap<PartitionKey, Position> {
         let Ok(group) = self.share_group(id) else {
             return BTreeMap::new();
         };
@@ -166,7 +172,8 @@ impl GroupCoordinator {
     }
 
     /// Creates the group if necessary. A negative offset leaves the start to `share.auto.offset.reset`.
-    pub(crate) fn reset_share_offsets(
+    #[doc(hidden)]
+    pub fn reset_share_offsets(
         &mut self,
         id: &Text,
         starts: &[(PartitionKey, Offset)],
@@ -205,7 +212,8 @@ impl GroupCoordinator {
     }
 
     /// Returns the topics of which the group had offsets.
-    pub(crate) fn delete_share_offsets(
+    #[doc(hidden)]
+    pub fn delete_share_offsets(
         &mut self,
         id: &Text,
         topics: &BTreeSet<TopicId>,

@@ -4,15 +4,16 @@
 use bytes::Bytes;
 
 use super::GroupCoordinator;
-use crate::base::ProducerSession;
-use crate::coordinator::consumer::ConsumerRecord;
-use crate::coordinator::consumer::records::decode_assignment_epochs;
-use crate::coordinator::records::{Record, RecordError};
-use crate::coordinator::share::records::ShareRecord;
+use crate::consumer::ConsumerRecord;
+use crate::consumer::records::decode_assignment_epochs;
+use crate::records::{Record, RecordError};
+use crate::share::records::ShareRecord;
+use ringmain_base::ProducerSession;
 
 impl GroupCoordinator {
     /// Key and value of a record that has been replayed.
-    pub(crate) fn encode(&self, record: &Record) -> (Bytes, Option<Bytes>) {
+    #[doc(hidden)]
+    pub fn encode(&self, record: &Record) -> (Bytes, Option<Bytes>) {
         match record {
             Record::Offset {
                 group,
@@ -37,7 +38,8 @@ impl GroupCoordinator {
     }
 
     /// Replays a stored record.
-    pub(crate) fn load(
+    #[doc(hidden)]
+    pub fn load(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,

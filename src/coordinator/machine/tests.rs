@@ -5,16 +5,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::*;
-use crate::base::limits::GROUP_RECORD_BYTES_MAX;
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId};
-use crate::coordinator::Decision;
-use crate::coordinator::messages::{
+use crate::Decision;
+use crate::messages::{
     Assigned, CommitRequest, JoinRefusal, Joined, JoinedMember, LeavingMember, Membership,
     OffsetToCommit, Protocol, TimerChange, TopicPartitions,
 };
-use crate::coordinator::records::{CommittedOffset, MemberMetadata};
-use crate::protocol::marker::TransactionResult;
-use crate::protocol::wire::Writer;
+use crate::records::{CommittedOffset, MemberMetadata};
+use ringmain_base::limits::GROUP_RECORD_BYTES_MAX;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession, ShardId};
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_protocol::wire::Writer;
 
 mod consumers;
 mod members;

@@ -6,10 +6,10 @@
 
 use super::GroupCoordinator;
 use super::committing::forgotten;
-use crate::base::TopicId;
-use crate::coordinator::Text;
-use crate::coordinator::messages::Decision;
-use crate::coordinator::records::Record;
+use crate::Text;
+use crate::messages::Decision;
+use crate::records::Record;
+use ringmain_base::TopicId;
 
 impl GroupCoordinator {
     pub(super) fn current_topic_id(&self, topic: &str) -> Option<TopicId> {
@@ -22,12 +22,14 @@ impl GroupCoordinator {
     }
 
     /// If so, they must be forgotten before a request is answered.
-    pub(crate) fn has_stale_offsets(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_stale_offsets(&self) -> bool {
         let mut all = self.groups.values().flat_map(|it| it.offsets.topic_ids());
         all.any(|(topic, _, topic_id)| self.is_stale(topic, topic_id))
     }
 
-    pub(crate) fn has_offsets_of(&self, topic: &str) -> bool {
+    #[doc(hidden)]
+    pub fn has_offsets_of(&self, topic: &str) -> bool {
         self.groups_by_topic.contains_key(topic)
     }
 
@@ -45,7 +47,8 @@ impl GroupCoordinator {
     }
 
     /// Of the offsets of `topics`, forgets the stale ones, and those without an id whose topic is among `deleted`.
-    pub(crate) fn forget_offsets<'a>(
+    #[doc(hidden)]
+    pub fn forget_offsets<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Text>,
         deleted: &[Text],
@@ -68,7 +71,8 @@ impl GroupCoordinator {
 
     /// Repeats the last record of each partition that lacks its topic's id; the replay adds it. Those of deleted
     /// topics must have been forgotten.
-    pub(crate) fn add_topic_ids(&self) -> Decision {
+    #[doc(hidden)]
+    pub fn add_topic_ids(&self) -> Decision {
         let mut out = Decision::default();
         for (id, group) in &self.groups {
             for (topic, partition, topic_id) in group.offsets.topic_ids() {

@@ -10,11 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::GroupCoordinator;
-use crate::base::limits::TRANSACTIONS_VERIFYING_MAX;
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession};
-use crate::coordinator::Text;
-use crate::coordinator::messages::{Caller, Transaction, Verification};
-use crate::protocol::marker::TransactionResult;
+use crate::Text;
+use crate::messages::{Caller, Transaction, Verification};
+use ringmain_base::limits::TRANSACTIONS_VERIFYING_MAX;
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession};
+use ringmain_protocol::marker::TransactionResult;
 
 #[derive(Default)]
 pub(super) struct Transactions {

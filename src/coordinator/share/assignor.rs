@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::base::{PartitionIndex, TopicId};
-use crate::coordinator::consumer::Topic;
+use crate::consumer::Topic;
+use ringmain_base::{PartitionIndex, TopicId};
 
 pub(super) type Assignment = Vec<(TopicId, PartitionIndex)>;
 

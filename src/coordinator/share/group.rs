@@ -6,15 +6,15 @@ use super::assignor::{Assignment, assign};
 use super::messages::{Beat, Description, Heartbeat, JOINS, LEAVES, Outcome, Position};
 use super::records::{Member, ShareRecord};
 use super::state::{Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun};
-use crate::base::{Offset, PartitionIndex, PartitionKey, TopicId};
-use crate::coordinator::consumer::{Topic, Topics};
-use crate::coordinator::{GroupError, Text};
+use crate::consumer::{Topic, Topics};
+use crate::{GroupError, Text};
+use ringmain_base::{Offset, PartitionIndex, PartitionKey, TopicId};
 
 /// What an entry of a map is charged beside its contents.
 pub(crate) const ENTRY_BYTES: usize = 200;
 
 #[derive(Debug, Default)]
-pub(crate) struct ShareGroup {
+pub struct ShareGroup {
     /// `None` until the group's own record is replayed, which compaction may have put behind the others.
     epoch: Option<i32>,
     members: BTreeMap<Text, Member>,

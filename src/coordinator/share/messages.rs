@@ -1,13 +1,13 @@
 //! What clients ask of a share group's coordinator.
 
 use super::records::Member;
-use crate::base::Offset;
-use crate::coordinator::consumer::Partitions;
-use crate::coordinator::{GroupError, Text};
-pub(crate) use crate::protocol::share::{JOINS, LEAVES};
+use crate::consumer::Partitions;
+use crate::{GroupError, Text};
+use ringmain_base::Offset;
+pub use ringmain_protocol::share::{JOINS, LEAVES};
 
 #[derive(Debug, Clone)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     pub member: Text,
     pub epoch: i32,
     pub client_id: String,
@@ -21,14 +21,14 @@ pub(crate) struct Heartbeat {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Beat {
+pub struct Beat {
     pub epoch: i32,
     /// `None` if the member has it.
     pub assignment: Option<Partitions>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Description {
+pub struct Description {
     pub state: &'static str,
     pub epoch: i32,
     pub assignment_epoch: i32,
@@ -36,10 +36,10 @@ pub(crate) struct Description {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Position {
+pub struct Position {
     pub start: Offset,
     /// See [`super::state::Snapshot::progress`].
     pub progress: Offset,
 }
 
-pub(crate) type Outcome<T> = Result<T, GroupError>;
+pub type Outcome<T> = Result<T, GroupError>;

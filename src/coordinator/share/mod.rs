@@ -8,10 +8,10 @@
 //! **Invariant:** a share-partition's state is written only with the [`state::Fence`] of its last load. A reset clears it.
 
 mod assignor;
-pub(crate) mod group;
-pub(crate) mod messages;
-pub(crate) mod records;
-pub(crate) mod state;
+pub mod group;
+pub mod messages;
+pub mod records;
+pub mod state;
 
 #[cfg(test)]
 mod tests;

@@ -13,10 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::state::StoredPartition;
-use crate::base::{PartitionIndex, PartitionKey, TopicId};
-use crate::coordinator::Text;
-use crate::coordinator::records::RecordError;
-use crate::protocol::wire::{Reader, WireError, Writer};
+use crate::Text;
+use crate::records::RecordError;
+use ringmain_base::{PartitionIndex, PartitionKey, TopicId};
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 const GROUP_KEY: i16 = 20_000;
 const MEMBER_KEY: i16 = 20_001;
@@ -24,17 +24,17 @@ const PARTITION_KEY: i16 = 20_002;
 const VALUE_VERSION: i16 = 0;
 
 /// Key and value.
-pub(crate) type Encoded = (Bytes, Option<Bytes>);
+pub type Encoded = (Bytes, Option<Bytes>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ShareRecord {
+pub enum ShareRecord {
     Group(Option<i32>),
     Member(Text, Option<Member>),
     Partition(PartitionKey, Option<StoredPartition>),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub struct Member {
     pub epoch: i32,
     /// Still accepted, because a response may be lost.
     pub previous_epoch: i32,

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{LeaderEpoch, Offset};
+use ringmain_base::{LeaderEpoch, Offset};
 
 /// A share-partition without its locks. Records behind the runs were never delivered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Snapshot {
+pub struct Snapshot {
     /// All records below it are finished.
     pub start: Offset,
     /// Contiguous from `start`.
@@ -14,14 +14,14 @@ pub(crate) struct Snapshot {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredRun {
+pub struct StoredRun {
     pub length: u64,
     pub state: StoredState,
     pub delivery_count: i16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StoredState {
+pub enum StoredState {
     Available,
     /// Acknowledged or archived.
     Finished,
@@ -30,7 +30,7 @@ pub(crate) enum StoredState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Cause {
+pub enum Cause {
     Rejected,
     DeliveryLimit,
 }
@@ -57,7 +57,7 @@ impl Snapshot {
 
 /// Identifies one load by one leader. Later loads are greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Fence {
+pub struct Fence {
     pub leader_epoch: LeaderEpoch,
     pub broker_epoch: i64,
     /// Counts the loads of the leader's process.
@@ -65,7 +65,7 @@ pub(crate) struct Fence {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredPartition {
+pub struct StoredPartition {
     /// `None` after a reset.
     pub fence: Option<Fence>,
     /// Of the last write with this fence.
@@ -76,14 +76,14 @@ pub(crate) struct StoredPartition {
 
 /// From a partition's leader to the group's coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StateRequest {
+pub struct StateRequest {
     pub fence: Fence,
     /// A serial number and the state. `None` loads.
     pub write: Option<(u64, Snapshot)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StateResponse {
+pub enum StateResponse {
     /// What was stored before.
     Loaded(StoredPartition),
     Written,

@@ -8,14 +8,14 @@ use super::records::{Member, ShareRecord};
 use super::state::{
     Cause, Fence, Snapshot, StateRequest, StateResponse, StoredPartition, StoredRun, StoredState,
 };
-use crate::base::{LeaderEpoch, Offset, PartitionKey, ShardId, TimestampMs, TopicId};
-use crate::coordinator::consumer::{Topic, Topics};
-use crate::coordinator::machine::input::{Effects, Origin};
-use crate::coordinator::messages::{CommitRequest, Membership};
-use crate::coordinator::{
+use crate::consumer::{Topic, Topics};
+use crate::machine::input::{Effects, Origin};
+use crate::messages::{CommitRequest, Membership};
+use crate::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Reply, Request, Text, Timer,
 };
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey, ShardId, TimestampMs, TopicId};
 
 const KEY: PartitionKey = PartitionKey {
     topic_id: TopicId(Uuid::from_u128(1)),

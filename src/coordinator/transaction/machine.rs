@@ -9,11 +9,11 @@ use super::messages::{Caller, Decision, Event, ListedTransaction, Output, Reply}
 use super::records::{Record, State, Stored};
 use super::rules::{Live, Turn};
 use super::{TransactionError, records};
-use crate::base::TimestampMs;
-use crate::base::limits::STRING_BYTES_MAX;
-use crate::coordinator::Text;
-use crate::coordinator::memory::{Charge, MemoryBudget};
-use crate::coordinator::notices::{Fencing, FencingReason};
+use crate::Text;
+use crate::memory::{Charge, MemoryBudget};
+use crate::notices::{Fencing, FencingReason};
+use ringmain_base::TimestampMs;
+use ringmain_base::limits::STRING_BYTES_MAX;
 
 /// Kafka's settings of transactions, by their names there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct TransactionSettings {
 
 /// A decision, and the producers that it fences.
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     pub decision: Decision,
     pub fencings: Vec<Fencing>,
 }
@@ -88,7 +88,8 @@ impl TransactionCoordinator {
     }
 
     /// A host calls this before each event.
-    pub(crate) fn set_age(&mut self, age: Duration) {
+    #[doc(hidden)]
+    pub fn set_age(&mut self, age: Duration) {
         self.age = age;
     }
 
@@ -127,7 +128,8 @@ impl TransactionCoordinator {
         self.decide(now, event).decision
     }
 
-    pub(crate) fn decide(&mut self, now: TimestampMs, event: Event) -> Outcome {
+    #[doc(hidden)]
+    pub fn decide(&mut self, now: TimestampMs, event: Event) -> Outcome {
         let mut out = Outcome::default();
         match event {
             Event::Request { from, request } => {
@@ -195,7 +197,8 @@ impl TransactionCoordinator {
 
     /// Moves start times that lie in the future to `now`, so that the next coordinator does not grant these
     /// transactions their whole timeout again.
-    pub(crate) fn correct_start_times(&self, now: TimestampMs) -> Decision {
+    #[doc(hidden)]
+    pub fn correct_start_times(&self, now: TimestampMs) -> Decision {
         let newest_first = self.open.iter().rev();
         let future = newest_first.take_while(|(started_at, _)| *started_at > now);
         let corrected = future.filter_map(|(_, id)| {
@@ -281,7 +284,8 @@ impl TransactionCoordinator {
         (self.open.len(), oldest)
     }
 
-    pub(crate) fn is_ongoing(&self, transactional_id: &Text) -> bool {
+    #[doc(hidden)]
+    pub fn is_ongoing(&self, transactional_id: &Text) -> bool {
         self.ids
             .get(transactional_id)
             .is_some_and(Known::is_ongoing)

@@ -3,9 +3,9 @@
 
 use super::TransactionError;
 use super::records::{Record, State};
-use crate::base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
-use crate::coordinator::Text;
-use crate::protocol::marker::TransactionResult;
+use crate::Text;
+use ringmain_base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
+use ringmain_protocol::marker::TransactionResult;
 
 /// Who waits for a reply. The host knows how to reach them; each gets exactly one.
 pub type Caller = usize;

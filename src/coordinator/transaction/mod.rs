@@ -5,7 +5,7 @@
 //! [`machine`] (all ids of one partition of `__transaction_state`), [`rules`] (what happens to one).
 //!
 //! Deliberately absent: the partitions' own part (which records are in an open transaction), which follows
-//! from their logs; clocks, sockets and Kafka's requests, as in all of [`crate::coordinator`].
+//! from their logs; clocks, sockets and Kafka's requests, as in all of [`crate`].
 
 pub mod error;
 pub mod machine;

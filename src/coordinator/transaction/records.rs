@@ -14,10 +14,10 @@ use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
-use crate::coordinator::Text;
-use crate::protocol::marker::TransactionResult;
-use crate::protocol::wire::{Reader, WireError, Writer};
+use crate::Text;
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 /// What is known of a transactional id from now on; `None`: it is forgotten.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,11 +18,11 @@ use super::messages::{
     Output, Reply, Request,
 };
 use super::records::{Record, State, Stored};
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
-use crate::coordinator::Text;
-use crate::coordinator::memory::MemoryBudget;
-use crate::coordinator::notices::{Fencing, FencingReason};
-use crate::protocol::marker::TransactionResult::{self, Abort};
+use crate::Text;
+use crate::memory::MemoryBudget;
+use crate::notices::{Fencing, FencingReason};
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs, TopicPartition};
+use ringmain_protocol::marker::TransactionResult::{self, Abort};
 
 /// No producer gets a greater epoch, so that it can always be fenced by one more.
 const EPOCH_MAX: i16 = i16::MAX - 1;

@@ -18,13 +18,13 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
-use crate::base::limits::{ACLS_BYTES_MAX, SECURITY_CHANGES_PER_REQUEST_MAX};
-use crate::io::executor::yield_if_needed;
-use crate::security::acl::{
+use ringmain_base::limits::{ACLS_BYTES_MAX, SECURITY_CHANGES_PER_REQUEST_MAX};
+use ringmain_io::executor::yield_if_needed;
+use ringmain_security::acl::{
     Acl, AclFilter, AclSet, CLUSTER, Operation, PatternFilter, PatternType, Permission,
     ResourceType, check_host,
 };
-use crate::security::image::SecurityChange;
+use ringmain_security::image::SecurityChange;
 
 /// The codes that only filters have. MATCH is a pattern type.
 const ANY: i8 = 1;

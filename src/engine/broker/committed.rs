@@ -21,13 +21,13 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code, text};
-use crate::base::{LeaderEpoch, Offset};
-use crate::cluster::MetadataImage;
-use crate::coordinator::messages::{
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_cluster::MetadataImage;
+use ringmain_coordinator::messages::{
     CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
 };
-use crate::coordinator::{GroupError, Reply, Request, Text};
-use crate::io::executor;
+use ringmain_coordinator::{GroupError, Reply, Request, Text};
+use ringmain_io::executor;
 
 /// For so long after a pause of the process, OffsetFetch waits for the current metadata, and for so long at most.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);

@@ -21,14 +21,14 @@ use super::quotas::{check_filter, refuse_describe};
 use super::reassignments::{alter_response, wanted};
 use super::replicas::{election_response, wanted_elections};
 use super::security_changes::Refusal;
-use crate::base::limits::FETCH_BYTES_OVER_LIMIT;
-use crate::cluster::ControllerErrorKind;
-use crate::cluster::controller::elect_leaders::{ElectionResult, decide};
-use crate::cluster::controller::reassign;
 use crate::net::{ConnectionContext, ConnectionUnsent, Frame};
-use crate::protocol::fetch::FetchRequest;
-use crate::protocol::frame::RequestHeader;
-use crate::security::ANONYMOUS;
+use ringmain_base::limits::FETCH_BYTES_OVER_LIMIT;
+use ringmain_cluster::ControllerErrorKind;
+use ringmain_cluster::controller::elect_leaders::{ElectionResult, decide};
+use ringmain_cluster::controller::reassign;
+use ringmain_protocol::fetch::FetchRequest;
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_security::ANONYMOUS;
 
 /// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
 #[deprecated(note = "use `dispatch`, which passes the caller's principal")]

@@ -15,23 +15,23 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 };
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::errors::{ResponseError, alter_code, controller_code, text};
 use super::{Broker, repeated};
-use crate::cluster::controller::group_configs::{GroupEdits, GroupRefusals};
-use crate::cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
-use crate::cluster::image::ELECTION_SETTINGS;
-use crate::cluster::pools;
-use crate::cluster::{
+use ringmain_cluster::controller::group_configs::{GroupEdits, GroupRefusals};
+use ringmain_cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
+use ringmain_cluster::image::ELECTION_SETTINGS;
+use ringmain_cluster::pools;
+use ringmain_cluster::{
     Command, ConfigResource, ControllerError, ControllerErrorKind, MetadataImage, Reply,
 };
-use crate::config::alter::{self, Altered, BrokerScope, Change};
-use crate::config::describe::{
+use ringmain_config::alter::{self, Altered, BrokerScope, Change};
+use ringmain_config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
 };
-use crate::config::{AlterError, BrokerConfig, BrokerSettings, Entries, group_overrides};
-use crate::io::executor;
+use ringmain_config::{AlterError, BrokerConfig, BrokerSettings, Entries, group_overrides};
+use ringmain_io::executor;
 
 /// Resource types of the protocol.
 pub(super) const TOPIC: i8 = 2;
@@ -573,7 +573,7 @@ mod tests {
 
     #[test]
     fn a_brokers_edit_starts_from_what_the_control_thread_has() {
-        let config = BrokerConfig::load(crate::config::Overrides::default())
+        let config = BrokerConfig::load(ringmain_config::Overrides::default())
             .unwrap()
             .0;
         let present = Entries::from([("log.segment.bytes".to_owned(), "2097152".to_owned())]);

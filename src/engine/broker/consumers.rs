@@ -15,18 +15,18 @@ use super::Broker;
 use super::errors::{ResponseError, group_code, text};
 use super::groups::GROUP_OPERATIONS;
 use super::members::{client_host, nullable, owned};
-use crate::base::TopicId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::MetadataImage;
-use crate::coordinator::consumer::Partitions;
-use crate::coordinator::messages::{
+use crate::net::ConnectionContext;
+use crate::shard::coordinators::Sender;
+use ringmain_base::TopicId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_cluster::MetadataImage;
+use ringmain_coordinator::consumer::Partitions;
+use ringmain_coordinator::messages::{
     ConsumerHeartbeat, DescribedConsumer, DescribedConsumerGroup, Membership,
 };
-use crate::coordinator::{GroupError, Reply, Request, Text};
-use crate::net::ConnectionContext;
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::pattern::{Pattern, PatternError, Subject};
-use crate::shard::coordinators::Sender;
+use ringmain_coordinator::{GroupError, Reply, Request, Text};
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::pattern::{Pattern, PatternError, Subject};
 
 /// The epochs of a member that joins, leaves, and leaves for a while.
 const JOINS: i32 = 0;

@@ -10,12 +10,12 @@ use super::cut_off::SharedRedirection;
 use super::errors::ResponseError;
 use super::throttling::Meter;
 use crate::net::ConnectionContext;
-use crate::security::acl::{Caller, Operation, ResourceType, Rules};
-use crate::security::audit;
+use ringmain_security::acl::{Caller, Operation, ResourceType, Rules};
+use ringmain_security::audit;
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct RequestContext {
+pub struct RequestContext {
     principal: Rc<str>,
     address: IpAddr,
     api: ApiKey,

@@ -13,12 +13,12 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::ResponseError;
 use super::fetch::Part;
-use crate::base::limits::REDIRECTED_CONNECTIONS_MAX;
-use crate::base::time::monotonic_now;
-use crate::base::{NodeId, TopicId};
 use crate::partition::redirection::{Redirection, successor_at};
 use crate::shard::messages::PartitionKey;
 use crate::shard::reads::CountedRead;
+use ringmain_base::limits::REDIRECTED_CONNECTIONS_MAX;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::{NodeId, TopicId};
 
 /// A connection's state is dropped after one to two times this without a request.
 const IDLE_MAX: Duration = Duration::from_secs(10);

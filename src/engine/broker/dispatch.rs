@@ -12,31 +12,31 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{self as api, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
-use tracing::error;
+use ringmain_base::log::error;
 
 use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
 use super::context::RequestContext;
 use super::throttling::Meter;
 use super::{Broker, features, fetch, members, produce, share};
-use crate::base::limits::NAMED_TIMES_MAX;
-use crate::io::disk::Disk;
-use crate::io::executor::{self, TaskName};
-use crate::io::local::Permit;
 use crate::net::connection::ServiceState;
 use crate::net::{
     ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service,
     Started,
 };
-use crate::observability::request_log;
-use crate::observability::request_trace::RequestTrace;
-use crate::protocol::error_codes::ErrorCodes;
-use crate::protocol::fetch::FetchRequest;
-use crate::protocol::frame::{RequestHeader, encode_response};
-use crate::protocol::share::ShareRequest;
-use crate::protocol::{DecodeError, decode, versions};
 use crate::shard::messages::{ShardDisk, SharedFile};
 use postponed::{Postponed, is_repeatable};
+use ringmain_base::limits::NAMED_TIMES_MAX;
+use ringmain_io::disk::Disk;
+use ringmain_io::executor::{self, TaskName};
+use ringmain_io::local::Permit;
+use ringmain_observability::request_log;
+use ringmain_observability::request_trace::RequestTrace;
+use ringmain_protocol::error_codes::ErrorCodes;
+use ringmain_protocol::fetch::FetchRequest;
+use ringmain_protocol::frame::{RequestHeader, encode_response};
+use ringmain_protocol::share::ShareRequest;
+use ringmain_protocol::{DecodeError, decode, versions};
 
 pub type BrokerOutcome = Outcome<SharedFile>;
 pub type BrokerStarted = Started<SharedFile>;
@@ -118,7 +118,7 @@ impl BrokerService {
         charge: &Rc<ReplyCharge>,
     ) -> BrokerStarted {
         let Some(api) = versions::find(header.api_key) else {
-            if header.api_key == crate::protocol::link::LINK_API_KEY {
+            if header.api_key == ringmain_protocol::link::LINK_API_KEY {
                 return done(
                     Box::pin(super::links::handle(&self.0, connection, &header, frame)).await,
                 );

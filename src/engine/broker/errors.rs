@@ -5,17 +5,17 @@ pub use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetch_session::SessionError;
-use crate::cluster::{ControllerError, ControllerErrorKind};
-use crate::config::AlterError;
-use crate::coordinator::GroupError;
-use crate::coordinator::transaction::TransactionError;
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::share::sessions::SessionError as ShareSessionError;
 use crate::partition::share::window::AcknowledgeError;
-use crate::protocol::records::RecordsError;
-use crate::protocol::utf8;
 use crate::replica_manager::share::ShareError;
+use ringmain_cluster::{ControllerError, ControllerErrorKind};
+use ringmain_config::AlterError;
+use ringmain_coordinator::GroupError;
+use ringmain_coordinator::transaction::TransactionError;
+use ringmain_protocol::records::RecordsError;
+use ringmain_protocol::utf8;
 
 /// Text for a response.
 pub fn text(text: &str) -> StrBytes {

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use tracing::debug;
+use ringmain_base::log::debug;
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::{ControllerErrorKind, FeatureChange, FeatureUpdate, MetadataImage};
-use crate::protocol::api_versions::{self, ApiVersionsRequest, Features};
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::versions::{APIS, ApiRange, FEATURES, METADATA_VERSION};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_cluster::{ControllerErrorKind, FeatureChange, FeatureUpdate, MetadataImage};
+use ringmain_protocol::api_versions::{self, ApiVersionsRequest, Features};
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::versions::{APIS, ApiRange, FEATURES, METADATA_VERSION};
 
 /// ApiVersions, which has rules of its own (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
@@ -22,7 +22,7 @@ pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Resul
 }
 
 /// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.
-pub(crate) fn handshake_for(
+pub fn handshake_for(
     image: &MetadataImage,
     node: Option<NodeId>,
     apis: &[ApiRange],

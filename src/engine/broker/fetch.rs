@@ -32,18 +32,18 @@ use super::fetch_session::{
     FetchPartition, FetchRequestView, ForgottenPartition, OpenFetch, Session, SessionError,
 };
 use super::{Broker, replica_selector};
-use crate::base::limits::FETCH_RESPONSE_BYTES_MAX;
-use crate::base::{TimestampMs, TopicId};
-use crate::cluster::MetadataImage;
-use crate::io::local::Notified;
 use crate::net::ReplyCharge;
 use crate::net::unsent::RecordMemory;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
-use crate::protocol::fetch::{FetchRequest, ForgottenTopic, TopicRef};
-use crate::protocol::frame::RequestHeader;
 pub(super) use part::Part;
 use resolution::Access;
+use ringmain_base::limits::FETCH_RESPONSE_BYTES_MAX;
+use ringmain_base::{TimestampMs, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_io::local::Notified;
+use ringmain_protocol::fetch::{FetchRequest, ForgottenTopic, TopicRef};
+use ringmain_protocol::frame::RequestHeader;
 
 #[allow(deprecated)]
 pub use super::compat::{fetch, response_bytes_max};

@@ -22,8 +22,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::base::limits::FETCH_SESSION_PARTITIONS_PER_SHARD_MAX;
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
+use ringmain_base::limits::FETCH_SESSION_PARTITIONS_PER_SHARD_MAX;
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TimestampMs, TopicId};
 
 mod cache;
 mod compat;

@@ -16,11 +16,11 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code, text};
-use crate::base::time::monotonic_now;
-use crate::cluster::BrokerImage;
-use crate::coordinator::{GroupError, Reply, Request, Text, messages};
 use crate::shard::Shard;
 use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, partition_of_group};
+use ringmain_base::time::monotonic_now;
+use ringmain_cluster::BrokerImage;
+use ringmain_coordinator::{GroupError, Reply, Request, Text, messages};
 
 /// What the anonymous principal may do with a group without an authorizer: READ, DELETE, DESCRIBE,
 /// DESCRIBE_CONFIGS, ALTER_CONFIGS (KIP-430).

@@ -2,10 +2,10 @@
 
 use super::Broker;
 use super::fetch_session::{DetachedSessions, NO_SESSION};
-use crate::base::TimestampMs;
 use crate::net::connection::ServiceState;
 use crate::net::usage::ConnectionUsage;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::TimestampMs;
 
 impl Broker {
     /// Counts one request's bytes of records.

@@ -6,22 +6,22 @@ use bytes::Bytes;
 
 use super::Broker;
 use super::errors::ResponseError;
-use crate::base::TopicId;
-use crate::base::limits::LINK_REQUEST_BYTES_MAX;
-use crate::cluster::MetadataImage;
-use crate::cluster::links::Phase;
-use crate::io::ring::across_threads;
 use crate::net::{ConnectionContext, Frame};
-use crate::protocol::frame::{RequestHeader, ResponseFrame};
-use crate::protocol::link::{LINK_API_VERSION, LinkError};
-use crate::security::acl::{CLUSTER, Caller, Operation, ResourceType};
-use crate::security::audit;
+use ringmain_base::TopicId;
+use ringmain_base::limits::LINK_REQUEST_BYTES_MAX;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::links::Phase;
+use ringmain_io::ring::across_threads;
+use ringmain_protocol::frame::{RequestHeader, ResponseFrame};
+use ringmain_protocol::link::{LINK_API_VERSION, LinkError};
+use ringmain_security::acl::{CLUSTER, Caller, Operation, ResourceType};
+use ringmain_security::audit;
 
 /// What the audit log calls the request.
-pub(crate) const LINK_API_NAME: &str = "Link";
+pub const LINK_API_NAME: &str = "Link";
 
 /// A request of a caller who may at least describe links.
-pub(crate) struct LinkCall {
+pub struct LinkCall {
     pub body: Vec<u8>,
     pub principal: String,
     pub address: IpAddr,

@@ -14,18 +14,18 @@ use kafka_protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest,
     DescribeLogDirsResponse, TopicName,
 };
-use tracing::debug;
+use ringmain_base::log::debug;
 
 use super::Broker;
 use super::errors::{ResponseError, text};
-use crate::base::PartitionIndex;
-use crate::base::compact::CollectCompact;
-use crate::base::limits::TOPIC_NAME_CHARS_MAX;
-use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
-use crate::protocol::dir_details;
-use crate::protocol::transcode::set_added_field;
 use crate::shard::messages::PartitionKey;
 use crate::shard::offsets::Inspect;
+use ringmain_base::PartitionIndex;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::limits::TOPIC_NAME_CHARS_MAX;
+use ringmain_cluster::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
+use ringmain_protocol::dir_details;
+use ringmain_protocol::transcode::set_added_field;
 
 /// By topic and partition.
 type Replicas = BTreeMap<TopicName, BTreeMap<PartitionIndex, DescribeLogDirsPartition>>;

@@ -11,8 +11,8 @@ use super::errors::{ResponseError, partition_code};
 use super::links::is_mirror;
 use super::offsets::ask;
 use super::producer_ids::session_of;
-use crate::protocol::marker::{EndMarker, TransactionResult};
 use crate::shard::markers::EndTransactions;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
 pub async fn write_txn_markers(
     broker: &Broker,

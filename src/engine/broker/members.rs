@@ -12,12 +12,12 @@ use uuid::Uuid;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code, text};
-use crate::coordinator::messages::{
+use crate::net::ConnectionContext;
+use ringmain_coordinator::messages::{
     JoinRequest, Joined, LeavingMember, Membership, Protocol, SyncRequest,
 };
-use crate::coordinator::{GroupError, Reply, Request, Text};
-use crate::net::ConnectionContext;
-use crate::protocol::frame::RequestHeader;
+use ringmain_coordinator::{GroupError, Reply, Request, Text};
+use ringmain_protocol::frame::RequestHeader;
 
 /// A copy that does not keep the request's frame in memory.
 pub(super) fn owned(name: &StrBytes) -> Text {

@@ -21,15 +21,15 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::view::ClusterView;
-use crate::base::compact::SortCompact;
-use crate::base::{NodeId, TopicId};
-use crate::cluster::controller::validate_topic_name;
-use crate::cluster::image::NO_LEADER;
-use crate::cluster::{PartitionImage, TopicImage};
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{Create, Describe};
-use crate::security::acl::ResourceType::{Cluster, Topic};
 use crate::shard::messages::PartitionKey;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::controller::validate_topic_name;
+use ringmain_cluster::image::NO_LEADER;
+use ringmain_cluster::{PartitionImage, TopicImage};
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{Create, Describe};
+use ringmain_security::acl::ResourceType::{Cluster, Topic};
 
 #[allow(deprecated)]
 pub use super::compat::{describe_topic_partitions, metadata};

@@ -22,7 +22,7 @@ pub mod fetch;
 pub mod fetch_session;
 pub mod groups;
 mod handover;
-pub(crate) mod links;
+pub mod links;
 pub mod log_dirs;
 pub mod markers;
 pub mod members;
@@ -31,7 +31,7 @@ mod mutation_quota;
 pub mod offsets;
 pub mod produce;
 pub mod producer_ids;
-pub(crate) mod quorum;
+pub mod quorum;
 pub mod quotas;
 mod reassignments;
 mod redirects;
@@ -54,20 +54,40 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::compact::CollectCompact;
-use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::{ControlHandle, MetadataImage, TopicImage};
-use crate::config::BrokerConfig;
-use crate::io::local::Semaphore;
 use crate::partition::admission::early::EarlyBatches;
-use crate::protocol::fetch::TopicRef;
-use crate::security::acl::{Authorizer, Rules};
-use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
+use crate::shard::{ClusterLink, Shard, Shards, ShardsSetup};
 use fetch_session::FetchSessionCache;
 use fetch_session::kept::KeptSessions;
 use producer_ids::ProducerIds;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{NodeId, PartitionIndex};
+use ringmain_cluster::{ControlHandle, MetadataImage, TopicImage};
+use ringmain_config::BrokerConfig;
+use ringmain_io::executor::ExecutorError;
+use ringmain_io::local::Semaphore;
+use ringmain_protocol::fetch::TopicRef;
+use ringmain_security::acl::{Authorizer, Rules};
 use view::ClusterView;
+
+/// Starts a node's shards, each with a broker for every listener.
+///
+/// # Errors
+/// A core cannot be used.
+#[inline(never)] // So that the data path is compiled here, and not by the caller.
+pub fn spawn_shards(
+    setup: ShardsSetup,
+    link: ClusterLink,
+    control: ControlHandle,
+    link_calls: flume::Sender<links::LinkCall>,
+    listeners: Vec<String>,
+) -> Result<Shards, ExecutorError> {
+    Shards::spawn_with_listeners(setup, Some(link), move |shard| {
+        let broker = Broker::new(shard, control.clone()).with_links(link_calls.clone());
+        let service = |name| dispatch::BrokerService(Rc::new(broker.on_listener(name)));
+        listeners.iter().cloned().map(service).collect()
+    })
+}
 
 /// One shard's part of the broker: it serves the shard's connections of one listener.
 pub struct Broker {

@@ -20,8 +20,8 @@ use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::throttling::Meter;
 use super::{Broker, reassignments, topics};
-use crate::base::TopicId;
-use crate::base::compact::CollectCompact;
+use ringmain_base::TopicId;
+use ringmain_base::compact::CollectCompact;
 
 const EXCEEDED: ResponseError = ResponseError::ThrottlingQuotaExceeded;
 

@@ -20,7 +20,6 @@ use super::errors::{ResponseError, commit_code, partition_code};
 use super::fetch::DEBUGGING_REPLICA_ID;
 use super::metadata::is_internal;
 use super::{Broker, repeated};
-use crate::base::{LeaderEpoch, Offset};
 use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
 use crate::partition::{ListedOffset, PartitionError};
@@ -28,6 +27,7 @@ use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::{EpochQuestion, OffsetQuestion};
 use crate::shard::offsets::{DeleteRecords, EndOfEpochs, ListOffsets, SearchTiers};
+use ringmain_base::{LeaderEpoch, Offset};
 
 /// Asks the owners of all partitions that exist; the others get the error of a partition that is
 /// not here. Answers come in the order of the questions.

@@ -12,25 +12,25 @@ use super::errors::{ResponseError, commit_code};
 use super::metadata::is_internal;
 use super::redirects::Redirects;
 use super::{Broker, find_topic, key_of};
-use crate::base::spares::{Spares, capacity_bytes};
-use crate::base::{Offset, TimestampMs, TopicId};
-use crate::coordinator::Text;
-use crate::io::executor;
 use crate::net::{Frame, Outcome, Reply, ReplyCharge, Started};
-use crate::observability::request_log::Refused;
-use crate::observability::request_trace::{AppendTimes, RequestTrace};
 use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::{PartitionError, Produced};
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::leader_hints::PRODUCE_HINTS_FROM;
-use crate::protocol::produce::{
-    ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_with_hints,
-};
-use crate::protocol::records::{RecordError, RecordsError};
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::ProduceItem;
 use crate::shard::produce::{Produce, Producing, RequestState};
+use ringmain_base::spares::{Spares, capacity_bytes};
+use ringmain_base::{Offset, TimestampMs, TopicId};
+use ringmain_coordinator::Text;
+use ringmain_io::executor;
+use ringmain_observability::request_log::Refused;
+use ringmain_observability::request_trace::{AppendTimes, RequestTrace};
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::leader_hints::PRODUCE_HINTS_FROM;
+use ringmain_protocol::produce::{
+    ProducePartitionResponse, ProduceRequest, ProduceTopicResponse, TopicRef, encode_with_hints,
+};
+use ringmain_protocol::records::{RecordError, RecordsError};
 
 #[allow(deprecated)]
 pub use super::compat::produce;

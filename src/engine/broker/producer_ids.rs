@@ -15,12 +15,12 @@ use super::Broker;
 use super::errors::{ResponseError, controller_code, partition_code, text};
 use super::offsets::ask;
 use super::transactions::init_producer;
-use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession};
-use crate::cluster::controller::producer_ids::is_abandoned;
-use crate::cluster::controller::{ProducerIdBlock, validate_topic_name};
-use crate::cluster::{Command, Reply};
 use crate::partition::{ActiveProducer, Partition};
 use crate::shard::offsets::Inspect;
+use ringmain_base::{Offset, ProducerEpoch, ProducerId, ProducerSession};
+use ringmain_cluster::controller::producer_ids::is_abandoned;
+use ringmain_cluster::controller::{ProducerIdBlock, validate_topic_name};
+use ringmain_cluster::{Command, Reply};
 
 /// What is left of this shard's block.
 #[derive(Debug, Default)]

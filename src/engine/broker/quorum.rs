@@ -19,17 +19,17 @@ use uuid::Uuid;
 
 use super::Broker;
 use super::errors::controller_code;
-use crate::base::{NodeId, TimestampMs, TopicId};
-use crate::cluster::quorum::{MemberDescription, QuorumDescription, QuorumRequest};
-use crate::cluster::{ControlHandle, ControllerErrorKind};
-use crate::protocol::METADATA_TOPIC;
+use ringmain_base::{NodeId, TimestampMs, TopicId};
+use ringmain_cluster::quorum::{MemberDescription, QuorumDescription, QuorumRequest};
+use ringmain_cluster::{ControlHandle, ControllerErrorKind};
+use ringmain_protocol::METADATA_TOPIC;
 
 const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 type Refusal = (ResponseError, String);
 
 /// What the handlers need of their node.
-pub(crate) struct QuorumAccess {
+pub struct QuorumAccess {
     pub control: ControlHandle,
     pub cluster_id: Arc<str>,
     /// Of the controller listener.
@@ -50,7 +50,7 @@ impl QuorumAccess {
 }
 
 /// DescribeCluster on the controller listener (KIP-919): the voters, and which of them leads.
-pub(crate) async fn describe_controllers(
+pub async fn describe_controllers(
     access: &QuorumAccess,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
@@ -87,7 +87,7 @@ pub(crate) async fn describe_controllers(
         .with_brokers(voters.collect())
 }
 
-pub(crate) async fn describe_quorum(
+pub async fn describe_quorum(
     access: &QuorumAccess,
     version: i16,
     request: DescribeQuorumRequest,
@@ -127,7 +127,7 @@ pub(crate) async fn describe_quorum(
 }
 
 /// The request's listeners are not used: the node has given its address when it joined.
-pub(crate) async fn add_voter(
+pub async fn add_voter(
     access: &QuorumAccess,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
@@ -148,7 +148,7 @@ pub(crate) async fn add_voter(
     }
 }
 
-pub(crate) async fn remove_voter(
+pub async fn remove_voter(
     access: &QuorumAccess,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {

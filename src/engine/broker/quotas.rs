@@ -14,11 +14,11 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
-use crate::base::compact::CollectCompact;
-use crate::io::executor::yield_if_needed;
-use crate::security::acl::Operation;
-use crate::security::image::SecurityChange;
-use crate::security::quota::{EntityName, QuotaEdits, QuotaEntity, QuotaKey, QuotaValue};
+use ringmain_base::compact::CollectCompact;
+use ringmain_io::executor::yield_if_needed;
+use ringmain_security::acl::Operation;
+use ringmain_security::image::SecurityChange;
+use ringmain_security::quota::{EntityName, QuotaEdits, QuotaEntity, QuotaKey, QuotaValue};
 
 #[allow(deprecated)]
 pub use super::compat::describe_client_quotas;
@@ -176,7 +176,7 @@ fn parse_address(name: &str) -> Option<IpAddr> {
 }
 
 /// `None` for an entity that a request could not name.
-pub(crate) fn entity_of(components: &Components<'_>) -> Option<QuotaEntity> {
+pub fn entity_of(components: &Components<'_>) -> Option<QuotaEntity> {
     parse_entity(components).ok()
 }
 

@@ -13,15 +13,15 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
 use super::replicas::{Refusal, find};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
-use crate::cluster::{ControllerError, MetadataImage};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
+use ringmain_cluster::{ControllerError, MetadataImage};
 
 /// Resolves when this node has all metadata that was committed before.
 pub(super) async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {

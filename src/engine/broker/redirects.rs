@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::errors::ResponseError;
 use super::view::ClusterView;
 use super::{Broker, find_topic};
-use crate::base::PartitionIndex;
-use crate::protocol::leader_hints::{LeaderHints, NodeEndpoint};
-use crate::protocol::produce::TopicRef;
 use crate::shard::Shard;
+use ringmain_base::PartitionIndex;
+use ringmain_protocol::leader_hints::{LeaderHints, NodeEndpoint};
+use ringmain_protocol::produce::TopicRef;
 
 /// Outlives the start of a request: the election may come while that waits.
 pub(super) struct Redirects {

@@ -3,12 +3,12 @@
 use super::Broker;
 use super::fetch::Part;
 use super::fetch::resolution::Access;
-use crate::base::NodeId;
 use crate::partition::state::Isolation;
-use crate::protocol::fetch::FetchRequest;
 use crate::shard::follower_reads::SelectReplica;
 use crate::shard::messages::ReadItem;
 use crate::shard::reads::CountedRead;
+use ringmain_base::NodeId;
+use ringmain_protocol::fetch::FetchRequest;
 
 const FOLLOWER_READS_FROM: i16 = 11;
 

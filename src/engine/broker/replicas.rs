@@ -7,12 +7,12 @@ use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicN
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
-use crate::base::PartitionIndex;
-use crate::base::compact::CollectCompact;
+use ringmain_base::PartitionIndex;
+use ringmain_base::compact::CollectCompact;
 
-use crate::cluster::controller::elect_leaders::{ElectionResult, ElectionResults, ElectionType};
-use crate::cluster::{MetadataImage, PartitionImage};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_cluster::controller::elect_leaders::{ElectionResult, ElectionResults, ElectionType};
+use ringmain_cluster::{MetadataImage, PartitionImage};
+use ringmain_storage::log_manager::PartitionKey;
 
 #[allow(deprecated)]
 pub use super::compat::{

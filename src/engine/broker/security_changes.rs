@@ -5,10 +5,10 @@ use kafka_protocol::protocol::StrBytes;
 use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, controller_code, text};
-use crate::cluster::ControllerError;
-use crate::io::executor::yield_if_needed;
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
-use crate::security::image::SecurityChange;
+use ringmain_cluster::ControllerError;
+use ringmain_io::executor::yield_if_needed;
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_security::image::SecurityChange;
 
 /// The error of a request or of one of its items. Cheap to clone.
 #[derive(Debug, Clone)]

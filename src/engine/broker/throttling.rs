@@ -11,13 +11,13 @@ use kafka_protocol::messages::ApiKey;
 
 use super::Broker;
 use super::dispatch::{BrokerOutcome, BrokerStarted};
-use crate::io::disk::Extent;
 use crate::net::{ConnectionContext, Outcome, ReplyCharge, Started};
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::throttle::with_throttle_time;
-use crate::security::quota::QuotaKind;
-use crate::security::quota::buckets::Account;
 use crate::shard::Shard;
+use ringmain_io::disk::Extent;
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::throttle::with_throttle_time;
+use ringmain_security::quota::QuotaKind;
+use ringmain_security::quota::buckets::Account;
 
 /// The usage of one request whose client has a quota.
 pub(super) struct Meter {

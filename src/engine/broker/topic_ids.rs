@@ -6,9 +6,9 @@ use kafka_protocol::messages::TopicName;
 use uuid::Uuid;
 
 use super::errors::text;
-use crate::base::TopicId;
-use crate::cluster::MetadataImage;
-use crate::protocol::transcode::{TaggedFields, added_field};
+use ringmain_base::TopicId;
+use ringmain_cluster::MetadataImage;
+use ringmain_protocol::transcode::{TaggedFields, added_field};
 
 /// No topic's name has a space.
 const UNKNOWN_PREFIX: &str = "unknown ";

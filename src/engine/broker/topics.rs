@@ -15,15 +15,15 @@ use kafka_protocol::messages::{
 
 use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
-use crate::base::{NodeId, TopicId};
-use crate::cluster::controller::{
+use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::controller::{
     CreatedTopic, DeleteTopicResult, NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector,
 };
-use crate::cluster::{Command, ControllerError, MetadataImage, Reply, TopicImage};
-use crate::config::BrokerConfig;
-use crate::config::describe::{DescribedSetting, describe_topic};
-use crate::io::executor;
-use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ringmain_cluster::{Command, ControllerError, MetadataImage, Reply, TopicImage};
+use ringmain_config::BrokerConfig;
+use ringmain_config::describe::{DescribedSetting, describe_topic};
+use ringmain_io::executor;
 
 impl Broker {
     /// A topic that coordinators live in, made when the first one asks for it.
@@ -70,7 +70,7 @@ fn possible_segment_bytes(wanted: i64) -> String {
 }
 
 /// The topic that groups live in, as its own settings say.
-pub(crate) fn offsets_topic(config: &BrokerConfig, image: &MetadataImage) -> NewTopic {
+pub fn offsets_topic(config: &BrokerConfig, image: &MetadataImage) -> NewTopic {
     let config = &config.groups;
     let segment_bytes = possible_segment_bytes(config.offsets_topic_segment_bytes);
     let configs = [

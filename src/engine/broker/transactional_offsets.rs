@@ -9,12 +9,12 @@ use super::Broker;
 use super::committed::{Answers, exists};
 use super::errors::{ResponseError, group_code, verification_code};
 use super::producer_ids::session_of;
-use crate::base::{ProducerSession, TopicPartition};
-use crate::coordinator::messages::{CommitRequest, Membership, OffsetToCommit, Transaction};
-use crate::coordinator::transaction::messages::AddPartitions;
+use ringmain_base::{ProducerSession, TopicPartition};
+use ringmain_coordinator::messages::{CommitRequest, Membership, OffsetToCommit, Transaction};
+use ringmain_coordinator::transaction::messages::AddPartitions;
 
-use crate::coordinator::{GroupError, Reply, Request, Text};
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
+use ringmain_coordinator::{GroupError, Reply, Request, Text};
 
 /// From here on the commit itself takes the group into the transaction (KIP-890).
 const ADDING_VERSION: i16 = 5;

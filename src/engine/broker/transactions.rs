@@ -20,18 +20,18 @@ use kafka_protocol::protocol::StrBytes;
 use super::Broker;
 use super::errors::{ResponseError, text, transaction_code};
 use super::producer_ids::{next_id, session_of};
-use crate::base::compact::CollectCompact;
-use crate::base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
-use crate::coordinator::Text;
-use crate::coordinator::transaction::messages::{
-    AddPartitions, DescribedTransaction, EndTransaction, InitProducer, ListedTransaction,
-};
-use crate::coordinator::transaction::records::STATES;
-use crate::coordinator::transaction::{Reply, Request, TransactionError};
-use crate::protocol::marker::TransactionResult;
-use crate::protocol::pattern::Subject;
 use crate::shard::coordinators::{OFFSETS_TOPIC, partition_of_group};
 use crate::shard::patterns;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{ProducerId, ProducerSession, TimestampMs, TopicPartition};
+use ringmain_coordinator::Text;
+use ringmain_coordinator::transaction::messages::{
+    AddPartitions, DescribedTransaction, EndTransaction, InitProducer, ListedTransaction,
+};
+use ringmain_coordinator::transaction::records::STATES;
+use ringmain_coordinator::transaction::{Reply, Request, TransactionError};
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_protocol::pattern::Subject;
 
 /// From here on clients know PRODUCER_FENCED, in InitProducerId and in the others.
 const INIT_FENCED_FROM: i16 = 4;

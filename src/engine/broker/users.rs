@@ -18,10 +18,10 @@ use super::Broker;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
-use crate::io::executor::yield_if_needed;
-use crate::security::acl::Operation;
-use crate::security::image::{CredentialSet, SecurityChange};
-use crate::security::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
+use ringmain_io::executor::yield_if_needed;
+use ringmain_security::acl::Operation;
+use ringmain_security::image::{CredentialSet, SecurityChange};
+use ringmain_security::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
 /// The salt is sent to whoever starts a log-in with the user's name. Clients use about 32 bytes.
 const SALT_BYTES_MAX: usize = 1024;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::errors::ResponseError;
-use crate::base::NodeId;
-use crate::cluster::{BrokerImage, MetadataImage, PartitionImage};
 use crate::shard::Shard;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::{BrokerImage, MetadataImage, PartitionImage};
 
 pub(super) struct ClusterView<'a> {
     pub image: Arc<MetadataImage>,
@@ -119,11 +119,11 @@ impl ClusterView<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
-    use crate::cluster::MetadataRecord;
-    use crate::cluster::entries::MetadataEntry;
-    use crate::cluster::image::Registration;
-    use crate::cluster::reports::{BrokerEpoch, Incarnation};
+    use ringmain_base::TopicId;
+    use ringmain_cluster::MetadataRecord;
+    use ringmain_cluster::entries::MetadataEntry;
+    use ringmain_cluster::image::Registration;
+    use ringmain_cluster::reports::{BrokerEpoch, Incarnation};
 
     fn registered(node: i32, listener: &str, fenced: bool) -> [MetadataEntry; 2] {
         let node = NodeId(node);

@@ -12,17 +12,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use ringmain_base::log::warn;
 use tokio::sync::SetOnce;
-use tracing::warn;
 
-use crate::observability::rate_limit::RateLimit;
 use policy::{ConnectionId, Decision, Policy};
+use ringmain_observability::rate_limit::RateLimit;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 type Queue = tokio::sync::Mutex<()>;
 
-pub(crate) struct Admission {
+pub struct Admission {
     /// For the log.
     listener: String,
     state: Mutex<State>,
@@ -41,7 +41,7 @@ struct State {
 
 /// Tells a connection that it has to close. Clones are the same signal.
 #[derive(Clone, Default)]
-pub(crate) struct Eviction(Arc<SetOnce<()>>);
+pub struct Eviction(Arc<SetOnce<()>>);
 
 impl Eviction {
     pub async fn wait(&self) {
@@ -59,7 +59,7 @@ impl Eviction {
 }
 
 /// A connection's slot, which is free again when this is dropped.
-pub(crate) struct Ticket {
+pub struct Ticket {
     admission: Arc<Admission>,
     id: ConnectionId,
     address: IpAddr,

@@ -11,9 +11,9 @@ use super::{
     ConnectionContext, ConnectionUnsent, FrameError, Reply, ReplyCharge, RequestBudget, SentBytes,
     Service,
 };
-use crate::io::disk::DiskFile;
-use crate::io::socket::Socket;
-use crate::security::ANONYMOUS;
+use ringmain_io::disk::DiskFile;
+use ringmain_io::socket::Socket;
+use ringmain_security::ANONYMOUS;
 
 /// Serves a connection until either side ends it; returns why.
 #[deprecated(

@@ -18,19 +18,19 @@ use std::time::Duration;
 
 use futures_lite::future::poll_once;
 use kafka_protocol::messages::ApiKey;
+use ringmain_base::log::debug;
 use smallvec::SmallVec;
-use tracing::debug;
 
 use super::frame_reader::{Frame, FrameError, FrameReader};
 use super::reply::{self, Reply, SentBytes};
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
-use crate::base::limits::{GATHERED_REPLY_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
-use crate::io::disk::DiskFile;
-use crate::io::executor;
-use crate::io::local::Notify;
-use crate::io::socket::Socket;
-use crate::observability::request_trace::now_ns;
+use ringmain_base::limits::{GATHERED_REPLY_BYTES_MAX, IN_FLIGHT_REQUESTS_MAX};
+use ringmain_io::disk::DiskFile;
+use ringmain_io::executor;
+use ringmain_io::local::Notify;
+use ringmain_io::socket::Socket;
+use ringmain_observability::request_trace::now_ns;
 
 #[allow(deprecated)]
 pub use super::compat::serve_connection;

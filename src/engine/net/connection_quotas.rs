@@ -7,21 +7,21 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ringmain_base::log::warn;
 use tokio::sync::Notify;
-use tracing::warn;
 
-use crate::config::network::ConnectionLimits;
-use crate::config::security::LISTENER_PREFIX;
-use crate::io::executor;
-use crate::io::ring::across_threads;
-use crate::observability::rate_limit::RateLimit;
+use ringmain_config::network::ConnectionLimits;
+use ringmain_config::security::LISTENER_PREFIX;
+use ringmain_io::executor;
+use ringmain_io::ring::across_threads;
+use ringmain_observability::rate_limit::RateLimit;
 
 /// An address may have this many unidentified connections even if its limit is lower, since it may be a node's.
 const UNIDENTIFIED_PER_IP_MIN: usize = 16;
 
 const PER_IP_SETTING: &str = "max.connections.per.ip or its override";
 
-pub(crate) struct ConnectionQuotas {
+pub struct ConnectionQuotas {
     state: Mutex<State>,
     /// Signalled when a connection closes or the limits change.
     changed: Notify,
@@ -30,7 +30,7 @@ pub(crate) struct ConnectionQuotas {
 }
 
 /// Counts a connection as open until it is dropped.
-pub(crate) struct ConnectionPermit {
+pub struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     listener: String,
     address: IpAddr,
@@ -86,7 +86,7 @@ enum Limit {
 }
 
 impl ConnectionQuotas {
-    pub(crate) fn new(limits: ConnectionLimits) -> Self {
+    pub fn new(limits: ConnectionLimits) -> Self {
         Self {
             state: Mutex::new(State::new(limits)),
             changed: Notify::new(),
@@ -95,7 +95,7 @@ impl ConnectionQuotas {
     }
 
     /// Applies to new connections. Returns whether [`Self::resolve_host_names`] has to follow.
-    pub(crate) fn set_limits(&self, limits: ConnectionLimits) -> bool {
+    pub fn set_limits(&self, limits: ConnectionLimits) -> bool {
         let mut state = self.lock();
         let names_changed = state.limits.by_host_name != limits.by_host_name;
         state.limits = limits;
@@ -105,7 +105,7 @@ impl ConnectionQuotas {
     }
 
     /// Blocks on DNS, so it must not run on an executor.
-    pub(crate) fn resolve_host_names(&self) {
+    pub fn resolve_host_names(&self) {
         let names = self.lock().limits.by_host_name.clone();
         let mut resolved = BTreeMap::new();
         for (host, limit) in &names {
@@ -126,7 +126,7 @@ impl ConnectionQuotas {
 
     /// Waits while the node or the listener is at its connection count or rate limit. Returns `None` if the address
     /// is at its own limit: the connection must then be closed.
-    pub(crate) async fn admit(
+    pub async fn admit(
         self: &Arc<Self>,
         listener: &str,
         address: IpAddr,
@@ -321,7 +321,7 @@ fn decrement(counts: &mut HashMap<IpAddr, usize>, address: IpAddr) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::BrokerSettings;
+    use ringmain_config::BrokerSettings;
 
     #[test]
     fn addresses_count_separately_and_rejections_do_not_use_up_the_rate() {

@@ -12,24 +12,24 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::NodeId;
-use crate::base::versions::VersionRange;
+use ringmain_base::NodeId;
+use ringmain_base::versions::VersionRange;
 
 pub(crate) const MAGIC: [u8; 4] = *b"\xF3RMC";
-pub(crate) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
-pub(crate) const PREAMBLE_BYTES: usize = 8;
+pub const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
+pub const PREAMBLE_BYTES: usize = 8;
 /// Of a hello or a query, which may hold the longest group id with every character escaped.
-pub(crate) const REQUEST_BYTES_MAX: usize = 256 << 10;
+pub const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Hello {
+pub struct Hello {
     pub cluster_id: String,
     pub to: NodeId,
     pub purpose: Purpose,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// Kafka's protocol follows, as this user for the rest of the connection.
     Kafka(User),
     /// A query in JSON up and `Result<String, String>` down, in turns.
@@ -38,17 +38,17 @@ pub(crate) enum Purpose {
 
 /// Who has logged in to the console.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct User {
+pub struct User {
     pub principal: String,
     pub address: IpAddr,
 }
 
-pub(crate) fn preamble() -> Vec<u8> {
+pub fn preamble() -> Vec<u8> {
     [MAGIC, VERSIONS.to_bytes()].concat()
 }
 
 /// The versions that the other side offers; `None` if these bytes are no preamble.
-pub(crate) fn parse_preamble(bytes: &[u8]) -> Option<VersionRange> {
+pub fn parse_preamble(bytes: &[u8]) -> Option<VersionRange> {
     let versions = bytes.strip_prefix(&MAGIC)?.try_into().ok()?;
     Some(VersionRange::from_bytes(versions))
 }

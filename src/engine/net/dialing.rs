@@ -13,7 +13,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The result of the first attempt that succeeds, or all errors. An attempt should include the handshake, so that an
 /// address at which the wrong server answers counts as a failure. The caller bounds the time.
-pub(crate) async fn first_success<T, E, Attempt, Sleep>(
+pub async fn first_success<T, E, Attempt, Sleep>(
     addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> Attempt,
     sleep: impl Fn(Duration) -> Sleep,

@@ -2,25 +2,44 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::peer_login::PeerLoginError;
-use crate::security::listener::ListenerSecurity;
-use crate::security::node::NodeSecurity;
-use crate::security::tls::server_name;
-use crate::security::{ANONYMOUS, audit};
+use super::peer_login::{LoginStream, PeerLoginError};
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::node::NodeSecurity;
+use ringmain_security::tls::server_name;
+use ringmain_security::{ANONYMOUS, audit};
 
 /// A connection with or without TLS. What is written must be flushed.
-pub(crate) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 
+impl LoginStream for Box<dyn Duplex + '_> {
+    async fn receive(&mut self, len: usize) -> io::Result<BytesMut> {
+        let mut bytes = BytesMut::zeroed(len);
+        self.read_exact(&mut bytes).await?;
+        Ok(bytes)
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_all(bytes).await?;
+        self.flush().await
+    }
+
+    async fn sleep(duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+}
+
 /// Also returns the principal of the caller's certificate. A failure of TLS itself has the kind `InvalidData`, and goes
 /// to the audit log under `via`. The caller bounds the time.
-pub(crate) async fn accept(
+pub async fn accept(
     socket: TcpStream,
     address: IpAddr,
     listener: &ListenerSecurity,
@@ -44,7 +63,7 @@ pub(crate) async fn accept(
 
 /// `socket` is connected to `listener` of the node at `host`. A failure of TLS itself has the kind `InvalidData`. The
 /// caller bounds the time.
-pub(crate) async fn dial(
+pub async fn dial(
     socket: TcpStream,
     host: &str,
     node: &NodeSecurity,

@@ -10,13 +10,13 @@ use futures_lite::future::or;
 
 use super::request_quotas::{ByteCharge, RequestQuotas};
 use super::transport::{Detached, Transport};
-use crate::base::limits::{
+use ringmain_base::limits::{
     FRAME_BUDGET_WAIT_MS_MAX, FRAME_CHARGE_BYTES, SMALL_FRAME_BYTES_MAX, SOCKET_READ_BYTES_MAX,
     SOCKET_READ_BYTES_MIN,
 };
-use crate::io::executor;
-use crate::io::local::{Permit, Semaphore};
-use crate::observability::request_trace::now_ns;
+use ringmain_io::executor;
+use ringmain_io::local::{Permit, Semaphore};
+use ringmain_observability::request_trace::now_ns;
 
 /// Why no further frame can be read. The connection is closed in every case.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,8 @@ impl RequestBudget {
     }
 
     /// For all clones. Requests that hold more than the new size keep it.
-    pub(crate) fn resize(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn resize(&self, bytes: usize) {
         self.bytes.set_capacity(bytes);
     }
 
@@ -149,7 +150,8 @@ impl FrameReader {
         self.read_at_ns
     }
 
-    pub(crate) fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
+    #[doc(hidden)]
+    pub fn set_limits(&mut self, frame_bytes_max: usize, budget: RequestBudget) {
         (self.frame_bytes_max, self.budget) = (frame_bytes_max, budget);
     }
 

@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 /// The thread ends when this is dropped.
-pub(crate) struct HandshakeThread {
+pub struct HandshakeThread {
     runtime: Handle,
     _running: oneshot::Sender<()>,
 }

@@ -10,10 +10,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use super::admission::{Admission, Eviction, Ticket};
-use crate::io::open_files::{control_connections_max, process_limit};
-use crate::io::socket::LISTEN_BACKLOG;
+use ringmain_io::open_files::{control_connections_max, process_limit};
+use ringmain_io::socket::LISTEN_BACKLOG;
 
-pub(crate) struct Incoming {
+pub struct Incoming {
     listener: TcpListener,
     admission: Arc<Admission>,
     /// Accepted, and waiting for its ticket.
@@ -51,7 +51,7 @@ impl Incoming {
 
 /// Resolves when the client's first TLS record is there, and it is the turn of its address on this thread. A client
 /// that stalls in that record never joins the queue, so it does not delay a probe from its own address.
-pub(crate) async fn wait_for_handshake(socket: &TcpStream, ticket: &Ticket) {
+pub async fn wait_for_handshake(socket: &TcpStream, ticket: &Ticket) {
     // The handshake reports a failure.
     while let Ok(ready) = socket.ready(Interest::READABLE).await {
         let peeked = socket.try_io(Interest::READABLE, || peek_record(socket));

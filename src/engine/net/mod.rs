@@ -9,17 +9,17 @@
 //! Deliberately absent: anything of Kafka beyond the four bytes of a frame's length. The broker
 //! fills [`Service`](connection::Service).
 
-pub(crate) mod admission;
+pub mod admission;
 pub mod connection;
-pub(crate) mod connection_quotas;
-pub(crate) mod console_link;
-pub(crate) mod dialing;
-pub(crate) mod duplex;
+pub mod connection_quotas;
+pub mod console_link;
+pub mod dialing;
+pub mod duplex;
 pub mod frame_reader;
-pub(crate) mod handshake_thread;
-pub(crate) mod incoming;
-pub(crate) mod peer;
-pub(crate) mod peer_login;
+pub mod handshake_thread;
+pub mod incoming;
+pub mod peer;
+pub mod peer_login;
 pub mod reply;
 pub(crate) mod request_quotas;
 pub(crate) mod tls;
@@ -37,4 +37,4 @@ pub use reply::{Reply, SentBytes};
 pub use unsent::{ConnectionUnsent, CoreUnsent, ReplyCharge};
 
 /// The interface behind a listener's address.
-pub(crate) use crate::io::link::Link;
+pub use ringmain_io::link::Link;

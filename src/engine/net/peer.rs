@@ -22,21 +22,21 @@ use super::peer_login::{self, LoginStream, PeerLoginError};
 use super::reply::{self, Reply, SentBytes};
 use super::tls::TlsSession;
 use super::transport::Transport;
-use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
-use crate::config::Endpoint;
-use crate::io::disk::{DiskFile, Extent};
-use crate::io::executor;
-use crate::io::ring::across_threads;
-use crate::io::socket::Socket;
-use crate::io::workers::Lane;
-use crate::security::node::NodeSecurity;
+use ringmain_base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
+use ringmain_config::Endpoint;
+use ringmain_io::disk::{DiskFile, Extent};
+use ringmain_io::executor;
+use ringmain_io::ring::across_threads;
+use ringmain_io::socket::Socket;
+use ringmain_io::workers::Lane;
+use ringmain_security::node::NodeSecurity;
 
 pub(crate) const MAGIC: [u8; 4] = *b"\xF2RMP";
 /// Without it, TCP's backoff would keep a connection silent long after a network partition has healed.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PeerError {
+pub enum PeerError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("the connection was closed")]
@@ -122,7 +122,7 @@ async fn on_own_thread<T: Send + 'static>(
 
 /// The other side of [`connect`], up to the log-in; returns the protocol version. Without a common one, both sides learn
 /// why.
-pub(crate) async fn accept(transport: &Transport) -> Result<u16, PeerError> {
+pub async fn accept(transport: &Transport) -> Result<u16, PeerError> {
     let theirs = read_preamble(transport).await?;
     write_preamble(transport).await?;
     Ok(PEER_PROTOCOL.negotiate(theirs)?)
@@ -180,7 +180,7 @@ impl PeerReader {
     }
 }
 
-pub(crate) async fn send(transport: &Transport, message: &impl Serialize) -> Result<(), PeerError> {
+pub async fn send(transport: &Transport, message: &impl Serialize) -> Result<(), PeerError> {
     Ok(transport
         .write_all_gathered(&[&encode(message, 0)?])
         .await?)
@@ -196,7 +196,7 @@ pub(crate) async fn send_with_batches<F: DiskFile>(
     Ok(reply::send_to_peer::<F>(transport, Reply { pieces }).await?)
 }
 
-pub(crate) fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {
+pub fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<Bytes> {
     let message = postcard::to_stdvec(message).map_err(io::Error::other)?;
     let length = i32::try_from(8 + message.len() as u64 + batch_bytes).map_err(io::Error::other)?;
     let mut frame = BytesMut::with_capacity(12 + message.len());
@@ -208,7 +208,7 @@ pub(crate) fn encode(message: &impl Serialize, batch_bytes: u64) -> io::Result<B
 }
 
 /// `frame` is without its length.
-pub(crate) fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes), PeerError> {
+pub fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes), PeerError> {
     let short = || PeerError::Malformed("a frame is too short");
     let length = frame.try_get_u32().map_err(|_| short())? as usize;
     let crc = frame.try_get_u32().map_err(|_| short())?;
@@ -222,7 +222,7 @@ pub(crate) fn decode<T: DeserializeOwned>(mut frame: Bytes) -> Result<(T, Bytes)
 }
 
 #[cfg(fuzzing)]
-pub(crate) mod fuzzing;
+pub mod fuzzing;
 
 #[cfg(test)]
 mod tests {

@@ -12,29 +12,29 @@ use std::net::IpAddr;
 
 use bytes::BytesMut;
 
-use crate::config::security::SecurityProtocol;
-use crate::security::acl::Caller;
-use crate::security::listener::ListenerSecurity;
-use crate::security::node::NodeSecurity;
-use crate::security::sasl::{ClientExchange, LoginError, Mechanism, SaslClient, ServerStep};
-use crate::security::{SecurityError, audit};
+use ringmain_config::security::SecurityProtocol;
+use ringmain_security::acl::Caller;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::node::NodeSecurity;
+use ringmain_security::sasl::{ClientExchange, LoginError, Mechanism, SaslClient, ServerStep};
+use ringmain_security::{SecurityError, audit};
 
 const MECHANISM: u8 = b'M';
 const TOKEN: u8 = b'T';
 const ACCEPTED: u8 = b'A';
-pub(crate) const REFUSED: u8 = b'R';
+pub const REFUSED: u8 = b'R';
 /// For a refusal on a PLAINTEXT listener whose reason cannot be read. Nothing else is refused there.
-pub(crate) const PLAINTEXT_REFUSAL: &str = "this node lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`";
+pub const PLAINTEXT_REFUSAL: &str = "this node lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`";
 
 /// A connection of a shard or of tokio.
-pub(crate) trait LoginStream {
+pub trait LoginStream {
     async fn receive(&mut self, len: usize) -> io::Result<BytesMut>;
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()>;
     async fn sleep(duration: std::time::Duration);
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PeerLoginError {
+pub enum PeerLoginError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(
@@ -56,13 +56,13 @@ impl From<SecurityError> for PeerLoginError {
 pub(crate) type StartedLogin = (Mechanism, ClientExchange, Vec<u8>);
 
 /// Blocks if an OAuth token has to be fetched.
-pub(crate) fn start(client: &SaslClient) -> Result<StartedLogin, PeerLoginError> {
+pub fn start(client: &SaslClient) -> Result<StartedLogin, PeerLoginError> {
     let (exchange, token) = client.start()?;
     Ok((client.mechanism(), exchange, token))
 }
 
 /// The side that has dialed. The caller bounds the time.
-pub(crate) async fn log_in(
+pub async fn log_in(
     stream: &mut impl LoginStream,
     protocol: SecurityProtocol,
     sasl: Option<StartedLogin>,
@@ -82,7 +82,7 @@ pub(crate) async fn log_in(
 }
 
 /// The side that was dialed; returns the peer's principal. `caller` is who TLS says it is. The caller bounds the time.
-pub(crate) async fn admit<S: LoginStream>(
+pub async fn admit<S: LoginStream>(
     stream: &mut S,
     node: &NodeSecurity,
     listener: &ListenerSecurity,
@@ -165,7 +165,7 @@ async fn authenticate(
     }
 }
 
-pub(crate) async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) -> io::Result<()> {
+pub async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) -> io::Result<()> {
     let length =
         u16::try_from(bytes.len()).map_err(|_| io::Error::other("a SASL token exceeds 64 KiB"))?;
     stream
@@ -174,7 +174,7 @@ pub(crate) async fn send(stream: &mut impl LoginStream, kind: u8, bytes: &[u8]) 
 }
 
 /// A refusal may come in place of any message.
-pub(crate) async fn receive(
+pub async fn receive(
     stream: &mut impl LoginStream,
     expected: u8,
 ) -> Result<BytesMut, PeerLoginError> {

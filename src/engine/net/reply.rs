@@ -11,13 +11,13 @@ use bytes::{Bytes, BytesMut};
 
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
-use crate::base::limits::{
+use read_ahead::ReadAhead;
+use ringmain_base::limits::{
     COPIED_PEER_PIECE_BYTES_MAX, COPIED_PIECE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, SPLICED_BYTES_MIN,
     SPLICED_SCATTERED_BYTES_MIN,
 };
-use crate::io::disk::{DiskFile, Extent};
-use crate::io::splice::{SpliceSource, Splicer};
-use read_ahead::ReadAhead;
+use ringmain_io::disk::{DiskFile, Extent};
+use ringmain_io::splice::{SpliceSource, Splicer};
 
 mod read_ahead;
 #[cfg(test)]

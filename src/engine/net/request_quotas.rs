@@ -11,11 +11,11 @@ use futures_lite::future::or;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Frame;
-use crate::base::limits::{FRAME_BUDGET_WAIT_MS_MAX, QUEUED_REQUEST_MS_MAX};
-use crate::config::network::NetworkLimits;
-use crate::io::executor::TimedOut;
-use crate::io::ring::across_threads;
-use crate::io::{executor, local};
+use ringmain_base::limits::{FRAME_BUDGET_WAIT_MS_MAX, QUEUED_REQUEST_MS_MAX};
+use ringmain_config::network::NetworkLimits;
+use ringmain_io::executor::TimedOut;
+use ringmain_io::ring::across_threads;
+use ringmain_io::{executor, local};
 
 /// Clones share the quotas. The default is unlimited.
 #[derive(Debug, Clone, Default)]
@@ -39,7 +39,7 @@ pub(super) struct ByteCharge {
 }
 
 impl RequestQuotas {
-    pub(crate) fn new(limits: &NetworkLimits) -> Self {
+    pub fn new(limits: &NetworkLimits) -> Self {
         Self {
             requests: limits.queued_requests.map(Quota::new),
             bytes: limits.queued_bytes.map(|bytes| ByteQuota {

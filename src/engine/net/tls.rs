@@ -6,9 +6,9 @@ use std::io::{self, BufRead, IoSlice, Write};
 use bytes::{Buf, BytesMut};
 use rustls::Connection;
 
-use crate::io::executor;
-use crate::io::socket::Socket;
-use crate::io::workers::{self, Lane};
+use ringmain_io::executor;
+use ringmain_io::socket::Socket;
+use ringmain_io::workers::{self, Lane};
 
 /// The largest record on the wire (RFC 5246, 6.2.3).
 const RECORD_BYTES_MAX: usize = 5 + (16 << 10) + 2048;
@@ -17,7 +17,7 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_READ_BYTES: usize = 4 << 10;
 
 /// An established session. It can move to another core.
-pub(crate) struct TlsSession {
+pub struct TlsSession {
     connection: Connection,
     /// Read from the socket, and not yet given to rustls.
     incoming: BytesMut,

@@ -8,17 +8,17 @@ use std::rc::Rc;
 use bytes::BytesMut;
 
 use super::tls::{TlsSession, TlsStream};
-use crate::io::socket::Socket;
+use ringmain_io::socket::Socket;
 
 /// Clones are the same connection. One task may read while another writes.
 #[derive(Clone)]
-pub(crate) struct Transport {
+pub struct Transport {
     socket: Rc<Socket>,
     tls: Option<Rc<TlsStream>>,
 }
 
 /// A connection on its way to another core.
-pub(crate) struct Detached {
+pub struct Detached {
     descriptor: OwnedFd,
     /// A socket that was reset no longer tells.
     peer: SocketAddr,

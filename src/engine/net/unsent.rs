@@ -12,14 +12,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::usage::ConnectionUsage;
-use crate::base::limits::{
+pub(crate) use records::RecordMemory;
+use records::Records;
+use ringmain_base::limits::{
     FETCH_BYTES_OVER_LIMIT, REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN,
     UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
-use crate::io::local::{Notified, Notify, Permit, Semaphore};
-use crate::observability::request_trace::{ConnectionTrace, RequestTrace};
-pub(crate) use records::RecordMemory;
-use records::Records;
+use ringmain_io::local::{Notified, Notify, Permit, Semaphore};
+use ringmain_observability::request_trace::{ConnectionTrace, RequestTrace};
 
 /// Memory whose holders take only what the core allows. It never makes the core full, so no client that reads is closed for it.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,8 @@ impl Default for CoreUnsent {
 
 impl CoreUnsent {
     /// `bytes_max` stands for [`UNSENT_REPLY_BYTES_PER_CORE_MAX`].
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    #[doc(hidden)]
+    pub fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max,
             held_bytes: Cell::new(0),
@@ -228,7 +229,8 @@ impl ConnectionUnsent {
         bytes < UNSENT_REPLY_BYTES_MAX && (!self.core.is_over() || self.held_bytes.get() == 0)
     }
 
-    pub(crate) fn usage(&self) -> &ConnectionUsage {
+    #[doc(hidden)]
+    pub fn usage(&self) -> &ConnectionUsage {
         &self.usage
     }
 
@@ -287,7 +289,8 @@ impl ReplyCharge {
     }
 
     /// Of the request's connection.
-    pub(crate) fn usage(&self) -> &ConnectionUsage {
+    #[doc(hidden)]
+    pub fn usage(&self) -> &ConnectionUsage {
         &self.connection.usage
     }
 
@@ -354,7 +357,8 @@ impl ReplyCharge {
     }
 
     /// For a response that takes no memory of its own until it is encoded. The caller keeps the result until then.
-    pub(crate) async fn admit(&self, bytes: usize) -> Option<Permit> {
+    #[doc(hidden)]
+    pub async fn admit(&self, bytes: usize) -> Option<Permit> {
         let mut first = None;
         while !self.admit_repeatable(bytes) {
             drop(first);

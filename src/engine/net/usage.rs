@@ -3,11 +3,11 @@
 use std::any::Any;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
 /// The service counts; whoever serves the connection takes the counts.
 #[derive(Debug, Default)]
-pub(crate) struct ConnectionUsage {
+pub struct ConnectionUsage {
     requests: Cell<u32>,
     bytes_by_owner: RefCell<Vec<u64>>,
     /// The ids of the fetch sessions that the connection has used on this core.

@@ -7,7 +7,7 @@
 //! refused and the second accepted, the first is lost or reordered. So retriable refusals are remembered, and later
 //! batches wait for the refused one.
 
-pub(crate) mod early;
+pub mod early;
 mod gaps;
 #[cfg(test)]
 mod tests;
@@ -15,20 +15,20 @@ pub(crate) mod truncated;
 
 use std::collections::HashMap;
 
-use crate::base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
 use crate::partition::{Busy, PartitionError, ProduceError};
-use crate::protocol::batch::BatchHeader;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// How long a refusal is remembered: twice a client's default request timeout.
 const REFUSAL_KEPT_MS: i64 = 60_000;
 
 /// A batch of a producer that its partition does not know.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FirstBatch {
+pub struct FirstBatch {
     pub key: PartitionKey,
     pub producer: ProducerSession,
     pub sequence: i32,
@@ -57,7 +57,7 @@ struct Refusal {
 
 /// Of one core. It counts a producer once for each partition.
 #[derive(Default)]
-pub(crate) struct Admission {
+pub struct Admission {
     count: usize,
     count_max: usize,
     refusals: HashMap<(PartitionKey, ProducerId), Refusal>,

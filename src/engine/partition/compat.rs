@@ -1,7 +1,7 @@
 //! Released items that the broker no longer uses.
 
 use super::{AppendedBatch, ProducerStates};
-use crate::base::TimestampMs;
+use ringmain_base::TimestampMs;
 
 impl ProducerStates {
     /// Records a batch found in the log after the snapshot, without judging it. Batches that the

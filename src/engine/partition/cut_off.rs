@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::NodeId;
-use crate::cluster::MetadataImage;
-use crate::cluster::reports::QuorumContact;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::reports::QuorumContact;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A follower pings once a second, so a shorter session timeout does not apply to it.
 const SILENCE_MIN: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const RESUMPTION: Duration = Duration::from_millis(900);
 
 /// When other nodes last sent something on a replication connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Contacts {
+pub struct Contacts {
     session_timeout: Duration,
     nodes: BTreeMap<NodeId, Contact>,
 }
@@ -97,8 +97,8 @@ impl Contacts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
-    use crate::cluster::{MetadataRecord, PartitionImage};
+    use ringmain_base::TopicId;
+    use ringmain_cluster::{MetadataRecord, PartitionImage};
 
     #[test]
     fn a_leader_is_cut_off_without_the_quorum_and_the_followers_that_could_replace_it() {

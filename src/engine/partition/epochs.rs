@@ -6,8 +6,8 @@
 //! epoch       0    │    3     │      5
 //! ```
 
-use crate::base::{LeaderEpoch, Offset};
-use crate::storage::partition_files::encode_leader_epochs;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_storage::partition_files::encode_leader_epochs;
 
 use super::error::CorruptCheckpoint;
 
@@ -114,7 +114,8 @@ impl LeaderEpochs {
     }
 
     /// Takes a batch that recovery found. The entries may be ahead of the scan, or left over from a lost tail.
-    pub(crate) fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
+    #[doc(hidden)]
+    pub fn observe(&mut self, epoch: LeaderEpoch, base_offset: Offset, last_offset: Offset) {
         let is_before_all = self
             .0
             .first()

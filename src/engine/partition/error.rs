@@ -1,7 +1,7 @@
 //! What a partition answers instead of doing what was asked, and what is wrong with a file.
 
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use crate::protocol::records::RecordsError;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ringmain_protocol::records::RecordsError;
 
 /// Each has exactly one Kafka error code, named in its comment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -114,7 +114,7 @@ pub enum PartitionError {
 
 /// Why a batch has not reached its log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ProduceError {
+pub enum ProduceError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error(transparent)]
@@ -123,7 +123,7 @@ pub(crate) enum ProduceError {
 
 /// Why a healthy leader has a producer try again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Busy {
+pub enum Busy {
     #[error(
         "no memory for another producer's state; reuse producers, or raise ringmain.producer.state.bytes"
     )]

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use super::replication::Position;
-use crate::base::LeaderEpoch;
+use ringmain_base::LeaderEpoch;
 
 /// The broker's [`FetchSettings::pipelined_bytes_min`].
-pub(crate) const PIPELINED_BYTES_MIN: usize = 64 << 10;
+pub const PIPELINED_BYTES_MIN: usize = 64 << 10;
 /// The first pause after a failure, which mostly is that the leader has not heard of its election yet.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchSettings {
+pub struct FetchSettings {
     /// `replica.fetch.backoff.ms`.
     pub backoff_max: Duration,
     /// After a smaller response, the next fetch shares a message with the report of the flush.
@@ -32,7 +32,7 @@ impl FetchSettings {
 
 /// Of one partition and one leader node.
 #[derive(Debug, Default)]
-pub(crate) struct FetchPlan {
+pub struct FetchPlan {
     /// The leader epoch of the fetch that is outstanding.
     fetching: Option<LeaderEpoch>,
     sent: Option<Position>,
@@ -42,14 +42,14 @@ pub(crate) struct FetchPlan {
 
 /// What to send with the follower's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Update {
+pub enum Update {
     Fetch,
     Progress,
 }
 
 /// A response that the replica has acted on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// Of the fetch that it answers.
     pub leader_epoch: LeaderEpoch,
     pub batch_bytes: usize,
@@ -59,7 +59,7 @@ pub(crate) struct Applied {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+pub enum Next {
     /// Poll now.
     Fetch,
     /// Do not poll. The flush wakes the partition; if it hangs, the next tick does.
@@ -121,9 +121,9 @@ impl FetchPlan {
 mod tests {
     use super::Update::{Fetch, Progress};
     use super::*;
-    use crate::base::Offset;
-    use crate::cluster::reports::LogEnd;
     use crate::partition::replication::Need;
+    use ringmain_base::Offset;
+    use ringmain_cluster::reports::LogEnd;
 
     const SETTINGS: FetchSettings = FetchSettings {
         backoff_max: ms(30),

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub enum Flaw {
     /// A follower reports its log end as flushed.
     ProgressBeforeFlush,
     /// The high watermark moves while the ISR is below its minimum.

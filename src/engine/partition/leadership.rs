@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::replication::{MarkerSerial, MarkerStamp, Position, ReplicaId};
 use super::state::PartitionState;
-use crate::base::{NodeId, Offset};
-use crate::cluster::MetadataImage;
-use crate::cluster::reports::{BrokerEpoch, IsrChange};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{NodeId, Offset};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::reports::{BrokerEpoch, IsrChange};
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The high watermark waits for a follower outside the ISR that lags by less. Under steady load it could never reach
 /// the high watermark otherwise.

@@ -1,6 +1,6 @@
 //! What ListOffsets asks for, and what can be answered without looking into the log.
 
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 
 use super::epochs::LeaderEpochs;
 use super::error::PartitionError;

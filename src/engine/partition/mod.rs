@@ -7,9 +7,9 @@
 /// Whether a test has broken this rule on purpose; false in every other build.
 macro_rules! flaw {
     ($name:ident) => {{
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         let is_active = $crate::partition::flaws::Flaw::$name.is_active();
-        #[cfg(not(test))]
+        #[cfg(not(any(test, feature = "testing")))]
         let is_active = false;
         is_active
     }};
@@ -17,33 +17,33 @@ macro_rules! flaw {
 
 pub(crate) use flaw;
 
-pub(crate) mod admission;
-pub(crate) mod consumers;
-pub(crate) mod cut_off;
+pub mod admission;
+pub mod consumers;
+pub mod cut_off;
 pub mod epochs;
 pub mod error;
-pub(crate) mod fetch_plan;
-#[cfg(test)]
-pub(crate) mod flaws;
+pub mod fetch_plan;
+#[cfg(any(test, feature = "testing"))]
+pub mod flaws;
 mod leadership;
 pub mod list_offsets;
-pub(crate) mod mirror;
+pub mod mirror;
 pub mod producers;
 pub(crate) mod redirection;
 pub(crate) mod repair;
 pub mod replayed;
 pub mod replica;
-pub(crate) mod replication;
+pub mod replication;
 mod samples;
-pub(crate) mod share;
+pub mod share;
 pub mod state;
-pub(crate) mod tier;
+pub mod tier;
 pub mod transactions;
 
 mod compat;
 
 pub use epochs::{EpochEnd, LeaderEpochs};
-pub(crate) use error::{Busy, ProduceError};
+pub use error::{Busy, ProduceError};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};

@@ -17,9 +17,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
-use crate::base::limits::PRODUCER_BATCHES_REMEMBERED;
-use crate::base::{Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
-use crate::protocol::marker::EndMarker;
+use ringmain_base::limits::PRODUCER_BATCHES_REMEMBERED;
+use ringmain_base::{Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
+use ringmain_protocol::marker::EndMarker;
 
 use super::error::PartitionError;
 use super::transactions::Transactions;
@@ -104,7 +104,8 @@ pub struct AppendedBatch {
 #[cfg(test)]
 impl AppendedBatch {
     /// One record in epoch 0, outside a transaction.
-    pub(crate) fn single(id: ProducerId, sequence: i32, offset: Offset, at: TimestampMs) -> Self {
+    #[doc(hidden)]
+    pub fn single(id: ProducerId, sequence: i32, offset: Offset, at: TimestampMs) -> Self {
         Self {
             producer_id: id,
             epoch: ProducerEpoch(0),
@@ -230,11 +231,13 @@ impl ProducerStates {
         Self::default()
     }
 
-    pub(crate) fn contains(&self, producer_id: ProducerId) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, producer_id: ProducerId) -> bool {
         self.producers.contains_key(&producer_id)
     }
 
-    pub(crate) fn forget(&mut self, producer_id: ProducerId) {
+    #[doc(hidden)]
+    pub fn forget(&mut self, producer_id: ProducerId) {
         if let Some(producer) = self.producers.remove(&producer_id) {
             self.recovered
                 .remove(&(producer.written_below, producer_id));
@@ -453,7 +456,8 @@ impl ProducerStates {
 
     /// Records a batch of the log without judging it, and returns whether a transaction begins with it. Batches that
     /// the state covers already, and batches without a producer id, change nothing.
-    pub(crate) fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
+    #[doc(hidden)]
+    pub fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {
         let covered = self
             .producers
             .get(&batch.producer_id)

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::storage::log_manager::PartitionKey;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Long enough for several attempts: the follower named may not be the new leader, and the client may ask here again.
 const REDIRECT_TIME: Duration = Duration::from_secs(3);
@@ -78,7 +78,7 @@ impl Redirection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
+    use ringmain_base::TopicId;
 
     fn ms(count: u64) -> Duration {
         Duration::from_millis(count)

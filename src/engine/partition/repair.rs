@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::Partition;
-use crate::base::{NodeId, Offset};
-use crate::cluster::MetadataImage;
-use crate::cluster::reports::ReplicaReport;
-use crate::io::disk::Disk;
-use crate::storage::changed::Reader;
-use crate::storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
+use ringmain_base::{NodeId, Offset};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::reports::ReplicaReport;
+use ringmain_io::disk::Disk;
+use ringmain_storage::changed::Reader;
+use ringmain_storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
 
 /// A disk counts as full until it has had ample space for so long.
 const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
@@ -31,7 +31,7 @@ const COPIES_TO_MAKE_ROOM: usize = 2;
 /// The least time between two rebuilds of one replica.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(crate) struct Repairs<D: Disk> {
+pub struct Repairs<D: Disk> {
     node: NodeId,
     logs: Rc<LogManager<D, Rc<Partition<D>>>>,
     /// The replicas that are being rebuilt, each with its damaged copy if it has one.

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use super::epochs::LeaderEpochs;
 use super::producers::expiry::ReplayBound;
 use super::producers::{AppendedBatch, ProducerStates, last_sequence};
-use crate::base::{Offset, ProducerId, ProducerSession, TimestampMs};
-use crate::cluster::links::PROMOTED_EPOCH;
-use crate::protocol::batch::Attributes;
-use crate::protocol::marker::{EndMarker, TransactionResult};
-use crate::storage::{AbortedTransaction, BatchView, DerivedState};
+use ringmain_base::{Offset, ProducerId, ProducerSession, TimestampMs};
+use ringmain_cluster::links::PROMOTED_EPOCH;
+use ringmain_protocol::batch::Attributes;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_storage::{AbortedTransaction, BatchView, DerivedState};
 
 /// Of a marker that ends all open transactions of a mirror. It stands in a skipped gap that has no room for one marker each.
 pub(super) const GAP_COORDINATOR_EPOCH: i32 = -2;
@@ -29,11 +29,12 @@ pub struct Replayed {
     /// Until the replay is finished.
     bound: ReplayBound,
     /// Whether its batches below [`PROMOTED_EPOCH`] are another cluster's.
-    pub(crate) was_mirror: bool,
+    #[doc(hidden)]
+    pub was_mirror: bool,
 }
 
 /// What a batch does to the transaction of its producer.
-pub(crate) enum TransactionChange {
+pub enum TransactionChange {
     Began,
     Ended { first_offset: Offset },
     EndedAll { first_offsets: Vec<Offset> },
@@ -55,7 +56,8 @@ impl Replayed {
         Self { bound, ..self }
     }
 
-    pub(crate) fn of_mirror(self, was_mirror: bool) -> Self {
+    #[doc(hidden)]
+    pub fn of_mirror(self, was_mirror: bool) -> Self {
         Self { was_mirror, ..self }
     }
 
@@ -78,11 +80,8 @@ impl Replayed {
     ///
     /// Of a mirrored batch, only an open transaction is remembered. Both clusters may have counted producer ids from 0, so a
     /// remembered sequence would make a new producer's batch a duplicate: acknowledged, and lost.
-    pub(crate) fn apply(
-        &mut self,
-        batch: &BatchView<'_>,
-        now: TimestampMs,
-    ) -> Option<TransactionChange> {
+    #[doc(hidden)]
+    pub fn apply(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> Option<TransactionChange> {
         if !self.was_mirror
             || batch.leader_epoch() >= PROMOTED_EPOCH
             || flaw!(MirroredProducersKept)
@@ -213,11 +212,11 @@ impl DerivedState for Replayed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ProducerEpoch;
     use crate::partition::producers::Verdict;
-    use crate::protocol::batch::Compression;
-    use crate::protocol::builder::BatchBuilder;
-    use crate::protocol::compaction::{Markers, Remains, compact};
+    use ringmain_base::ProducerEpoch;
+    use ringmain_protocol::batch::Compression;
+    use ringmain_protocol::builder::BatchBuilder;
+    use ringmain_protocol::compaction::{Markers, Remains, compact};
 
     #[test]
     fn a_batch_that_lost_records_to_compaction_tells_its_last_sequence_number() {

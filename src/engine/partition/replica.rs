@@ -1,20 +1,20 @@
 //! A partition: the pure parts (state, producers, epochs) tied to the log.
 
 mod admitting;
-pub(crate) mod commit;
+pub mod commit;
 mod compat;
 pub(crate) mod copying;
 mod cost;
 mod divergence;
 mod epoch_history;
 pub(crate) mod flush_times;
-pub(crate) mod follower;
+pub mod follower;
 mod follower_reads;
 mod leader;
 mod moving;
 mod producer_expiry;
 pub(super) mod role;
-pub(crate) mod serving;
+pub mod serving;
 #[cfg(test)]
 mod storage_tests;
 #[cfg(test)]
@@ -35,20 +35,20 @@ use super::producers::ActiveProducer;
 use super::producers::expiry::ReplayBound;
 use super::replayed::Replayed;
 use super::state::{Assignment, FetchRange, Isolation, LogRange, PartitionState};
-use crate::base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
-use crate::config::TopicConfig;
-use crate::io::disk::{Disk, DiskFile, Extent};
-use crate::storage::changed::ChangeFlag;
-use crate::storage::commit::format::Entry;
-use crate::storage::log::Expiry;
-use crate::storage::log_manager::salvage;
-use crate::storage::lost;
-use crate::storage::partition_files::{
+use ringmain_base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
+use ringmain_config::TopicConfig;
+use ringmain_io::disk::{Disk, DiskFile, Extent};
+use ringmain_storage::changed::ChangeFlag;
+use ringmain_storage::commit::format::Entry;
+use ringmain_storage::log::Expiry;
+use ringmain_storage::log_manager::salvage;
+use ringmain_storage::lost;
+use ringmain_storage::partition_files::{
     LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
     place_partition_metadata,
 };
-use crate::storage::truncation::{PENDING_TRUNCATION, finish_pending};
-use crate::storage::{
+use ringmain_storage::truncation::{PENDING_TRUNCATION, finish_pending};
+use ringmain_storage::{
     AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
     LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError, Retention,
 };
@@ -124,7 +124,7 @@ pub struct PartitionRead<S> {
 
 /// A read, and how many offsets it covers from the one asked for.
 #[derive(Debug)]
-pub(crate) struct CountedRead<S> {
+pub struct CountedRead<S> {
     pub read: PartitionRead<S>,
     pub records: u64,
     /// The records are on their way from the object store.
@@ -268,7 +268,8 @@ impl<D: Disk> Partition<D> {
         Ok(partition)
     }
 
-    pub(crate) fn log(&self) -> &Log<D, Replayed> {
+    #[doc(hidden)]
+    pub fn log(&self) -> &Log<D, Replayed> {
         &self.log
     }
 
@@ -281,14 +282,16 @@ impl<D: Disk> Partition<D> {
     }
 
     /// `None` unless this replica leads and its high watermark has caught up with the former leader's (KIP-207).
-    pub(crate) fn confirmed_high_watermark(&self) -> Option<Offset> {
+    #[doc(hidden)]
+    pub fn confirmed_high_watermark(&self) -> Option<Offset> {
         let state = self.state.borrow();
         let is_known = state.check_latest_known(Isolation::HighWatermark).is_ok();
         (state.is_leader() && is_known).then(|| state.high_watermark())
     }
 
     /// The offset below which a consumer may read.
-    pub(crate) fn visible_end(&self, isolation: Isolation) -> Offset {
+    #[doc(hidden)]
+    pub fn visible_end(&self, isolation: Isolation) -> Offset {
         self.state.borrow().visible_end(isolation)
     }
 
@@ -317,8 +320,8 @@ impl<D: Disk> Partition<D> {
         self.replayed.borrow().producers.active()
     }
 
-    #[cfg(test)]
-    pub(crate) fn aborted_transactions(&self) -> Vec<AbortedTransaction> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn aborted_transactions(&self) -> Vec<AbortedTransaction> {
         self.replayed
             .borrow()
             .producers
@@ -328,11 +331,13 @@ impl<D: Disk> Partition<D> {
             .collect()
     }
 
-    pub(crate) fn producer_count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn producer_count(&self) -> usize {
         self.replayed.borrow().producers.len()
     }
 
-    pub(crate) fn knows_producer(&self, producer_id: ProducerId) -> bool {
+    #[doc(hidden)]
+    pub fn knows_producer(&self, producer_id: ProducerId) -> bool {
         self.replayed.borrow().producers.contains(producer_id)
     }
 
@@ -397,7 +402,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// [`Partition::read`] with the number of records.
-    pub(crate) async fn read_on_leader(
+    #[doc(hidden)]
+    pub async fn read_on_leader(
         &self,
         offset: Offset,
         leader_epoch: LeaderEpoch,
@@ -761,7 +767,7 @@ async fn prepare_folder<D: Disk>(
         Some(Ok(epochs)) => Ok(Some(epochs)),
         Some(Err(error)) => {
             // It is rebuilt from the batches.
-            tracing::warn!(dir = %dir.display(), %error, "ignoring a damaged {LEADER_EPOCH_CHECKPOINT}");
+            ringmain_base::log::warn!(dir = %dir.display(), %error, "ignoring a damaged {LEADER_EPOCH_CHECKPOINT}");
             Ok(None)
         }
         None => Ok(None),

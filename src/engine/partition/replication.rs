@@ -15,21 +15,21 @@ use serde::{Deserialize, Serialize};
 
 use super::replica::copying::CopySource;
 use super::samples::BatchSample;
-use crate::base::{LeaderEpoch, NodeId, Offset};
-use crate::cluster::reports::{BrokerEpoch, LogEnd};
-use crate::protocol::marker::EndMarker;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
+use ringmain_cluster::reports::{BrokerEpoch, LogEnd};
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// One run of a follower's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReplicaId {
+pub struct ReplicaId {
     pub node: NodeId,
     pub broker_epoch: BrokerEpoch,
 }
 
 /// The state of a follower's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub struct Position {
     pub leader_epoch: LeaderEpoch,
     /// An epoch and an offset name one batch, so logs of one history that agree here agree on everything before.
     pub end: LogEnd,
@@ -45,7 +45,7 @@ pub(crate) struct Position {
 
 /// What a follower asks of its leader. Protocol versions 1 and 2 have a `bool` here, which encodes like the first two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Need {
+pub enum Need {
     Batches,
     /// The last response had a bad batch for `end`, so the leader should verify its log.
     IntactBatches,
@@ -73,7 +73,7 @@ pub(crate) const SUMMARY_VERSION: u16 = 3;
 
 /// What a follower must know of its leader's log before it copies from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LogSummary {
+pub struct LogSummary {
     /// Of the last batches that the two logs share, by their leader epochs.
     pub samples: Vec<BatchSample>,
     /// Producers whose last write is below this offset have expired.
@@ -82,7 +82,7 @@ pub(crate) struct LogSummary {
 
 /// The offsets that only the leader decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Watermarks {
+pub struct Watermarks {
     pub high_watermark: Offset,
     pub log_start: Offset,
     /// All assigned replicas have flushed this far, so compaction may drop tombstones and markers below it.
@@ -90,7 +90,7 @@ pub(crate) struct Watermarks {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FetchResponse {
+pub struct FetchResponse {
     /// Both as in the request.
     pub leader_epoch: LeaderEpoch,
     pub end: LogEnd,
@@ -98,7 +98,7 @@ pub(crate) struct FetchResponse {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FetchOutcome {
+pub enum FetchOutcome {
     /// The logs agree. Batches accompany the response if it has a `source`.
     Matched {
         watermarks: Watermarks,
@@ -141,14 +141,14 @@ impl Position {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct StampedMarker {
+pub struct StampedMarker {
     pub key: PartitionKey,
     pub marker: EndMarker,
     pub stamp: MarkerStamp,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum MarkerOutcome {
+pub enum MarkerOutcome {
     Committed,
     /// A later producer or coordinator has ended the transaction in this partition, and that is committed.
     Superseded(String),
@@ -158,7 +158,7 @@ pub(crate) enum MarkerOutcome {
 /// Orders the markers that the coordinators of one `__transaction_state` partition send. A leader takes them only in
 /// rising order and only in the epoch that they were meant for, so a late copy cannot end the producer's next transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MarkerStamp {
+pub struct MarkerStamp {
     /// Of the partition that is to get the marker.
     pub leader_epoch: LeaderEpoch,
     pub coordinator_partition: i32,
@@ -167,7 +167,7 @@ pub(crate) struct MarkerStamp {
 
 /// Higher for each attempt to send a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct MarkerSerial {
+pub struct MarkerSerial {
     pub coordinator_epoch: i32,
     /// A coordinator with a single replica keeps its epoch over a restart.
     pub broker_epoch: BrokerEpoch,
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn only_a_leader_that_knows_the_need_is_asked_for_an_upload() {
-        let versions = [1, 3, crate::base::versions::PEER_PROTOCOL.max];
+        let versions = [1, 3, ringmain_base::versions::PEER_PROTOCOL.max];
         let needs = versions.map(|it| Need::Upload.in_version(it));
         assert_eq!(needs, [Need::Batches, Need::Batches, Need::Upload]);
     }

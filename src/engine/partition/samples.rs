@@ -8,8 +8,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{LeaderEpoch, Offset, ProducerSession};
-use crate::protocol::batch::BatchHeader;
+use ringmain_base::{LeaderEpoch, Offset, ProducerSession};
+use ringmain_protocol::batch::BatchHeader;
 
 /// Each costs both replicas a read. Once two logs differ they differ to the end, so the last batch usually decides.
 pub(super) const SAMPLES_MAX: usize = 4;
@@ -17,7 +17,7 @@ pub(super) const SAMPLES_MAX: usize = 4;
 pub(super) const COMPACTED_SAMPLES_MAX: usize = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BatchSample {
+pub struct BatchSample {
     pub leader_epoch: LeaderEpoch,
     pub base_offset: Offset,
     pub last_offset: Offset,
@@ -86,10 +86,10 @@ fn differ<T: PartialEq>(first: Option<T>, second: Option<T>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TimestampMs;
-    use crate::protocol::batch::{self, Compression};
-    use crate::protocol::builder::BatchBuilder;
-    use crate::protocol::compaction::{Markers, Remains, compact};
+    use ringmain_base::TimestampMs;
+    use ringmain_protocol::batch::{self, Compression};
+    use ringmain_protocol::builder::BatchBuilder;
+    use ringmain_protocol::compaction::{Markers, Remains, compact};
 
     /// Keys `a` and `b`, and a tombstone for `c`.
     fn batch(base: i64, epoch: i32, time: i64, value: &[u8]) -> Vec<u8> {

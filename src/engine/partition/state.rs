@@ -17,8 +17,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use crate::cluster::image::tiers::TierState;
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_cluster::image::tiers::TierState;
 
 use super::error::PartitionError;
 
@@ -38,7 +38,8 @@ pub struct Assignment {
 
 impl Assignment {
     /// Of a replica that has no role yet.
-    pub(crate) fn none() -> Self {
+    #[doc(hidden)]
+    pub fn none() -> Self {
         Self {
             leader: None,
             leader_epoch: LeaderEpoch::UNKNOWN,
@@ -172,14 +173,16 @@ impl PartitionState {
     }
 
     /// The log start that clients see. Records below the local one are in the object store.
-    pub(crate) fn earliest_offset(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn earliest_offset(&self) -> Offset {
         match &self.tier {
             Some(tier) if self.log_start <= tier.end.offset => tier.start,
             _ => self.log_start,
         }
     }
 
-    pub(crate) fn tier(&self) -> Option<TierState> {
+    #[doc(hidden)]
+    pub fn tier(&self) -> Option<TierState> {
         self.tier.as_deref().copied()
     }
 
@@ -191,7 +194,8 @@ impl PartitionState {
         self.epoch_start
     }
 
-    pub(crate) fn min_in_sync(&self) -> usize {
+    #[doc(hidden)]
+    pub fn min_in_sync(&self) -> usize {
         self.min_in_sync
     }
 
@@ -232,7 +236,8 @@ impl PartitionState {
 
     /// The log was truncated or reset and is flushed. Its records below `kept_below` are the former ones, and
     /// transactions that begin at `open` have no marker in it.
-    pub(crate) fn truncated(
+    #[doc(hidden)]
+    pub fn truncated(
         &mut self,
         log: LogRange,
         kept_below: Offset,

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 
-use crate::base::{Offset, ProducerId};
-use crate::protocol::marker::TransactionResult;
-use crate::storage::AbortedTransaction;
+use ringmain_base::{Offset, ProducerId};
+use ringmain_protocol::marker::TransactionResult;
+use ringmain_storage::AbortedTransaction;
 
 #[cfg(test)]
 mod tests;

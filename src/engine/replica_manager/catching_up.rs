@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Store;
 use super::core::Core;
-use crate::io::runtime::{Runtime, Task};
+use ringmain_io::runtime::{Runtime, Task};
 
 /// Nothing announces free space, nor that another core has finished with the disk.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use tokio::sync::Semaphore;
-use tracing::{info, warn};
 
 use super::ReplicaManager;
 use super::hooks::ReplicaEvent;
-use crate::base::sync::lock;
-use crate::base::token_bucket::TokenBucket;
-use crate::io::ring::across_threads;
-use crate::io::runtime::{RealRuntime, Runtime};
-use crate::storage::{CompactionPace, KEY_BYTES};
+use ringmain_base::sync::lock;
+use ringmain_base::token_bucket::TokenBucket;
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::{RealRuntime, Runtime};
+use ringmain_storage::{CompactionPace, KEY_BYTES};
 
 const LOGGER: &str = "ringmain::shard::compaction";
 

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ReplicaManager;
-use crate::base::{NodeId, PartitionKey, ShardId};
-use crate::cluster::MetadataImage;
-use crate::io::ring::across_threads;
-use crate::io::runtime::Runtime;
 use crate::partition::tier::{TierHost, Tiering};
+use ringmain_base::{NodeId, PartitionKey, ShardId};
+use ringmain_cluster::MetadataImage;
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::Runtime;
 
 /// How long a core waits for the others to open their replicas, before it tells clients of them.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A shard, or a simulated one.
-pub(crate) trait Core: Sized + 'static {
+pub trait Core: Sized + 'static {
     type Runtime: Runtime;
     type TierHost: TierHost;
 

@@ -27,19 +27,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::ReplicaManager;
 use super::coordinators::groups::OFFSETS_TOPIC;
 use super::coordinators::transactions::TRANSACTIONS_TOPIC;
 use super::core::Core;
-use crate::base::{PartitionKey, ShardId};
-use crate::cluster::TopicImage;
-use crate::io::local::{Gate, Permit, join_all};
-use crate::io::ring::across_threads;
-use crate::io::runtime::{Runtime, Task};
 use crate::partition::{PartitionError, PartitionParts, flaw};
-use crate::storage::log_manager::moves_of;
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_cluster::TopicImage;
+use ringmain_io::local::{Gate, Permit, join_all};
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::log_manager::moves_of;
 
 const LOGGER: &str = "ringmain::shard::runtime";
 
@@ -47,7 +47,7 @@ const LOGGER: &str = "ringmain::shard::runtime";
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// How long compaction or retention may keep a partition before a move of it is put off.
-pub(crate) const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
+pub const MAINTENANCE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The same for a batch whose transaction its coordinator has to confirm: it may itself wait for a marker in this
 /// partition.
@@ -67,7 +67,7 @@ pub struct Departed {
 
 /// Why a replica stays where it is, for now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum MoveRefusal {
+pub enum MoveRefusal {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error("{0}")]
@@ -115,12 +115,12 @@ pub(crate) enum MoveRefusal {
 }
 
 /// Partitions, each with a shard.
-pub(crate) type Owners = BTreeMap<PartitionKey, ShardId>;
+pub type Owners = BTreeMap<PartitionKey, ShardId>;
 type Refusals = BTreeMap<PartitionKey, MoveRefusal>;
 
 /// What became of a set. The partitions that are not `refused` have moved.
 #[derive(Debug, Default)]
-pub(crate) struct Handover {
+pub struct Handover {
     /// For how long its clients waited at most.
     pub pause: Duration,
     pub refused: Refusals,
@@ -191,7 +191,7 @@ impl MoveStep {
 
 /// Moves partitions of this core. When it resolves, all cores know their owners. The caller holds the image lock, also
 /// for up to `patience` while compaction or retention keep all of them.
-pub(crate) async fn move_to_cores<R: Runtime>(
+pub async fn move_to_cores<R: Runtime>(
     core: &impl Core<Runtime = R>,
     mut moves: Owners,
     patience: Duration,

@@ -3,20 +3,20 @@
 use std::io::ErrorKind;
 use std::rc::Rc;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::hooks::ReplicaEvent;
 use super::{Replica, ReplicaManager, Store};
-use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::base::{PartitionKey, TopicId};
-use crate::cluster::MetadataImage;
-use crate::io::disk::{Disk, LocalTask, local_task};
-use crate::io::local::{Semaphore, join_all};
-use crate::io::runtime::Runtime;
 use crate::partition::Partition;
 use crate::replica_manager::sweep::stray_name;
-use crate::storage::log_manager::Slot;
-use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_base::{PartitionKey, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_io::disk::{Disk, LocalTask, local_task};
+use ringmain_io::local::{Semaphore, join_all};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log_manager::Slot;
+use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
 const LOGGER: &str = "ringmain::shard::partitions::dropping";
 

@@ -1,11 +1,11 @@
 //! The event log's lines for deleted records.
 
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::ReplicaManager;
-use crate::base::{Offset, PartitionKey};
-use crate::io::runtime::Runtime;
-use crate::storage::log::Expiry;
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log::Expiry;
 
 pub(crate) fn log_expiry<R: Runtime>(
     partitions: &ReplicaManager<R>,

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use futures_lite::future::or;
 
 use super::{ReplicaManager, Store};
-use crate::base::{PartitionKey, TopicId};
-use crate::cluster::log_dirs::DirIndex;
-use crate::cluster::log_dirs::assignment::Assignment;
-use crate::cluster::log_dirs::failure::{name_of, or_disk_change};
-use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
+use ringmain_base::{PartitionKey, TopicId};
+use ringmain_cluster::log_dirs::DirIndex;
+use ringmain_cluster::log_dirs::assignment::Assignment;
+use ringmain_cluster::log_dirs::failure::{name_of, or_disk_change};
+use ringmain_io::runtime::Runtime;
 
 /// The replicas in failed directories for which a shard responds, with their names.
 pub(super) type FailedReplicas = BTreeMap<PartitionKey, (DirIndex, String)>;
@@ -59,7 +59,7 @@ impl<R: Runtime> Store<R> {
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Runs until it is dropped. `on_offline` is called when partitions have gone offline.
-    pub(crate) async fn watch_disks(&self, on_offline: impl Fn()) {
+    pub async fn watch_disks(&self, on_offline: impl Fn()) {
         while self.0.dirs.has_map() {
             let devices = self.stores().iter().filter_map(|it| it.device.as_ref());
             let changed = or_disk_change(self.0.stores_changed.notified(), devices);
@@ -232,7 +232,7 @@ impl<R: Runtime> ReplicaManager<R> {
 /// Ends the process at once after a failed write or flush: what the device holds is unknown, so
 /// nothing may be acknowledged any more, and recovery at the next start decides.
 fn end_process<R: Runtime>(reason: &str) {
-    tracing::error!(target: "ringmain::shard",
+    ringmain_base::log::error!(target: "ringmain::shard",
         reason,
         "a write or flush failed; the broker ends so that recovery can decide what is on the disk"
     );

@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use super::{Replica, ReplicaManager, Store};
-use crate::io::runtime::{Runtime, Task};
-use crate::storage::log_manager::Slot;
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::log_manager::Slot;
 
 impl<R: Runtime> ReplicaManager<R> {
     /// For startup, when the partitions are open and have no roles yet.
@@ -18,7 +18,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn keep_saving_high_watermarks(&self) {
+    pub async fn keep_saving_high_watermarks(&self) {
         let interval = self.config().cluster().high_watermark_checkpoint_interval;
         loop {
             R::sleep(interval).await;

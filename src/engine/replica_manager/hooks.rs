@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::limits::{COMMIT_WAIT_MAX, OFFSETS_LOG_BYTES_MIN};
-use crate::base::{Offset, PartitionKey};
-use crate::cluster::TopicImage;
-use crate::config::share::ShareConfig;
-use crate::config::tier::TierConfig;
-use crate::config::{BrokerConfig, TopicConfig};
-use crate::protocol::marker::EndMarker;
+use ringmain_base::limits::{COMMIT_WAIT_MAX, OFFSETS_LOG_BYTES_MIN};
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_cluster::TopicImage;
+use ringmain_config::share::ShareConfig;
+use ringmain_config::tier::TierConfig;
+use ringmain_config::{BrokerConfig, TopicConfig};
+use ringmain_protocol::marker::EndMarker;
 
-pub(crate) trait Hooks {
+pub trait Hooks {
     fn topic_config(&self, broker: &BrokerConfig, topic: &TopicImage) -> TopicConfig {
         TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides)
     }
@@ -48,11 +48,8 @@ pub(crate) struct DefaultHooks;
 
 impl Hooks for DefaultHooks {}
 
-#[cfg_attr(
-    not(test),
-    expect(dead_code, reason = "only the simulation reads the fields")
-)]
-pub(crate) enum ReplicaEvent<'a> {
+/// Only the simulation reads the fields.
+pub enum ReplicaEvent<'a> {
     /// Its role or its offsets may change before the task waits again.
     Changing,
     /// Why it could not be opened.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::{or, zip};
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::catching_up::run_catch_up;
 use super::compaction::{DiskShare, keep_compact};
@@ -14,11 +14,11 @@ use super::core::Core;
 use super::dir_moves::keep_moving;
 use super::removal::keep_short;
 use super::{LOGGER, ReplicaManager, store};
-use crate::base::TimestampMs;
-use crate::config::BrokerConfig;
-use crate::io::local::Permit;
-use crate::io::runtime::Runtime;
-use crate::observability::CommitLogUsage;
+use ringmain_base::TimestampMs;
+use ringmain_config::BrokerConfig;
+use ringmain_io::local::Permit;
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::CommitLogUsage;
 
 /// While a stop waits for a change of the image, what keeps that from going on is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// The periodic work that belongs to no log store.
     pub fn tick_shared(&self, now: TimestampMs) {
         let metrics = &self.0.metrics;
-        crate::io::blocks::trim_read_pool();
+        ringmain_io::blocks::trim_read_pool();
         self.check_producer_budget(now);
         let mut usage = CommitLogUsage::default();
         for commit_log in self
@@ -135,7 +135,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Closes all partitions and writes the last checkpoint. True if every log was flushed and closed.
-    pub(crate) async fn close_all(&self) -> io::Result<bool> {
+    pub async fn close_all(&self) -> io::Result<bool> {
         let closed = self.for_each_store(|this, store, _| async move {
             // After a failed startup, the core's folder and its partitions may be missing.
             if store.storage.commit_log().is_some() {

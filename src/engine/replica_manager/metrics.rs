@@ -3,13 +3,13 @@
 use std::sync::MutexGuard;
 
 use super::{ReplicaManager, Store};
-use crate::base::PartitionKey;
-use crate::io::runtime::Runtime;
-use crate::observability::snapshot::{
+use ringmain_base::PartitionKey;
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::snapshot::{
     BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
 };
-use crate::observability::traffic::{Traffic, TrafficTotals};
-use crate::storage::changed::Reader;
+use ringmain_observability::traffic::{Traffic, TrafficTotals};
+use ringmain_storage::changed::Reader;
 
 /// Partitions that are handled under one lock, and between two chances to yield.
 const PARTITIONS_PER_STEP: usize = 256;
@@ -54,7 +54,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// Renews those of the replicas that have changed.
-    pub(crate) async fn snapshots(&self) -> PartitionSnapshots {
+    pub async fn snapshots(&self) -> PartitionSnapshots {
         let risen = self.0.metrics.node().traffic().take_risen(self.0.shard);
         for key in risen {
             self.keep_changed(Reader::Snapshots, key);
@@ -119,7 +119,7 @@ impl<R: Runtime> ReplicaManager<R> {
         self.stores().iter().map(|it| written(it)).collect()
     }
 
-    pub(crate) fn backlog(&self) -> BacklogSnapshot {
+    pub fn backlog(&self) -> BacklogSnapshot {
         let mut snapshot = BacklogSnapshot::default();
         for store in self.stores() {
             let (storage, backlog) = (&store.storage, &store.storage.backlog);
@@ -137,7 +137,7 @@ impl<R: Runtime> ReplicaManager<R> {
         snapshot
     }
 
-    pub(crate) fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
+    pub fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
         let config = self.core_config();
         let sum =
             |of: fn(&Store<R>) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };

@@ -16,16 +16,16 @@
 //! `ringmain::shard`.
 
 mod catching_up;
-pub(crate) mod compaction;
-pub(crate) mod coordinators;
-pub(crate) mod core;
-pub(crate) mod core_moves;
+pub mod compaction;
+pub mod coordinators;
+pub mod core;
+pub mod core_moves;
 mod dir_moves;
 mod dropping;
 pub(crate) mod events;
 mod failure;
 mod high_watermarks;
-pub(crate) mod hooks;
+pub mod hooks;
 mod maintenance;
 mod metrics;
 mod moving;
@@ -33,54 +33,54 @@ mod offsets_file;
 mod opening;
 mod postponed;
 mod producers;
-pub(crate) mod reads;
+pub mod reads;
 pub(crate) mod removal;
 mod repair;
 mod replication;
 mod roles;
-pub(crate) mod routes;
+pub mod routes;
 mod settings;
-pub(crate) mod share;
+pub mod share;
 mod space;
-pub(crate) mod startup;
+pub mod startup;
 mod store;
-pub(crate) mod sweep;
+pub mod sweep;
 mod tiered;
-pub(crate) mod unfinished_moves;
+pub mod unfinished_moves;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::{PartitionKey, ShardId};
-use crate::cluster::log_dirs::LogDirs;
-use crate::cluster::reports::Incarnation;
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::config::per_core::CoreConfig;
-use crate::config::{BrokerConfig, TopicConfig};
-use crate::io::disk::Disk;
-use crate::io::local::{Notify, Semaphore};
-use crate::io::runtime::Runtime;
-use crate::observability::ShardMetrics;
-use crate::observability::snapshot::PartitionSnapshots;
-use crate::observability::traffic::CoreTraffic;
 use crate::partition::admission::Admission;
 use crate::partition::replayed::Replayed;
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::routes::Routes;
-use crate::storage::Log;
-use crate::storage::changed::Reader;
-use crate::storage::log_manager::{ManagedLog, Slot};
 use failure::{FailedReplicas, FailureScan};
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_cluster::reports::Incarnation;
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_config::per_core::CoreConfig;
+use ringmain_config::{BrokerConfig, TopicConfig};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::{Notify, Semaphore};
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::ShardMetrics;
+use ringmain_observability::snapshot::PartitionSnapshots;
+use ringmain_observability::traffic::CoreTraffic;
+use ringmain_storage::Log;
+use ringmain_storage::changed::Reader;
+use ringmain_storage::log_manager::{LogOwner, Slot};
 use startup::StoreSetup;
-pub(crate) use store::Store;
+pub use store::Store;
 use store::StoreList;
 use tiered::TieredKeys;
 
 pub use settings::broker_config;
 
-impl<D: Disk> ManagedLog<D> for Rc<Partition<D>> {
+impl<D: Disk> LogOwner<D> for Partition<D> {
     type Derived = Replayed;
 
     fn log(&self) -> &Log<D, Replayed> {
@@ -88,10 +88,10 @@ impl<D: Disk> ManagedLog<D> for Rc<Partition<D>> {
     }
 }
 
-pub(crate) type Replica<R> = Rc<Partition<<R as Runtime>::Disk>>;
+pub type Replica<R> = Rc<Partition<<R as Runtime>::Disk>>;
 
 /// Cheap to clone; clones are the same.
-pub(crate) struct ReplicaManager<R: Runtime>(Rc<Inner<R>>);
+pub struct ReplicaManager<R: Runtime>(Rc<Inner<R>>);
 
 impl<R: Runtime> Clone for ReplicaManager<R> {
     fn clone(&self) -> Self {
@@ -100,7 +100,7 @@ impl<R: Runtime> Clone for ReplicaManager<R> {
 }
 
 /// What ties a manager to its core and its node.
-pub(crate) struct ManagerParts {
+pub struct ManagerParts {
     pub shard: ShardId,
     pub dirs: Arc<LogDirs>,
     pub routes: Rc<Routes>,
@@ -212,7 +212,7 @@ impl<R: Runtime> ReplicaManager<R> {
         Arc::clone(&self.0.config.borrow())
     }
 
-    pub(crate) fn topic_name(&self, key: PartitionKey) -> Option<Arc<str>> {
+    pub fn topic_name(&self, key: PartitionKey) -> Option<Arc<str>> {
         let image = self.0.image.borrow();
         Some(Arc::clone(&image.topic_by_id(key.topic_id)?.name))
     }
@@ -270,7 +270,7 @@ impl<R: Runtime> ReplicaManager<R> {
         &self.0.dirs
     }
 
-    pub(crate) fn online(&self) -> Vec<(PartitionKey, Replica<R>)> {
+    pub fn online(&self) -> Vec<(PartitionKey, Replica<R>)> {
         let mut online = self.stores()[0].logs.online();
         for store in &self.stores()[1..] {
             online.extend(store.logs.online());

@@ -6,11 +6,11 @@ use futures_lite::future::zip;
 
 use super::core_moves::{Departed, MoveRefusal};
 use super::{ReplicaManager, Store};
-use crate::base::{PartitionKey, ShardId};
-use crate::io::local::join_all;
-use crate::io::runtime::Runtime;
 use crate::partition::{Partition, PartitionError};
-use crate::storage::log_manager::{FormerLog, Slot, moves_of};
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_io::local::join_all;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log_manager::{FormerLog, Slot, moves_of};
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Has the checkpoint say that the commit log may hold partitions that started on those shards. Resolves
@@ -103,7 +103,7 @@ impl<R: Runtime> ReplicaManager<R> {
         zip(self.assign_roles(adopted), join_all(gone.into_iter())).await;
     }
 
-    pub(crate) fn is_moving(&self, key: PartitionKey) -> bool {
+    pub fn is_moving(&self, key: PartitionKey) -> bool {
         self.0.routes.is_held(key)
     }
 }

@@ -1,17 +1,17 @@
-//! A store's [file of offsets](crate::storage::high_watermarks), written only when they have changed.
+//! A store's [file of offsets](ringmain_storage::high_watermarks), written only when they have changed.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{Replica, Store};
-use crate::base::PartitionKey;
-use crate::io::local::Semaphore;
-use crate::io::runtime::Runtime;
-use crate::storage::changed::Reader;
-use crate::storage::high_watermarks::{self, SavedOffset, SavedOffsets};
-use crate::storage::log_manager::Slot;
+use ringmain_base::PartitionKey;
+use ringmain_io::local::Semaphore;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::changed::Reader;
+use ringmain_storage::high_watermarks::{self, SavedOffset, SavedOffsets};
+use ringmain_storage::log_manager::Slot;
 
 const LOGGER: &str = "ringmain::shard::partitions::offsets_file";
 

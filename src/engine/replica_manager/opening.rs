@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store, tiered};
-use crate::base::{LeaderEpoch, PartitionKey};
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::config::TopicConfig;
-use crate::io::disk::{Disk, local_task};
-use crate::io::runtime::Runtime;
 use crate::partition::PartitionSetup;
-use crate::storage::log_manager::{Found, Slot};
+use ringmain_base::{LeaderEpoch, PartitionKey};
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_config::TopicConfig;
+use ringmain_io::disk::{Disk, local_task};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log_manager::{Found, Slot};
 
 /// A replica that is to be opened.
 type Missing = (PartitionKey, Arc<TopicImage>, TopicConfig);
@@ -24,7 +24,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// background.
     ///
     /// Only partitions that changed are looked at: with thousands of them, each new one would hold up the core's clients.
-    pub(crate) async fn apply(&self, image: &MetadataImage, found: &mut [Found]) {
+    pub async fn apply(&self, image: &MetadataImage, found: &mut [Found]) {
         let rebuild_count = self.0.dirs.rebuild_count();
         let has_rebuilds = self.0.rebuild_count.replace(rebuild_count) != rebuild_count;
         self.0.routes.follow_dirs(&self.0.dirs);

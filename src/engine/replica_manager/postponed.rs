@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use futures_lite::future::or;
 
 use super::{ReplicaManager, Store};
-use crate::base::{PartitionKey, ShardId};
-use crate::io::runtime::Runtime;
-use crate::storage::log_manager::Slot;
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log_manager::Slot;
 
 /// Of one log store.
 pub(super) struct Postponed<R: Runtime> {

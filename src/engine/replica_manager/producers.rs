@@ -5,17 +5,17 @@ use std::cell::{RefCell, RefMut};
 use std::cmp::Reverse;
 use std::rc::Rc;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{ReplicaManager, Store};
-use crate::base::id_map::IdMap;
-use crate::base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
-use crate::base::{PartitionKey, TimestampMs};
-use crate::io::runtime::{Runtime, Task};
 use crate::partition::Partition;
 use crate::partition::admission::Admission;
 use crate::partition::producers::expiry::ProducerBudget;
-use crate::storage::changed::Reader;
+use ringmain_base::id_map::IdMap;
+use ringmain_base::limits::{PRODUCER_EVICTION_IDLE_MS_MIN, PRODUCER_STATE_BYTES};
+use ringmain_base::{PartitionKey, TimestampMs};
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::changed::Reader;
 
 const LOGGER: &str = "ringmain::shard::partitions::producers";
 
@@ -30,11 +30,11 @@ pub(super) struct ProducerCounts {
 }
 
 impl<R: Runtime> ReplicaManager<R> {
-    pub(crate) fn admission(&self) -> RefMut<'_, Admission> {
+    pub fn admission(&self) -> RefMut<'_, Admission> {
         self.0.admission.borrow_mut()
     }
 
-    pub(crate) fn admission_cell(&self) -> &RefCell<Admission> {
+    pub fn admission_cell(&self) -> &RefCell<Admission> {
         &self.0.admission
     }
 

@@ -2,12 +2,12 @@
 
 use super::Replica;
 use super::core::Core;
-use crate::base::{LeaderEpoch, Offset, PartitionKey};
-use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 use crate::partition::replica::{CountedRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
+use ringmain_io::runtime::Runtime;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ReadItem {
@@ -21,7 +21,7 @@ pub struct ReadItem {
 
 impl<C: Core> ReadReplicas for C {}
 
-pub(crate) trait ReadReplicas: Core {
+pub trait ReadReplicas: Core {
     /// Reads from this node's replica, whether it leads or follows.
     async fn read_replica(
         &self,

@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store, events};
-use crate::base::{Offset, PartitionKey, TimestampMs};
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
-use crate::storage::log_manager::Slot;
+use ringmain_base::{Offset, PartitionKey, TimestampMs};
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log_manager::Slot;
 
 const LOGGER: &str = "ringmain::shard::removal";
 

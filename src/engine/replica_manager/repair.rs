@@ -8,12 +8,12 @@ use futures_lite::future::zip;
 
 use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store};
-use crate::base::PartitionKey;
-use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::cluster::log_dirs::LogDir;
-use crate::cluster::reports::ReplicaReport;
-use crate::io::disk::local_task;
-use crate::io::runtime::{Runtime, Task};
+use ringmain_base::PartitionKey;
+use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_cluster::log_dirs::LogDir;
+use ringmain_cluster::reports::ReplicaReport;
+use ringmain_io::disk::local_task;
+use ringmain_io::runtime::{Runtime, Task};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Between two passes, the scrubber looks so often for replicas that have come from another core.
@@ -23,7 +23,7 @@ const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Updates the metrics of repairs.
-    pub(crate) fn report(&self) -> ReplicaReport {
+    pub fn report(&self) -> ReplicaReport {
         let (dirs, failed) = (&self.0.dirs, self.0.failed.borrow());
         let mut report = ReplicaReport {
             lost: self.lost(),
@@ -56,7 +56,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// For a registered node of a cluster. Runs until it is dropped.
-    pub(crate) async fn keep_repairing(&self) {
+    pub async fn keep_repairing(&self) {
         self.keep_each_store(Self::keep_store_repaired).await;
     }
 

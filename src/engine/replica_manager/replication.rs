@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{Replica, ReplicaManager};
-use crate::base::id_map::IdMap;
-use crate::base::{NodeId, Offset, PartitionKey};
-use crate::cluster::MetadataImage;
-use crate::cluster::reports::IsrChange;
-use crate::config::cluster::ClusterConfig;
-use crate::io::local::Permit;
-use crate::io::runtime::{Runtime, Task};
-use crate::storage::changed::Reader;
-use crate::storage::log_manager::Slot;
+use ringmain_base::id_map::IdMap;
+use ringmain_base::{NodeId, Offset, PartitionKey};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::reports::IsrChange;
+use ringmain_config::cluster::ClusterConfig;
+use ringmain_io::local::Permit;
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::changed::Reader;
+use ringmain_storage::log_manager::Slot;
 
 const LOGGER: &str = "ringmain::shard::replication::upkeep";
 

@@ -1,15 +1,15 @@
 //! Gives the replicas of this shard their roles.
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store};
-use crate::base::PartitionKey;
-use crate::cluster::reports::BrokerEpoch;
-use crate::io::runtime::Runtime;
-use crate::storage::lost;
+use ringmain_base::PartitionKey;
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::lost;
 
-use crate::cluster::MetadataImage;
+use ringmain_cluster::MetadataImage;
 
 use crate::partition::producers::expiry::ReplayBound;
 use crate::partition::replication::{MarkerSerial, ReplicaId};
@@ -19,7 +19,7 @@ const LOGGER: &str = "ringmain::shard::partitions::roles";
 
 impl<R: Runtime> ReplicaManager<R> {
     /// `None` until this process has registered.
-    pub(crate) fn own_id(&self) -> Option<ReplicaId> {
+    pub fn own_id(&self) -> Option<ReplicaId> {
         let (node, image) = (self.0.config.borrow().node_id, self.0.image.borrow());
         let registration = image
             .registration(node)
@@ -40,11 +40,11 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// The image that the replicas follow. Requests see it a moment later.
-    pub(crate) fn image(&self) -> MetadataImage {
+    pub fn image(&self) -> MetadataImage {
         self.0.image.borrow().clone()
     }
 
-    pub(crate) fn lost(&self) -> Vec<PartitionKey> {
+    pub fn lost(&self) -> Vec<PartitionKey> {
         self.0.lost.borrow().clone()
     }
 
@@ -114,7 +114,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
     }
 
-    pub(crate) async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+    pub async fn assign_roles(&self, keys: impl IntoIterator<Item = PartitionKey>) {
         let Some(incarnation) = self.0.incarnation else {
             return;
         };

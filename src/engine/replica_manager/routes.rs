@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::id_map::IdMap;
-use crate::base::{PartitionKey, ShardId};
-use crate::cluster::log_dirs::{DirIndex, Homes, LogDirs};
-use crate::cluster::{MetadataImage, placement};
-use crate::io::local::{Gate, Notify, Semaphore};
+use ringmain_base::id_map::IdMap;
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_cluster::log_dirs::{DirIndex, Homes, LogDirs};
+use ringmain_cluster::{MetadataImage, placement};
+use ringmain_io::local::{Gate, Notify, Semaphore};
 
 /// Partitions are where [`placement`] puts them among the cores of their disk, but for those that moved.
 pub struct Routes {
@@ -63,7 +63,8 @@ impl Routes {
         }
     }
 
-    pub(crate) fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
+    #[doc(hidden)]
+    pub fn dir_of(&self, key: PartitionKey) -> Option<DirIndex> {
         match &*self.homes.borrow() {
             None => Some(DirIndex(0)),
             Some(homes) => homes.dir_of(key),
@@ -150,7 +151,8 @@ impl Routes {
 
     /// Due when all cores know of the deletions. Any earlier, a call could go to a core that has neither the partition nor
     /// the news of its deletion.
-    pub(crate) fn forget_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
+    #[doc(hidden)]
+    pub fn forget_deleted(&self, former: &MetadataImage, image: &MetadataImage) {
         for key in former.topics_gone_in(image).flat_map(|topic| topic.keys()) {
             self.forget(key);
         }
@@ -165,8 +167,8 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
     use futures_lite::future::{block_on, poll_once};
+    use ringmain_base::TopicId;
 
     fn key(partition: i32) -> PartitionKey {
         PartitionKey {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use tracing::error;
+use ringmain_base::log::error;
 
 use super::ReplicaManager;
-use crate::cluster::MetadataImage;
-use crate::cluster::image::ELECTION_SETTINGS;
-use crate::config::per_core::CoreConfig;
-use crate::config::{BrokerConfig, BrokerSettings, Problem};
-use crate::io::runtime::Runtime;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::ELECTION_SETTINGS;
+use ringmain_config::per_core::CoreConfig;
+use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
+use ringmain_io::runtime::Runtime;
 
 /// How much of the tail cache is evicted between two yields.
 const EVICTION_STEP_BYTES: usize = 8 << 20;

@@ -1,16 +1,16 @@
-//! A log store on a disk without free blocks: its use of the [ballast](crate::io::ballast), and room for new replicas.
+//! A log store on a disk without free blocks: its use of the [ballast](ringmain_io::ballast), and room for new replicas.
 
 use std::io;
 use std::sync::Arc;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::Store;
-use crate::io::ballast::{Need, STEP_BYTES};
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
-use crate::storage::error::is_full;
-use crate::storage::log::RESERVE_PART;
+use ringmain_io::ballast::{Need, STEP_BYTES};
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::error::is_full;
+use ringmain_storage::log::RESERVE_PART;
 
 const LOGGER: &str = "ringmain::shard::partitions::space";
 

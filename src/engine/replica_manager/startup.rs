@@ -8,32 +8,32 @@ use std::sync::Arc;
 use super::compaction::DiskShare;
 use super::store::BacklogRule;
 use super::{ManagerParts, ReplicaManager, Store};
-use crate::base::{PartitionKey, ShardId, TopicId};
-use crate::cluster::log_dirs::{DirIndex, LogDirs};
-use crate::cluster::{MetadataImage, placement};
-use crate::config::BrokerConfig;
-use crate::config::memory::InternalBudgets;
-use crate::config::per_core::CoreConfig;
-use crate::io::error::with_path;
-use crate::io::ring::across_threads;
-use crate::io::runtime::Runtime;
 use crate::partition::repair::folders_of;
-use crate::storage::CoreStorage;
-use crate::storage::log_manager::{Found, StartupReader};
+use ringmain_base::{PartitionKey, ShardId, TopicId};
+use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
+use ringmain_cluster::{MetadataImage, placement};
+use ringmain_config::BrokerConfig;
+use ringmain_config::memory::InternalBudgets;
+use ringmain_config::per_core::CoreConfig;
+use ringmain_io::error::with_path;
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::CoreStorage;
+use ringmain_storage::log_manager::{Found, StartupReader};
 
 /// A commit log entry has 24 bits for the generation. A clean stop writes the one after its run's.
 const GENERATION_MAX: u64 = (1 << 24) - 1;
 
 /// One reader for each directory, which its shards share.
 #[derive(Clone)]
-pub(crate) struct DirReaders {
+pub struct DirReaders {
     pub dirs: Arc<LogDirs>,
     readers: Vec<Arc<StartupReader>>,
 }
 
 /// The budgets are the core's. Its stores get equal parts of them.
 #[derive(Clone)]
-pub(crate) struct StoreSetup {
+pub struct StoreSetup {
     pub shard: ShardId,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,

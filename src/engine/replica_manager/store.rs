@@ -8,29 +8,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::offsets_file::OffsetsFile;
 use super::postponed::Postponed;
 use super::removal::Doomed;
 use super::{OTHER_RESERVE_BYTES, Replica, ReplicaManager};
-use crate::base::{PartitionKey, ShardId, TimestampMs};
-use crate::cluster::identity::raise_format_for_backlog;
-use crate::cluster::log_dirs::{DirIndex, DirSpace, LogDirs};
-use crate::cluster::placement;
-use crate::config::BrokerConfig;
-use crate::io::ballast::Ballast;
-use crate::io::device::{Device, is_device_error};
-use crate::io::disk::Disk;
-use crate::io::local::Gate;
-use crate::io::runtime::Runtime;
-use crate::observability::snapshot::DiskSpace;
 use crate::partition::repair::Repairs;
-use crate::storage::CoreStorage;
-use crate::storage::backlog::BacklogSetup;
-use crate::storage::changed::Reader;
-use crate::storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
-use crate::storage::log_manager::{LogManager, ManagerSetup};
+use ringmain_base::{PartitionKey, ShardId, TimestampMs};
+use ringmain_cluster::identity::raise_format_for_backlog;
+use ringmain_cluster::log_dirs::{DirIndex, DirSpace, LogDirs};
+use ringmain_cluster::placement;
+use ringmain_config::BrokerConfig;
+use ringmain_io::ballast::Ballast;
+use ringmain_io::device::{Device, is_device_error};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Gate;
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::snapshot::DiskSpace;
+use ringmain_storage::CoreStorage;
+use ringmain_storage::backlog::BacklogSetup;
+use ringmain_storage::changed::Reader;
+use ringmain_storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
+use ringmain_storage::log_manager::{LogManager, ManagerSetup};
 
 const LOGGER: &str = "ringmain::shard::partitions::store";
 
@@ -39,7 +39,7 @@ pub(crate) const TICK_MS: u64 = 1000;
 /// [`BacklogSetup::new`], except in the simulation.
 pub(crate) type BacklogRule = fn(u64, u64, u16, fn(&Path) -> io::Result<()>) -> BacklogSetup;
 
-pub(crate) struct Store<R: Runtime> {
+pub struct Store<R: Runtime> {
     pub dir: DirIndex,
     pub path: PathBuf,
     /// The shard among those of the directory. Its files have this number.
@@ -188,7 +188,7 @@ impl<R: Runtime> Store<R> {
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Never empty.
-    pub(crate) fn stores(&self) -> &[Rc<Store<R>>] {
+    pub fn stores(&self) -> &[Rc<Store<R>>] {
         &self.0.stores.latest().stores
     }
 
@@ -210,7 +210,7 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// The store that has the partition, open or offline.
-    pub(crate) fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
+    pub fn store_with(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
         self.stores().iter().find(|it| it.logs.get(key).is_some())
     }
 

@@ -5,24 +5,24 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
-use crate::base::{NodeId, TopicId};
-use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
-use crate::io::folders::{Folders, RealFolders};
 use crate::partition::flaw;
-use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::log_manager::damaged::key_of_copy;
-use crate::storage::names::{
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
+use ringmain_io::folders::{Folders, RealFolders};
+use ringmain_storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::log_manager::damaged::key_of_copy;
+use ringmain_storage::names::{
     folder_aside, is_folder_aside, parse_file_name, parse_partition_folder,
 };
-use crate::storage::partition_files::{
+use ringmain_storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
 };
-use crate::storage::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION};
-use crate::storage::{core_folders, lost};
+use ringmain_storage::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION};
+use ringmain_storage::{core_folders, lost};
 
 const LOGGER: &str = "ringmain::shard::sweep";
 
@@ -42,7 +42,7 @@ pub fn sweep_data_dir(data_dir: &Path, image: &MetadataImage) -> io::Result<()> 
 }
 
 /// [`sweep_data_dir`] for a directory in the current layout.
-pub(crate) fn sweep<F: Folders>(data_dir: &Path, image: &MetadataImage) -> io::Result<()> {
+pub fn sweep<F: Folders>(data_dir: &Path, image: &MetadataImage) -> io::Result<()> {
     for name in &F::list(data_dir)? {
         let path = data_dir.join(name);
         if !F::is_dir(&path) {
@@ -74,7 +74,7 @@ pub(crate) fn sweep<F: Folders>(data_dir: &Path, image: &MetadataImage) -> io::R
 
 /// Marks for deletion the replicas that the shards had no time to drop: those of `deleted` topics, and those that were
 /// reassigned to other nodes.
-pub(crate) fn mark_dropped<F: Folders>(
+pub fn mark_dropped<F: Folders>(
     data_dir: &Path,
     image: &MetadataImage,
     deleted: &BTreeSet<TopicId>,
@@ -99,7 +99,7 @@ pub(crate) fn mark_dropped<F: Folders>(
 
 /// Puts aside the partition folders without `partition.metadata` that no replica will open. A crash during a replica's
 /// creation leaves one, which would block moves to its directory.
-pub(crate) fn put_unowned_aside<F: Folders>(
+pub fn put_unowned_aside<F: Folders>(
     dirs: &Arc<LogDirs>,
     dir: DirIndex,
     image: &MetadataImage,
@@ -229,7 +229,7 @@ pub(crate) fn reconcile<F: Folders>(
 
 /// Whether a folder elsewhere was moved by hand, if the replica's directory, with these [`lost::durable_folders`], lacks it.
 /// They omit recent writes with relaxed flushing, so a sole replica's only folder is never taken for an old copy.
-pub(crate) fn is_folder_required(
+pub fn is_folder_required(
     image: &MetadataImage,
     key: PartitionKey,
     durable: Option<&BTreeSet<PartitionKey>>,
@@ -248,7 +248,7 @@ fn durable_folders<F: Folders>(dir: &LogDir) -> Option<BTreeSet<PartitionKey>> {
 }
 
 /// Runs blocking work in one of several directories. `None` if that has failed, before or by this.
-pub(crate) fn attempt<F: Folders, T: Send + 'static>(
+pub fn attempt<F: Folders, T: Send + 'static>(
     dir: &LogDir,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Option<T> {
@@ -261,10 +261,7 @@ pub(crate) fn attempt<F: Folders, T: Send + 'static>(
 }
 
 /// Takes the result of [`reconcile`], once the map is durable.
-pub(crate) fn put_second_copies_aside<F: Folders>(
-    dirs: &LogDirs,
-    copies: Vec<(DirIndex, PathBuf)>,
-) {
+pub fn put_second_copies_aside<F: Folders>(dirs: &LogDirs, copies: Vec<(DirIndex, PathBuf)>) {
     for (index, folder) in copies {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         let aside = folder.with_file_name(stray_name(&name));

@@ -6,20 +6,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use ringmain_base::log::error;
 use slab::Slab;
-use tracing::error;
 
 use super::{Replica, ReplicaManager};
-use crate::base::PartitionKey;
-use crate::base::timers::Timers;
-use crate::cluster::TopicImage;
-use crate::config::BrokerConfig;
-use crate::config::tier::is_tiered;
-use crate::io::runtime::Runtime;
-use crate::observability::rate_limit::RateLimit;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber, Subscription};
 use crate::partition::tier::{TierHost, Tiering};
-use crate::tier::writers::Access;
+use ringmain_base::PartitionKey;
+use ringmain_base::timers::Timers;
+use ringmain_cluster::TopicImage;
+use ringmain_cluster::tier::writers::Access;
+use ringmain_config::BrokerConfig;
+use ringmain_config::tier::is_tiered;
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::rate_limit::RateLimit;
 
 const LOGGER: &str = "ringmain::shard::partitions::tiered";
 

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::sweep::{attempt, reconcile};
-use crate::base::NodeId;
-use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::failure::is_last_copy;
-use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
-use crate::io::folders::Folders;
-use crate::storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs, stray_of};
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::truncation::TRUNCATION;
+use ringmain_base::NodeId;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::log_dirs::failure::is_last_copy;
+use ringmain_cluster::log_dirs::{DirIndex, LogDir, LogDirs, ReplicaDirs};
+use ringmain_io::folders::Folders;
+use ringmain_storage::dir_moves::{Listing, Repair, key_of_future, plan_repairs, stray_of};
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::truncation::TRUNCATION;
 
 const LOGGER: &str = "ringmain::node::log_dirs::unfinished_moves";
 
 /// Brings the folders and the stored map into agreement, and requests the interrupted moves again. Also returns the
 /// second copies of replicas, which are to be put aside once the map is saved.
-pub(crate) fn recover_dirs<F: Folders>(
+pub fn recover_dirs<F: Folders>(
     dirs: Vec<LogDir>,
     shard_count: u16,
     metadata_dir: PathBuf,
@@ -71,7 +71,7 @@ fn keep_partial_copies<F: Folders>(
 }
 
 /// Returns the moves that begin again, with their targets. An error fails its directory.
-pub(crate) fn settle<F: Folders>(
+pub fn settle<F: Folders>(
     dirs: &[LogDir],
     replicas: &ReplicaDirs,
     image: &MetadataImage,

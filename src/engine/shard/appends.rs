@@ -13,14 +13,14 @@ use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 
-use crate::base::TimestampMs;
-use crate::base::limits::SMALL_FRAME_BYTES_MAX;
-use crate::io::executor;
-use crate::io::local::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
-use crate::io::workers::{self, Lane};
 use crate::partition::{Busy, Partition, PartitionError, ProduceError};
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::ingest::{Attempt, Effort, Ingested};
+use ringmain_base::TimestampMs;
+use ringmain_base::limits::SMALL_FRAME_BYTES_MAX;
+use ringmain_io::executor;
+use ringmain_io::local::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
+use ringmain_io::workers::{self, Lane};
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::ingest::{Attempt, Effort, Ingested};
 
 /// After this much time on the executor, the remaining batches of a call are queued, however cheap.
 const CALL_TIME_MAX: Duration = Duration::from_millis(10);

@@ -18,12 +18,12 @@ use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::PartitionKey;
 use super::produce::Part;
-use crate::base::ShardId;
-use crate::base::limits::CALLS_IN_FLIGHT_MAX;
-use crate::io::executor;
-use crate::io::local::{Acquire, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
-use crate::io::ring::across_threads;
 use crate::partition::PartitionError;
+use ringmain_base::ShardId;
+use ringmain_base::limits::CALLS_IN_FLIGHT_MAX;
+use ringmain_io::executor;
+use ringmain_io::local::{Acquire, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
+use ringmain_io::ring::across_threads;
 
 /// The rest of a call that has been started or queued.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -52,7 +52,7 @@ pub(super) enum Job {
 
 /// A call may wait only for calls of later lanes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Lane {
+pub enum Lane {
     Client,
     /// Requests to coordinators and about offsets, which must not queue behind produces.
     Request,

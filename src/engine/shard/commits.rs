@@ -6,12 +6,12 @@ use std::time::Duration;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ShardDisk};
-use crate::base::limits::COMMIT_WAIT_MAX;
-use crate::base::time::monotonic_now;
-use crate::base::{LeaderEpoch, Offset};
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{Partition, PartitionError, Produced};
+use ringmain_base::limits::COMMIT_WAIT_MAX;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::{LeaderEpoch, Offset};
 
 /// When a request with this timeout stops waiting for followers.
 pub(crate) fn deadline_after(timeout_ms: i32) -> Duration {

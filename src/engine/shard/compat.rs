@@ -4,7 +4,6 @@
 use std::future::ready;
 use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,29 +20,27 @@ use super::messages::{
     Request, ShardDisk, Watcher,
 };
 use super::offsets::{DeleteRecords, EndOfEpochs, Inspect, ListOffsets};
-use super::partitions::{Found, Partitions};
+use super::partitions::Partitions;
 use super::produce::{Produce, ProduceResult};
 use super::runtime::{Shards, ShardsSetup};
-use crate::base::{Offset, ShardId};
-use crate::cluster::placement;
-use crate::config::BrokerSettings;
-use crate::coordinator::messages::ListedGroup;
-use crate::coordinator::transaction::messages::ListedTransaction;
-use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{Caller, GroupError, Request as GroupRequest, Text};
-use crate::io::disk::Disk;
-use crate::io::executor::{self, ExecutorError};
-use crate::io::local::OneshotReceiver;
-use crate::io::socket::Listener;
 use crate::net::Service;
 use crate::partition::{
     ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced,
 };
-use crate::protocol::marker::EndMarker;
 use crate::replica_manager::reads::ReadReplicas;
-use crate::security::listener::ListenerSecurity;
-use crate::storage::commit::LoggedEntries;
-use crate::storage::log_manager::StartupReader;
+use ringmain_base::{Offset, ShardId};
+use ringmain_config::BrokerSettings;
+use ringmain_coordinator::messages::ListedGroup;
+use ringmain_coordinator::transaction::messages::ListedTransaction;
+use ringmain_coordinator::transaction::{self, TransactionError};
+use ringmain_coordinator::{Caller, GroupError, Request as GroupRequest, Text};
+use ringmain_io::disk::Disk;
+use ringmain_io::executor::{self, ExecutorError};
+use ringmain_io::local::OneshotReceiver;
+use ringmain_io::socket::Listener;
+use ringmain_protocol::marker::EndMarker;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_storage::commit::LoggedEntries;
 
 // Auto traits that the type had in release 0.1.0, and that its private fields no longer give it.
 impl UnwindSafe for Places {}
@@ -101,23 +98,6 @@ impl Shards {
     #[deprecated(note = "run a whole node, as `ringmain serve` does")]
     pub fn join(self) -> Result<(), String> {
         self.join_clean().map(drop)
-    }
-}
-
-impl Found {
-    /// Reads what all cores left for this shard.
-    ///
-    /// # Errors
-    /// One line that says what is wrong and what to do.
-    #[deprecated(note = "the shards do this at startup")]
-    pub async fn read<D: Disk>(
-        disk: &D,
-        data_dir: &Path,
-        shard: ShardId,
-        shard_count: u16,
-    ) -> Result<Self, String> {
-        let reader = StartupReader::new(data_dir, shard_count, placement::shard_of);
-        reader.read(disk, shard, None).await
     }
 }
 

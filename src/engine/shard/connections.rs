@@ -14,28 +14,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use tracing::{debug, info, warn};
+use ringmain_base::log::{debug, info, warn};
 
 use super::core::Shard;
 use super::messages::ShardDisk;
-use crate::base::limits::FRAME_BUDGET_WAIT_MS_MAX;
-use crate::config::network::{ConnectionLimits, NetworkLimits};
-use crate::config::{BrokerConfig, BrokerSettings};
-use crate::io::disk::Disk;
-use crate::io::executor;
-use crate::io::socket::{Listener, Socket};
 use crate::net::connection_quotas::{ConnectionPermit, ConnectionQuotas};
 use crate::net::request_quotas::RequestQuotas;
 use crate::net::{ConnectionUnsent, RequestBudget, Service};
-use crate::observability::rate_limit::RateLimit;
+use ringmain_base::limits::FRAME_BUDGET_WAIT_MS_MAX;
+use ringmain_config::network::{ConnectionLimits, NetworkLimits};
+use ringmain_config::{BrokerConfig, BrokerSettings};
+use ringmain_io::disk::Disk;
+use ringmain_io::executor;
+use ringmain_io::socket::{Listener, Socket};
+use ringmain_observability::rate_limit::RateLimit;
 
 #[allow(deprecated)]
 pub use super::compat::accept;
 pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
-pub(crate) use console::{ConsoleLink, StatsQuery};
+pub use console::{ConsoleLink, StatsQuery};
 pub(super) use moving::Acceptors;
-pub(crate) use sasl::{SaslSession, Verdict};
+pub use sasl::{SaslSession, Verdict};
 pub(super) use session::Established;
 
 /// The connections that the process may have, on all shards together. Clones are the same.

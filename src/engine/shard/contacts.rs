@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::core::Shard;
 use super::messages::{PartitionKey, ShardDisk};
-use crate::base::NodeId;
-use crate::base::sync::lock;
-use crate::base::time::monotonic_now;
-use crate::cluster::reports::QuorumContact;
 use crate::partition::{Partition, cut_off};
+use ringmain_base::NodeId;
+use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
+use ringmain_cluster::reports::QuorumContact;
 
 /// How often a core adds a peer to the node's contacts.
 pub(super) const SHARING_INTERVAL: Duration = Duration::from_millis(500);
@@ -22,7 +22,7 @@ pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
 /// Written by the quorum's thread. It holds a time and no verdict, so it also lapses while that thread or the whole
 /// process does not run.
 #[derive(Default)]
-pub(crate) struct SharedQuorumContact {
+pub struct SharedQuorumContact {
     at_ms: AtomicU64,
     is_down: AtomicBool,
 }
@@ -82,12 +82,14 @@ impl Shard {
     }
 
     /// Never on a single node.
-    pub(crate) fn has_lost_quorum(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_lost_quorum(&self) -> bool {
         self.lapsed_quorum_contact().is_some()
     }
 
     /// Whether this node leads the partition, on whichever core, and is cut off.
-    pub(crate) fn is_cut_off(&self, key: PartitionKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_cut_off(&self, key: PartitionKey) -> bool {
         self.lapsed_quorum_contact().is_some_and(|quorum| {
             let replica = (key, self.replicas().config().node_id);
             self.node_contacts()

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use super::mailbox::Router;
 use super::partitions::Partitions;
-use crate::config::{GroupsConfig, TransactionsConfig};
-use crate::coordinator::MemoryBudget;
-use crate::observability::ShardMetrics;
+use ringmain_config::{GroupsConfig, TransactionsConfig};
+use ringmain_coordinator::MemoryBudget;
+use ringmain_observability::ShardMetrics;
 
 pub use crate::replica_manager::coordinators::{
     Condition, Coordinators, Decided, Hosted, Kind, groups, partition_of_group, transactions,

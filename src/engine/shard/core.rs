@@ -21,22 +21,22 @@ use super::partitions::{Found, Partitions, Replicas};
 use super::produce::Produces;
 use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
-use crate::base::{ShardId, TopicId};
-use crate::cluster::MetadataImage;
-use crate::cluster::image::recent::RecentChanges;
-use crate::config::memory::InternalBudgets;
-use crate::coordinator::messages::ConsumerHeartbeat;
-use crate::coordinator::transaction::{self, TransactionError};
-use crate::coordinator::{Caller, GroupError, MemoryBudget, Reply, Request};
-use crate::io::executor;
 use crate::net::{CoreUnsent, RequestBudget};
-use crate::observability::ShardMetrics;
-use crate::observability::request_trace::RequestObserver;
 use crate::partition::tier::Tiering;
 use crate::replica_manager::coordinators::verification::knows_partitions;
 use crate::replica_manager::share::Shares;
-use crate::security::image::SecurityImage;
-use crate::security::node::NodeSecurity;
+use ringmain_base::{ShardId, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::recent::RecentChanges;
+use ringmain_config::memory::InternalBudgets;
+use ringmain_coordinator::messages::ConsumerHeartbeat;
+use ringmain_coordinator::transaction::{self, TransactionError};
+use ringmain_coordinator::{Caller, GroupError, MemoryBudget, Reply, Request};
+use ringmain_io::executor;
+use ringmain_observability::ShardMetrics;
+use ringmain_observability::request_trace::RequestObserver;
+use ringmain_security::image::SecurityImage;
+use ringmain_security::node::NodeSecurity;
 
 #[allow(deprecated)]
 pub use super::compat::{Appended, StartedCall};
@@ -165,7 +165,8 @@ impl Shard {
         assert!(self.security.set(security).is_ok());
     }
 
-    pub(crate) fn security(&self) -> &Arc<NodeSecurity> {
+    #[doc(hidden)]
+    pub fn security(&self) -> &Arc<NodeSecurity> {
         self.security.get_or_init(Arc::default)
     }
 
@@ -214,7 +215,8 @@ impl Shard {
         &self.partitions
     }
 
-    pub(crate) fn replicas(&self) -> &Replicas {
+    #[doc(hidden)]
+    pub fn replicas(&self) -> &Replicas {
         &self.partitions.replicas
     }
 
@@ -368,7 +370,8 @@ impl Shard {
 
     /// [`Self::coordinate`] within `offsets.commit.timeout.ms`. A commit that times out gets a
     /// retriable error, and may still be written.
-    pub(crate) async fn commit_offsets(&self, request: Request) -> Reply {
+    #[doc(hidden)]
+    pub async fn commit_offsets(&self, request: Request) -> Reply {
         self.commit_offsets_by(GroupCoordinators::take, request)
             .await
     }

@@ -10,10 +10,10 @@ use super::calls::{Lane, PartitionCall, Replies};
 use super::contacts::{NodeContacts, SHARING_INTERVAL};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem};
-use crate::base::NodeId;
-use crate::base::sync::lock;
-use crate::base::time::monotonic_now;
 use crate::partition::replica::ReadInfo;
+use ringmain_base::NodeId;
+use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
 
 /// Three pings of a replication connection.
 const SILENCE_MAX: Duration = Duration::from_secs(3);

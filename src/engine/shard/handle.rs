@@ -11,12 +11,12 @@ use super::core::Shard;
 use super::mailbox::Address;
 use super::messages::{PartitionKey, Request, ShardCosts};
 use super::replication::status::ReplicaStatus;
-use crate::base::ShardId;
-use crate::cluster::log_dirs::{DirIndex, LogDirs};
-use crate::cluster::{MetadataImage, placement};
-use crate::io::executor;
 use crate::replica_manager::core_moves::{Handover, MAINTENANCE_PATIENCE, Owners, move_to_cores};
-use crate::storage::log_manager::StartupReader;
+use ringmain_base::ShardId;
+use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
+use ringmain_cluster::{MetadataImage, placement};
+use ringmain_io::executor;
+use ringmain_storage::log_manager::StartupReader;
 
 /// Reaches all shards from another thread.
 #[derive(Clone)]
@@ -92,7 +92,8 @@ impl ShardsHandle {
     }
 
     /// Moves a set of one shard's partitions. None may be under way when the shards are stopped.
-    pub(crate) async fn move_partitions(
+    #[doc(hidden)]
+    pub async fn move_partitions(
         &self,
         from: ShardId,
         moves: Owners,
@@ -126,7 +127,8 @@ impl ShardsHandle {
     }
 
     /// Resolves when every core has answered, which shows that none is stuck. `None` if the shards are stopping.
-    pub(crate) async fn replica_status(&self) -> Option<ReplicaStatus> {
+    #[doc(hidden)]
+    pub async fn replica_status(&self) -> Option<ReplicaStatus> {
         let (sender, answers) = flume::bounded(self.0.len());
         for address in &self.0 {
             let sender = sender.clone();
@@ -142,7 +144,8 @@ impl ShardsHandle {
     }
 
     /// Resolves when the shards of a directory that replaces a forgotten one have started their stores in it.
-    pub(crate) async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
+    #[doc(hidden)]
+    pub async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
         let (path, count) = (&dirs.get(dir).path, dirs.get(dir).shard_count());
         let reader = Arc::new(StartupReader::new(path, count, placement::shard_of));
         let (running, ended) = flume::bounded::<()>(0);

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 use super::core::Shard;
-use crate::base::ShardId;
-use crate::cluster::pools::CoreLayout;
-use crate::config::BrokerConfig;
-use crate::io::local::Notify;
+use ringmain_base::ShardId;
+use ringmain_cluster::pools::CoreLayout;
+use ringmain_config::BrokerConfig;
+use ringmain_io::local::Notify;
 
 #[derive(Default)]
 pub(super) struct Layout {

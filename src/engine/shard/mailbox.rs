@@ -14,10 +14,10 @@ use super::calls::{Calls, Job};
 use super::messages::{Answer, Request, WatchId};
 use super::packing::Reading;
 use super::routes::Routes;
-use crate::base::ShardId;
-use crate::base::limits::CALLS_IN_FLIGHT_MAX;
-use crate::coordinator::{Caller, Reply};
-use crate::io::local::{Gate, OneshotReceiver, OneshotSender, oneshot};
+use ringmain_base::ShardId;
+use ringmain_base::limits::CALLS_IN_FLIGHT_MAX;
+use ringmain_coordinator::{Caller, Reply};
+use ringmain_io::local::{Gate, OneshotReceiver, OneshotSender, oneshot};
 
 /// The shard called is gone: the process is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -10,15 +10,15 @@ use super::core::Shard;
 use super::messages::PartitionKey;
 use super::replication::REQUEST_TIMEOUT;
 use super::replication::messages::{ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse};
-use crate::base::time::monotonic_now;
-use crate::base::{NodeId, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::io::executor;
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
-use crate::protocol::marker::EndMarker;
 use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_marker};
+use ringmain_base::time::monotonic_now;
+use ringmain_base::{NodeId, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_io::executor;
+use ringmain_protocol::marker::EndMarker;
 
 /// Runs as long as the shard does.
 pub async fn send_markers(shard: Rc<Shard>) {
@@ -101,7 +101,7 @@ impl PartitionCall for WriteMarkers {
 
 /// Appends the markers of a WriteTxnMarkers request, which no coordinator has stamped. Replies when they are committed.
 #[derive(Clone)]
-pub(crate) struct EndTransactions;
+pub struct EndTransactions;
 
 impl PartitionCall for EndTransactions {
     const LANE: Lane = Lane::Request;

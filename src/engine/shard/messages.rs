@@ -6,18 +6,18 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::moves::Departed;
-use crate::base::{LeaderEpoch, ShardId};
-use crate::cluster::MetadataImage;
-use crate::coordinator::Reply;
-use crate::io::disk::{Disk, DiskFile, Extent};
-use crate::io::real_disk::RealDisk;
 use crate::partition::state::Isolation;
+use ringmain_base::{LeaderEpoch, ShardId};
+use ringmain_cluster::MetadataImage;
+use ringmain_coordinator::Reply;
+use ringmain_io::disk::{Disk, DiskFile, Extent};
+use ringmain_io::real_disk::RealDisk;
 
 #[allow(deprecated)]
 pub use super::compat::{Call, CallReply, ReadCall};
 pub use crate::partition::Cost;
 pub use crate::replica_manager::reads::ReadItem;
-pub use crate::storage::log_manager::PartitionKey;
+pub use ringmain_storage::log_manager::PartitionKey;
 
 /// The disk that shards run on.
 pub type ShardDisk = RealDisk;

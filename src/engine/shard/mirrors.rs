@@ -15,36 +15,36 @@ use super::offsets::Inspect;
 use super::replication::messages::{PeerRequest, PeerResponse};
 use super::runtime::ShardsHandle;
 use super::watermarks::ask_leaders;
-use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use crate::cluster::links::Seal;
-use crate::coordinator::machine::input::Origin;
-use crate::coordinator::messages::{
-    CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
-};
-use crate::coordinator::records::LinkedKey;
-use crate::coordinator::{GroupError, Reply, Request, Text};
-use crate::io::executor;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{Partition, PartitionError};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_cluster::links::Seal;
+use ringmain_coordinator::machine::input::Origin;
+use ringmain_coordinator::messages::{
+    CommitRequest, FetchedTopic, Membership, OffsetToCommit, TopicPartitions,
+};
+use ringmain_coordinator::records::LinkedKey;
+use ringmain_coordinator::{GroupError, Reply, Request, Text};
+use ringmain_io::executor;
 
 /// For all partitions of a call. Followers that take longer leave the ISR.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) type Outcomes<T> = Vec<Result<T, PartitionError>>;
-pub(crate) type PendingAppends = flume::Receiver<Vec<Result<Offset, MirrorError>>>;
+pub type PendingAppends = flume::Receiver<Vec<Result<Offset, MirrorError>>>;
 
 /// Offsets of one group at the source, for partitions of mirrors.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct LinkedOffsets {
+pub struct LinkedOffsets {
     pub group: String,
     /// [`Offset::UNKNOWN`] deletes one that a link has copied.
     pub offsets: Vec<(PartitionKey, Offset, String)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum LinkedOutcome {
+pub enum LinkedOutcome {
     Stored,
     /// The group has other offsets for these partitions, and keeps them: it has members here, has committed them itself, or is
     /// a share group here.
@@ -54,7 +54,7 @@ pub(crate) enum LinkedOutcome {
 
 /// Reaches the shards from a plain thread. Its methods block, and return nothing while the shards stop.
 #[derive(Clone)]
-pub(crate) struct MirrorPort(pub ShardsHandle);
+pub struct MirrorPort(pub ShardsHandle);
 
 impl MirrorPort {
     fn start<C: PartitionCall>(

@@ -26,20 +26,20 @@ mod layout;
 pub mod mailbox;
 pub mod markers;
 pub mod messages;
-pub(crate) mod mirrors;
+pub mod mirrors;
 pub(crate) mod offsets;
 pub mod openings;
-pub(crate) mod packing;
+pub mod packing;
 pub mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod produce;
-pub(crate) mod reads;
+pub mod reads;
 mod replicas;
 mod replication;
 pub mod runtime;
-pub(crate) mod share;
+pub mod share;
 mod snapshots;
-pub(crate) mod tiering;
+pub mod tiering;
 mod verification;
 pub(crate) mod watermarks;
 
@@ -75,11 +75,11 @@ pub mod sweep {
     pub use crate::replica_manager::sweep::{stray_name, sweep_data_dir};
 }
 
-pub use crate::base::timers;
 pub use crate::replica_manager::broker_config;
-pub(crate) use contacts::SharedQuorumContact;
+pub use contacts::SharedQuorumContact;
 pub use core::Shard;
-pub(crate) use replication::{ClusterLink, status::ReplicaLag};
+pub use replication::{ClusterLink, status::ReplicaLag};
+pub use ringmain_base::timers;
 pub use runtime::{Shards, ShardsHandle, ShardsSetup};
 
 #[cfg(fuzzing)]

@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::calls::{Lane, PartitionCall, Replies, replies_now};
 use super::core::Shard;
 use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
-use crate::base::Offset;
-use crate::base::time::monotonic_now;
-use crate::io::executor::{self, Task};
 use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError};
 use crate::replica_manager::events;
+use ringmain_base::Offset;
+use ringmain_base::time::monotonic_now;
+use ringmain_io::executor::{self, Task};
 
 #[derive(Clone)]
-pub(crate) struct ListOffsets;
+pub struct ListOffsets;
 
 impl PartitionCall for ListOffsets {
     const LANE: Lane = Lane::Request;
@@ -104,7 +104,7 @@ fn all_of<T: 'static>(tasks: Vec<Task<T>>) -> Replies<T> {
 }
 
 #[derive(Clone)]
-pub(crate) struct EndOfEpochs;
+pub struct EndOfEpochs;
 
 impl PartitionCall for EndOfEpochs {
     const LANE: Lane = Lane::Request;
@@ -152,7 +152,7 @@ impl<T: Clone + Send + 'static> PartitionCall for Inspect<T> {
 
 /// Moves log starts up; `None` means up to the high watermark. Replies when that survives a crash.
 #[derive(Clone)]
-pub(crate) struct DeleteRecords;
+pub struct DeleteRecords;
 
 impl PartitionCall for DeleteRecords {
     const LANE: Lane = Lane::Request;

@@ -12,15 +12,15 @@ use super::appends::{Appended, Appending};
 use super::core::Shard;
 
 use super::messages::{PartitionKey, ProduceItem};
-use crate::base::{ProducerSession, TimestampMs, TopicPartition};
-use crate::coordinator::Text;
-use crate::coordinator::transaction::TransactionError;
-use crate::coordinator::transaction::messages::AddPartitions;
-use crate::io::executor;
-use crate::io::local::{Notify, OneshotSender, oneshot};
 use crate::partition::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
-use crate::protocol::batch::BatchHeader;
+use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
+use ringmain_coordinator::Text;
+use ringmain_coordinator::transaction::TransactionError;
+use ringmain_coordinator::transaction::messages::AddPartitions;
+use ringmain_io::executor;
+use ringmain_io::local::{Notify, OneshotSender, oneshot};
+use ringmain_protocol::batch::BatchHeader;
 
 #[allow(deprecated)]
 pub use super::compat::Placed;

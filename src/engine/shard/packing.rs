@@ -1,4 +1,4 @@
-//! A shard's part in [packing](crate::cluster::packing): it measures its load, and gets its guests' budgets.
+//! A shard's part in [packing](ringmain_cluster::packing): it measures its load, and gets its guests' budgets.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use super::ShardsHandle;
 use super::core::Shard;
-use crate::base::ShardId;
-use crate::base::sync::lock;
-use crate::cluster::packing::{Load, Probe};
-use crate::io::{executor, workers};
+use ringmain_base::ShardId;
+use ringmain_base::sync::lock;
+use ringmain_cluster::packing::{Load, Probe};
+use ringmain_io::{executor, workers};
 
 /// The cores whose partitions run on others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Hosting {
+pub struct Hosting {
     /// By guest: where its connections belong.
     pub hosts: BTreeMap<ShardId, ShardId>,
     /// By host, including the guests whose partitions have yet to leave.
@@ -22,7 +22,7 @@ pub(crate) struct Hosting {
 
 /// A core at one moment.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reading {
+pub struct Reading {
     at: Instant,
     /// Since its start, with its worker threads.
     cpu_time: Duration,
@@ -105,7 +105,8 @@ impl Shard {
 
 impl ShardsHandle {
     /// Empty if the shards are stopping.
-    pub(crate) async fn read_load(&self, shards: &[ShardId]) -> Vec<Reading> {
+    #[doc(hidden)]
+    pub async fn read_load(&self, shards: &[ShardId]) -> Vec<Reading> {
         let mut asked = Vec::new();
         for shard in shards {
             let at = Instant::now();
@@ -122,7 +123,8 @@ impl ShardsHandle {
     }
 
     /// The same for all shards, without waking the dormant ones.
-    pub(crate) async fn read_all_loads(&self) -> Vec<Reading> {
+    #[doc(hidden)]
+    pub async fn read_all_loads(&self) -> Vec<Reading> {
         let known: Vec<_> = self.0.iter().map(|it| *lock(&it.dormant_load)).collect();
         let active = (0..).map(ShardId).zip(&known).filter(|it| it.1.is_none());
         let active: Vec<_> = active.map(|it| it.0).collect();
@@ -134,7 +136,8 @@ impl ShardsHandle {
         all.unwrap_or_default()
     }
 
-    pub(crate) async fn publish_hosting(&self, hosting: &Hosting) {
+    #[doc(hidden)]
+    pub async fn publish_hosting(&self, hosting: &Hosting) {
         let mut told = Vec::new();
         for shard in 0..self.shard_count() {
             let hosting = hosting.clone();

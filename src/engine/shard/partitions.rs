@@ -11,26 +11,26 @@ use futures_lite::future::or;
 
 use super::mailbox::Router;
 use super::messages::{Answer, PartitionKey, ShardCosts, ShardDisk, Watcher};
-use crate::base::{ShardId, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::{DirIndex, LogDirs};
-use crate::config::BrokerConfig;
-use crate::io::disk::{Disk, Space};
-use crate::io::executor;
-use crate::io::runtime::RealRuntime;
-use crate::observability::ShardMetrics;
 use crate::partition::consumers::subscriptions::{Subscriber, Subscription};
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::core_moves::Departed;
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::{ManagerParts, ReplicaManager, Store};
-use crate::storage::CoreStorage;
-use crate::storage::backlog::BacklogSetup;
+use ringmain_base::{ShardId, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
+use ringmain_config::BrokerConfig;
+use ringmain_io::disk::{Disk, Space};
+use ringmain_io::executor;
+use ringmain_io::runtime::RealRuntime;
+use ringmain_observability::ShardMetrics;
+use ringmain_storage::CoreStorage;
+use ringmain_storage::backlog::BacklogSetup;
 
 pub use crate::replica_manager::OTHER_RESERVE_BYTES;
-pub use crate::storage::log_manager::Found;
+pub use ringmain_storage::log_manager::Found;
 
-pub(crate) type Replicas = ReplicaManager<RealRuntime>;
+pub type Replicas = ReplicaManager<RealRuntime>;
 
 type Watchers = RefCell<HashMap<(Watcher, PartitionKey), (Subscription, executor::Task<()>)>>;
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::base::limits::{PATTERN_MATCH_MS_MAX, PATTERNS_MATCHED_AT_A_TIME};
-use crate::io::executor;
-use crate::io::local::Semaphore;
-use crate::protocol::pattern::{Pattern, PatternError, Subject};
+use ringmain_base::limits::{PATTERN_MATCH_MS_MAX, PATTERNS_MATCHED_AT_A_TIME};
+use ringmain_io::executor;
+use ringmain_io::local::Semaphore;
+use ringmain_protocol::pattern::{Pattern, PatternError, Subject};
 
 /// How long matching runs before the core's other tasks and its I/O do.
 const SLICE: Duration = Duration::from_micros(500);

@@ -18,25 +18,25 @@ use super::appends::{Appended, Appending};
 use super::calls::{Job, Lane};
 use super::core::Shard;
 use super::messages::ProduceItem;
-use crate::base::spares::{Spares, capacity_bytes};
-use crate::base::{PartitionKey, ShardId, TimestampMs};
-use crate::coordinator::Text;
-use crate::io::executor;
-use crate::io::future_set::FutureSet;
-use crate::io::local::Permit;
-use crate::io::runtime::RealRuntime;
-use crate::observability::request_trace::{AppendTimes, now_ns};
 use crate::partition::admission::FirstBatch;
 use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{PartitionError, Produced};
 use crate::replica_manager::Store;
+use ringmain_base::spares::{Spares, capacity_bytes};
+use ringmain_base::{PartitionKey, ShardId, TimestampMs};
+use ringmain_coordinator::Text;
+use ringmain_io::executor;
+use ringmain_io::future_set::FutureSet;
+use ringmain_io::local::Permit;
+use ringmain_io::runtime::RealRuntime;
+use ringmain_observability::request_trace::{AppendTimes, now_ns};
 
 pub(crate) type ProduceResult = Result<Produced, CommitError>;
 
 /// What the batches of a request share.
 #[derive(Clone, Default)]
-pub(crate) struct Produce {
+pub struct Produce {
     pub transactional_id: Option<Text>,
     pub deadline: Duration,
     /// Earlier batches of these producers, which were refused because this node did not know their partition yet.

@@ -8,14 +8,14 @@ use futures_lite::future::poll_once;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem, SharedFile};
-use crate::io::disk::Extent;
-use crate::io::executor::{self, TimedOut};
-use crate::io::local::join_all;
-use crate::io::ring::across_threads;
 use crate::partition::PartitionError;
 use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
 use crate::replica_manager::reads::ReadReplicas;
+use ringmain_io::disk::Extent;
+use ringmain_io::executor::{self, TimedOut};
+use ringmain_io::local::join_all;
+use ringmain_io::ring::across_threads;
 
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
 type ReadResult = Result<CountedRead, PartitionError>;
@@ -27,7 +27,7 @@ const EMPTY_LOOKUPS_MAX: usize = 8;
 
 /// Reads partitions in order, within the sum of their grants.
 #[derive(Clone, Copy)]
-pub(crate) struct Read {
+pub struct Read {
     /// Any replica serves it, in sync or not.
     pub is_debugging: bool,
     pub wanted: Wanted,
@@ -36,7 +36,7 @@ pub(crate) struct Read {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Wanted {
+pub enum Wanted {
     /// A first batch that takes a larger copy is left out. Nothing would count it on its way to the caller.
     Records { copied_bytes_max: usize },
     /// The replies tell how many bytes there are, until so many are found.
@@ -46,7 +46,7 @@ pub(crate) enum Wanted {
 }
 
 #[derive(Clone)]
-pub(crate) struct GrantedRead {
+pub struct GrantedRead {
     pub item: ReadItem,
     pub granted_bytes: usize,
     /// Its first batch is returned even if it exceeds the limits (KIP-74).

@@ -7,13 +7,13 @@ use std::time::Duration;
 use super::core::Shard;
 use super::partitions::Replicas;
 use super::tiering::ShardHost;
-use crate::base::{NodeId, PartitionKey, ShardId};
-use crate::cluster::MetadataImage;
-use crate::io::runtime::RealRuntime;
 use crate::partition::tier::Tiering;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::{MAINTENANCE_PATIENCE, move_to_cores};
 use crate::replica_manager::share::ShareHost;
+use ringmain_base::{NodeId, PartitionKey, ShardId};
+use ringmain_cluster::MetadataImage;
+use ringmain_io::runtime::RealRuntime;
 
 impl Shard {
     /// Moves a partition of this shard to another one. Returns for how long its clients waited at most; when

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::compaction::DiskShare;
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
@@ -19,27 +19,27 @@ use super::partitions::{Partitions, Replicas};
 use super::replication::{ClusterLink, replicate};
 use super::snapshots::publish_snapshots;
 use super::tiering::keep_tiering;
-use crate::base::ShardId;
-use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::LogDirs;
-use crate::config::BrokerConfig;
-use crate::io::disk::Disk;
-use crate::io::executor::{
-    self, Beat, ExecutorError, ExecutorHandle, ExecutorSettings, Stall, Task,
-};
-use crate::io::open_files::OpenFiles;
-use crate::io::ring::{self, across_threads};
-use crate::io::socket::BoundListener;
 use crate::net::Service;
 use crate::net::connection_quotas::ConnectionQuotas;
-use crate::observability::{CoreTime, ShardMetrics};
 use crate::replica_manager::ManagerParts;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::MoveStep;
 use crate::replica_manager::hooks::DefaultHooks;
 use crate::replica_manager::startup::{DirReaders, StoreSetup};
-use crate::security::node::NodeSecurity;
-use crate::storage::backlog::BacklogSetup;
+use ringmain_base::ShardId;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_config::BrokerConfig;
+use ringmain_io::disk::Disk;
+use ringmain_io::executor::{
+    self, Beat, ExecutorError, ExecutorHandle, ExecutorSettings, Stall, Task,
+};
+use ringmain_io::open_files::OpenFiles;
+use ringmain_io::ring::{self, across_threads};
+use ringmain_io::socket::BoundListener;
+use ringmain_observability::{CoreTime, ShardMetrics};
+use ringmain_security::node::NodeSecurity;
+use ringmain_storage::backlog::BacklogSetup;
 
 /// What the shards of a process are started with.
 pub struct ShardsSetup {
@@ -151,7 +151,8 @@ impl Shards {
         })
     }
 
-    pub(crate) fn connection_quotas(&self) -> Arc<ConnectionQuotas> {
+    #[doc(hidden)]
+    pub fn connection_quotas(&self) -> Arc<ConnectionQuotas> {
         Arc::clone(&self.connection_quotas)
     }
 
@@ -165,7 +166,8 @@ impl Shards {
     }
 
     /// Blocks until all shards have ended. True if every log was flushed and closed; an error is the first failure.
-    pub(crate) fn join_clean(self) -> Result<bool, String> {
+    #[doc(hidden)]
+    pub fn join_clean(self) -> Result<bool, String> {
         let ended: Vec<_> = self.ended.iter().collect();
         // A thread cannot end while the kernel has one of its operations, which a hung disk may never complete.
         if ended.len() == self.handles.len() && self.log_dirs.has_had_failures() {

@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::core::Shard;
-use crate::io::executor;
-use crate::observability::snapshot::{MemoryUse, ShardSnapshot};
-use crate::observability::traffic::Traffic;
+use ringmain_io::executor;
+use ringmain_observability::snapshot::{MemoryUse, ShardSnapshot};
+use ringmain_observability::traffic::Traffic;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -10,24 +10,24 @@ use futures_lite::future::zip;
 use super::core::Shard;
 use super::messages::PartitionKey;
 use super::partitions::Replicas;
-use crate::base::TimestampMs;
-use crate::cluster::controller::tiers::{TierCommit, TierRequest};
-use crate::cluster::{ControlHandle, MetadataImage};
-use crate::config::tier::is_tiered;
-use crate::io::executor;
-use crate::io::local::{Notify, OneshotSender, oneshot};
-use crate::io::ring::across_threads;
-use crate::io::runtime::RealRuntime;
-use crate::observability::tier::Scope;
 use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::events;
-use crate::storage::log::Expiry;
-use crate::tier::bucket::Bucket;
-use crate::tier::cache::Host;
-use crate::tier::catalog::{self, Progress, SavedOffsets, SavedTier};
-use crate::tier::store::{Store, StoreError};
-use crate::tier::writers::Access;
+use ringmain_base::TimestampMs;
+use ringmain_cluster::controller::tiers::{TierCommit, TierRequest};
+use ringmain_cluster::tier::bucket::Bucket;
+use ringmain_cluster::tier::cache::Host;
+use ringmain_cluster::tier::catalog::{self, Progress, SavedOffsets, SavedTier};
+use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::tier::writers::Access;
+use ringmain_cluster::{ControlHandle, MetadataImage};
+use ringmain_config::tier::is_tiered;
+use ringmain_io::executor;
+use ringmain_io::local::{Notify, OneshotSender, oneshot};
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::RealRuntime;
+use ringmain_observability::tier::Scope;
+use ringmain_storage::log::Expiry;
 
 const RANGE_BYTES: u64 = 4 << 20;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -37,14 +37,14 @@ const COMMITS_PER_REQUEST_MAX: usize = 4096;
 
 /// Ties the shards to their node's object store.
 #[derive(Clone)]
-pub(crate) struct TierLink {
+pub struct TierLink {
     pub bucket: Bucket,
     pub control: ControlHandle,
 }
 
 type Committed = OneshotSender<Result<(), String>>;
 
-pub(crate) struct ShardHost {
+pub struct ShardHost {
     link: TierLink,
     partitions: Replicas,
     /// Those that come during one request share the next.

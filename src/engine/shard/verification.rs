@@ -6,13 +6,13 @@ use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::PartitionKey;
 use super::replication::messages::{PeerRequest, PeerResponse, Verdicts, Verify};
-use crate::base::{ProducerId, TopicId, TopicPartition};
-use crate::coordinator::transaction::messages::AddPartitions;
-use crate::coordinator::transaction::{Reply, Request, TransactionError};
 use crate::replica_manager::coordinators::markers::key_of;
 use crate::replica_manager::coordinators::verification::{
     check_coordinator_epoch, check_marker_epochs, coordinator_of,
 };
+use ringmain_base::{ProducerId, TopicId, TopicPartition};
+use ringmain_coordinator::transaction::messages::AddPartitions;
+use ringmain_coordinator::transaction::{Reply, Request, TransactionError};
 
 impl Shard {
     /// The caller has taken its guards: a marker that comes from now on voids them.

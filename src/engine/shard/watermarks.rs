@@ -10,8 +10,8 @@ use super::messages::PartitionKey;
 use super::replication::messages::{
     ITEMS_PER_MESSAGE_MAX, PeerRequest, PeerResponse, ReadableRange,
 };
-use crate::base::NodeId;
-use crate::io::executor;
+use ringmain_base::NodeId;
+use ringmain_io::executor;
 
 /// How long a leader has for all of its partitions.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,8 +10,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use super::PIECE_BYTES_MAX;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::blocks::HugeBlocks;
+use crate::blocks::HugeBlocks;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 /// Aligned as direct I/O wants it.
 #[derive(Clone, Copy)]

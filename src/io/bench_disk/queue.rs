@@ -6,10 +6,10 @@ use std::time::Duration;
 use io_uring::IoUring;
 
 use super::DEPTH_MAX;
-use crate::config::io::IoBackend;
-use crate::io::backend;
-use crate::io::ring::Call;
-use crate::io::thread_pool::ThreadPool;
+use crate::backend;
+use crate::ring::Call;
+use crate::thread_pool::ThreadPool;
+use ringmain_config::io::IoBackend;
 
 /// A call's key and result.
 type Completion = (usize, i32);

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use core_affinity::CoreId;
 
 use super::{Access, Device, Memory, Pieces, Scratch, Span, Transfer, panicked};
-use crate::base::compact::SortCompact;
-use crate::base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 /// How a trial loads the device. Each writer, or reader, is a thread with its own ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub struct Shape {
     pub block_bytes: usize,
     /// Of each writer.
     pub depth: usize,
@@ -68,10 +68,10 @@ const STREAMING_TIME_MAX: Duration = Duration::from_secs(10);
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 const SHAPES: usize = 2 * STREAMING.len() + DURABLE.len() + FSYNCS.len() + SMALL.len();
 /// The long durable write is timed in so many parts.
-pub(crate) const WINDOWS: usize = 9;
+pub const WINDOWS: usize = 9;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SweepPlan {
+pub struct SweepPlan {
     pub trial_time: Duration,
     /// The length of the long durable write.
     pub sustain_time: Duration,
@@ -80,7 +80,7 @@ pub(crate) struct SweepPlan {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Trial {
+pub struct Trial {
     pub access: Access,
     pub shape: Shape,
     /// How long the same load ran before, without counting.
@@ -90,7 +90,7 @@ pub(crate) struct Trial {
 
 /// Each [`Trial`] outside `trials` is a long run.
 #[derive(Debug)]
-pub(crate) struct Sweep {
+pub struct Sweep {
     /// The short trials, in the order in which they ran.
     pub trials: Vec<Trial>,
     /// All that it has read and written, lead-ins included.
@@ -110,7 +110,7 @@ pub(crate) struct Sweep {
 }
 
 impl SweepPlan {
-    pub(crate) fn total_time(&self) -> Duration {
+    pub fn total_time(&self) -> Duration {
         let trials = SHAPES as u32 + 3 * FINALISTS as u32 * FINAL_TRIALS;
         let long = self.sustain_time + (self.streaming_time() + self.small_time()) * 2;
         self.trial_time * trials + long + long / LEAD_IN_DIVISOR
@@ -132,11 +132,11 @@ impl Shape {
 }
 
 impl Trial {
-    pub(crate) fn bytes_per_second(&self) -> f64 {
+    pub fn bytes_per_second(&self) -> f64 {
         self.transfer.bytes_per_second()
     }
 
-    pub(crate) fn operations_per_second(&self) -> f64 {
+    pub fn operations_per_second(&self) -> f64 {
         self.bytes_per_second() / self.shape.block_bytes as f64
     }
 }
@@ -144,7 +144,7 @@ impl Trial {
 impl Scratch {
     /// Call it after [`Scratch::measure`], which fills the file. `on_progress` gets the share that is
     /// done, from 0 to 1.
-    pub(crate) fn sweep(&self, plan: SweepPlan, on_progress: &dyn Fn(f64)) -> io::Result<Sweep> {
+    pub fn sweep(&self, plan: SweepPlan, on_progress: &dyn Fn(f64)) -> io::Result<Sweep> {
         let mut runner = Runner {
             scratch: self,
             plan,

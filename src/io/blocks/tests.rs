@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::io::sim_disk::SimRandom;
+use crate::sim_disk::SimRandom;
 
 const PAGE: usize = HUGE_PAGE_BYTES;
 

@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 use slab::Slab;
 
 use super::Device;
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// Locked to open and to close a file.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl OpenDescriptors {
 
 /// An open file, and the device that it is on.
 #[derive(Debug)]
-pub(in crate::io) struct Descriptor {
+pub(crate) struct Descriptor {
     /// `None` only while it is dropped.
     descriptor: Option<OwnedFd>,
     pub device: Option<Arc<Device>>,

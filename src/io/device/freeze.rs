@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use crate::base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 

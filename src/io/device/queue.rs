@@ -11,10 +11,10 @@ use futures_lite::future::or;
 use slab::Slab;
 
 use super::{Device, is_device_error, no_response};
-use crate::io::executor;
-use crate::io::local::{Notify, Permit, Semaphore, oneshot};
-use crate::io::ring::{self, DiskQueue, Files, across_threads};
-use crate::io::thread_pool::{Job, ThreadPool};
+use crate::executor;
+use crate::local::{Notify, Permit, Semaphore, oneshot};
+use crate::ring::{self, DiskQueue, Files, across_threads};
+use crate::thread_pool::{Job, ThreadPool};
 
 /// Times are counted in ticks, so that a pause of the process is not taken for one of the disk.
 const TICK: Duration = Duration::from_millis(100);
@@ -23,7 +23,7 @@ const TICK: Duration = Duration::from_millis(100);
 const OPERATIONS_MAX: u32 = 128;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::io) enum Kind {
+pub(crate) enum Kind {
     /// Changes nothing, and may be served from memory.
     Lookup,
     /// Changes files or folders, perhaps only in memory.
@@ -81,10 +81,10 @@ struct Helper {
 }
 
 /// Counts an operation as in flight until it is dropped.
-pub(in crate::io) struct Ticket(Option<(Rc<Queue>, usize, Permit)>);
+pub(crate) struct Ticket(Option<(Rc<Queue>, usize, Permit)>);
 
 /// A descriptor with a ticket. The ring keeps it until the kernel has completed the operation, also an abandoned one.
-pub(in crate::io) struct Ticketed<F> {
+pub(crate) struct Ticketed<F> {
     descriptor: F,
     _ticket: Ticket,
 }
@@ -94,7 +94,7 @@ thread_local! {
 }
 
 /// Runs an operation of the ring.
-pub(in crate::io) async fn submit<T>(
+pub(crate) async fn submit<T>(
     device: Option<&Arc<Device>>,
     kind: Kind,
     operation: impl AsyncFnOnce(Ticket) -> io::Result<T>,
@@ -123,7 +123,7 @@ pub(in crate::io) async fn submit<T>(
 }
 
 /// Runs a blocking call on a helper thread.
-pub(in crate::io) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     device: Option<&Arc<Device>>,
     kind: Kind,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

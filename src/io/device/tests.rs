@@ -3,11 +3,11 @@ use std::path::Path;
 use futures_lite::future::{poll_once, zip};
 
 use super::*;
-use crate::config::io::IoBackend;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::executor::tests::{PATIENCE, on_an_executor, run, run_on};
-use crate::io::executor::{sleep, spawn_local, timeout};
-use crate::io::real_disk::{RealDisk, RealFile};
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::executor::testing::{PATIENCE, on_an_executor, run, run_on};
+use crate::executor::{sleep, spawn_local, timeout};
+use crate::real_disk::{RealDisk, RealFile};
+use ringmain_config::io::IoBackend;
 
 /// A read of a pipe that nobody writes hangs as one of a dead disk does.
 async fn read(device: &Arc<Device>, kind: Kind, pipe: OwnedFd) -> io::Result<usize> {
@@ -53,7 +53,7 @@ fn a_hung_device_stalls_and_fails_while_another_works() {
 
 #[test]
 fn on_epoll_hung_reads_hold_up_neither_writes_nor_another_device() {
-    let home = crate::io::test_dir();
+    let home = crate::test_dir();
     let dir = home.path().to_owned();
     run_on(IoBackend::Epoll, move || async move {
         let (hung, healthy) = (Device::new(PATIENCE), Device::new(PATIENCE));
@@ -140,7 +140,7 @@ fn only_a_change_that_the_device_refuses_fails_it() {
 
 #[test]
 fn long_work_fails_the_device_only_if_a_probe_hangs_too() {
-    let dir = crate::io::test_dir();
+    let dir = crate::test_dir();
     let (file, fifo) = (dir.path().join("file"), dir.path().join("fifo"));
     std::fs::write(&file, "").unwrap();
     let slow = || thread::sleep(PATIENCE / 80);

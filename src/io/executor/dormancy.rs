@@ -20,7 +20,7 @@ thread_local! {
 }
 
 /// A turn of this executor's ring has found work.
-pub(in crate::io) fn count_turn() {
+pub(crate) fn count_turn() {
     if TURNS.replace(TURNS.get() + 1) == TURNS_MAX
         && let Some(heartbeat) = HEARTBEAT.take()
     {
@@ -29,7 +29,7 @@ pub(in crate::io) fn count_turn() {
 }
 
 /// At this executor's last heartbeat.
-pub(crate) fn is_dormant() -> bool {
+pub fn is_dormant() -> bool {
     IS_DORMANT.get()
 }
 

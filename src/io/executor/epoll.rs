@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use async_task::{Runnable, Task};
 
 use super::{LocalFuture, RuntimeStats};
-use crate::base::sync::lock;
-use crate::io::ring::EpollDriver;
-use crate::io::thread_pool::{Job, ThreadPool};
+use crate::ring::EpollDriver;
+use crate::thread_pool::{Job, ThreadPool};
+use ringmain_base::sync::lock;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Scheduler>>> = const { RefCell::new(None) };

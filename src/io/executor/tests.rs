@@ -1,77 +1,12 @@
+use super::testing::*;
 use super::*;
 
 use std::cell::Cell;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
-
-/// Longer than anything takes on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-fn settings(name: &str, core: usize) -> ExecutorSettings {
-    ExecutorSettings {
-        name: name.to_owned(),
-        core,
-        ..ExecutorSettings::default()
-    }
-}
-
-/// The cores that this process may use.
-fn cores() -> Vec<usize> {
-    core_affinity::get_core_ids()
-        .expect("the affinity mask is readable")
-        .into_iter()
-        .map(|core| core.id)
-        .collect()
-}
-
-/// Runs `make` on an executor and gives its output.
-pub fn run<F, T>(make: impl FnOnce() -> F + Send + 'static) -> T
-where
-    F: Future<Output = T> + 'static,
-    T: Send + 'static,
-{
-    run_on(backend::current(), make)
-}
-
-pub(crate) fn run_on<F, T>(backend: IoBackend, make: impl FnOnce() -> F + Send + 'static) -> T
-where
-    F: Future<Output = T> + 'static,
-    T: Send + 'static,
-{
-    spawn_with(
-        settings("test", cores()[0]),
-        backend,
-        true,
-        PREEMPT_PERIOD,
-        true,
-        make,
-    )
-    .and_then(ExecutorHandle::join)
-    .expect("the executor runs")
-}
-
-/// Runs `test` on an executor, with a new directory that has a file `probe`.
-pub fn on_an_executor<F: Future<Output = ()> + 'static>(
-    test: impl FnOnce(PathBuf) -> F + Send + 'static,
-) {
-    let dir = crate::io::test_dir();
-    let path = dir.path().to_owned();
-    std::fs::write(path.join("probe"), [1u8; 4096]).unwrap();
-    run(move || test(path));
-}
-
-/// Lets the executor's other tasks run until `condition` holds.
-pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}");
-        sleep(Duration::from_millis(5)).await;
-    }
-}
 
 #[test]
 fn an_executor_gives_its_output_at_join() {
@@ -121,10 +56,10 @@ fn on_epoll_no_wakeup_from_another_thread_is_lost() {
     let (done, is_done) = mpsc::channel();
     let file = tempfile::tempfile().unwrap();
     let work = move || async move {
-        let (ring, file) = (crate::io::ring::current().unwrap(), Rc::new(file));
+        let (ring, file) = (crate::ring::current().unwrap(), Rc::new(file));
         for number in 0..2_000 {
             assert_eq!(run_blocking(move || number).await, number);
-            let files = crate::io::ring::Files::new(ring.clone(), Default::default());
+            let files = crate::ring::Files::new(ring.clone(), Default::default());
             assert_eq!(files.write_at(file.clone(), vec![1], 0).await.0.unwrap(), 1);
         }
         done.send(()).unwrap();
@@ -431,7 +366,7 @@ fn a_blocking_call_can_be_polled_any_number_of_times() {
 #[test]
 fn an_executor_without_io_can_sleep_any_number_of_times() {
     let received = run(|| async {
-        let _ring = crate::io::ring::current().unwrap();
+        let _ring = crate::ring::current().unwrap();
         // While this call is pending, the ring's driver sleeps in glommio at once, as it does when idle for long.
         let (sender, receiver) = mpsc::channel();
         let call = spawn_local(run_blocking(move || receiver.recv()));

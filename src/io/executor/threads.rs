@@ -10,8 +10,8 @@ use std::time::Duration;
 use glommio::{BuilderErrorKind, GlommioError, Latency, LocalExecutorBuilder, Placement, Shares};
 
 use super::{ExecutorError, LocalFuture, epoll};
-use crate::config::io::IoBackend;
-use crate::io::{features, memlock};
+use crate::{features, memlock};
+use ringmain_config::io::IoBackend;
 
 /// The time slice of an executor's first task, which has it watched: until that has run once, nothing
 /// would end an early park. Only a thread that is kept from its core for so long between two

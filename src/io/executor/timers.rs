@@ -33,7 +33,7 @@ pub async fn sleep(duration: Duration) {
 }
 
 /// For periodic work: sleeps for `period`, give or take half of it. A core's ticks coincide, so they share one wakeup.
-pub(crate) async fn tick(period: Duration) {
+pub async fn tick(period: Duration) {
     sleep_until(next_tick(Instant::now(), period)).await;
 }
 
@@ -77,7 +77,7 @@ fn next_due() -> Option<Instant> {
 }
 
 /// Its owner fires this thread's timers. Dropping it leaves them to the runtime.
-pub(in crate::io) struct Timers(());
+pub(crate) struct Timers(());
 
 impl Timers {
     pub fn take_over() -> Self {
@@ -174,9 +174,9 @@ mod tests {
     use futures_lite::future::{block_on, poll_once};
 
     use super::*;
-    use crate::io::executor::tests::run;
-    use crate::io::executor::{spawn_local, yield_now};
-    use crate::io::ring;
+    use crate::executor::testing::run;
+    use crate::executor::{spawn_local, yield_now};
+    use crate::ring;
 
     #[test]
     fn the_next_timer_is_known_until_it_is_gone() {

@@ -5,8 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use super::thread_cpu_time;
-use crate::io::workers;
-use crate::observability::CoreTime;
+use crate::workers;
+use ringmain_observability::CoreTime;
 
 /// What the kernel's scheduler says of a thread, readable from any other.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl ThreadTimes {
 }
 
 /// How long this thread has waited for a CPU since it began.
-pub(crate) fn thread_delay() -> Duration {
+pub fn thread_delay() -> Duration {
     thread_local! {
         static TIMES: ThreadTimes = ThreadTimes::of_this_thread();
     }

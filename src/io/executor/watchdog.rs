@@ -72,13 +72,13 @@ pub fn start() {
     STARTED.call_once(|| {
         let watch = thread::Builder::new().name("watchdog".to_owned());
         if let Err(error) = watch.spawn(watch_forever) {
-            tracing::warn!(%error, "no thread watches the executors");
+            ringmain_base::log::warn!(%error, "no thread watches the executors");
         }
     });
 }
 
 /// Whether the process did not run for a while within the last `window`. Pauses under 400 ms may go unnoticed.
-pub(crate) fn was_paused_within(window: Duration) -> bool {
+pub fn was_paused_within(window: Duration) -> bool {
     let looks = *LOOKS.lock().unwrap_or_else(PoisonError::into_inner);
     looks.is_some_and(|(last, late)| {
         // The caller may have resumed before the watching thread.

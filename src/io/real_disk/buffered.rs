@@ -13,11 +13,11 @@ use rustix::io::Errno;
 use tokio::sync::Mutex;
 
 use super::RealBuffer;
-use crate::io::device::{Descriptor, Kind, Ticket, blocking};
-use crate::io::error::errno_of;
-use crate::io::executor;
-use crate::io::local::oneshot;
-use crate::io::ring::Files;
+use crate::device::{Descriptor, Kind, Ticket, blocking};
+use crate::error::errno_of;
+use crate::executor;
+use crate::local::oneshot;
+use crate::ring::Files;
 
 #[derive(Debug)]
 pub(super) struct BufferedSyncs {
@@ -92,8 +92,8 @@ async fn sync(files: Files, file: Arc<Descriptor>, failure: &mut Option<Errno>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::device::submit;
-    use crate::io::executor::tests::run;
+    use crate::device::submit;
+    use crate::executor::testing::run;
 
     #[test]
     fn the_failure_of_an_abandoned_fsync_counts() {

@@ -18,15 +18,15 @@ use rustix::io::Errno;
 
 use super::shared::{RealShared, SharedFile};
 use super::{RealDisk, with_path};
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::blocks::{HeapBlocks, HugeBlocks};
-use crate::io::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
-use crate::io::disk::{DiskFile, OpenMode};
-use crate::io::executor;
-use crate::io::features::{DIRECT_IO, FALLOCATE};
-use crate::io::pace::{DiskPace, ReadThrottle};
-use crate::io::ring::{StableBytes, StableBytesMut};
-use crate::io::splice::SpliceSource;
+use crate::blocks::{HeapBlocks, HugeBlocks};
+use crate::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
+use crate::disk::{DiskFile, OpenMode};
+use crate::executor;
+use crate::features::{DIRECT_IO, FALLOCATE};
+use crate::pace::{DiskPace, ReadThrottle};
+use crate::ring::{StableBytes, StableBytesMut};
+use crate::splice::SpliceSource;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 /// A segment file, opened with O_DIRECT where its file system has that.
 #[derive(Debug)]
@@ -98,7 +98,7 @@ impl RealFile {
 }
 
 /// Fails unless the file exists and can be read directly. Blocks.
-pub(in crate::io) fn check_direct_io(path: &Path) -> io::Result<()> {
+pub(crate) fn check_direct_io(path: &Path) -> io::Result<()> {
     bypass_page_cache(std::fs::File::open(path)?.as_fd())
 }
 

@@ -5,7 +5,7 @@
 //! executor makes that call.
 //!
 //! The file is never truncated. A socket can reference its page cache folios long after the last descriptor is
-//! closed, and truncation zeroes the cut part of a folio in place (see [`crate::io::splice`]).
+//! closed, and truncation zeroes the cut part of a folio in place (see [`crate::splice`]).
 #![allow(unsafe_code)]
 
 use std::ffi::OsStr;
@@ -19,7 +19,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::base::limits::REMOVED_FILES_MAX;
+use ringmain_base::limits::REMOVED_FILES_MAX;
 
 /// Files up to this size are freed by whoever removes them.
 const SMALL_FILE_BYTES: u64 = 512 << 10;
@@ -27,12 +27,12 @@ const SMALL_FILE_BYTES: u64 = 512 << 10;
 /// How long a file is left alone that somebody reads.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// For the files of no [device](crate::io::device). Each device has its own, because a close may hang with it.
+/// For the files of no [device](crate::device). Each device has its own, because a close may hang with it.
 pub(super) static THREAD: FreeSpaceThread = FreeSpaceThread::new();
 
 /// Started on demand; nothing where it could not be had. What is left when the process ends goes then.
 #[derive(Debug)]
-pub(in crate::io) struct FreeSpaceThread(OnceLock<Option<SyncSender<Removed>>>);
+pub(crate) struct FreeSpaceThread(OnceLock<Option<SyncSender<Removed>>>);
 
 impl FreeSpaceThread {
     pub const fn new() -> Self {

@@ -11,17 +11,17 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock, Weak};
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, statx};
 
 use super::buffered::BufferedSyncs;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::sync::lock;
-use crate::io::device::Descriptor;
-use crate::io::open_files::{process_limit, shared_files_max};
-use crate::io::splice::SpliceSource;
+use crate::device::Descriptor;
+use crate::open_files::{process_limit, shared_files_max};
+use crate::splice::SpliceSource;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::sync::lock;
 
 /// How many more files may get a [`RealShared`]. Cores that take the last one together overdraw it.
 static SHAREABLE: LazyLock<AtomicIsize> =
     LazyLock::new(|| AtomicIsize::new(shared_files_max(process_limit()).cast_signed()));
 
-/// The open files with [unique paths](crate::io::disk::Disk::open_unique). Locked only to open one.
+/// The open files with [unique paths](crate::disk::Disk::open_unique). Locked only to open one.
 static UNIQUE: Mutex<BTreeMap<PathBuf, Weak<SharedFile>>> = Mutex::new(BTreeMap::new());
 
 /// An open file that may cross to another core: the descriptor is closed with the last clone.

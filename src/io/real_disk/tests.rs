@@ -3,9 +3,9 @@ use std::rc::Rc;
 use rustix::fs::Mode;
 
 use super::*;
-use crate::io::disk::DiskFile;
+use crate::disk::DiskFile;
 
-use crate::io::executor::tests::{on_an_executor, run, wait_until};
+use crate::executor::testing::{on_an_executor, run, wait_until};
 
 #[test]
 fn a_probe_file_without_direct_io_is_refused() {
@@ -51,7 +51,7 @@ fn cached_and_direct_writes_of_a_block_replace_each_other() {
         let disk = RealDisk::new(&dir.join("probe")).await.unwrap();
         let file = disk.open(&dir.join("a"), OpenMode::Create).await.unwrap();
         file.preallocate(1 << 16).await.unwrap();
-        let pool = crate::io::blocks::BlockPool::new(1 << 20);
+        let pool = crate::blocks::BlockPool::new(1 << 20);
         let block = |byte: u8| vec![pool.padded(&[byte; 100]).unwrap()];
         file.write_cached_at(block(1), 4096).await.unwrap();
         assert_eq!(&*file.read_at(4096, 100).await.unwrap(), [1; 100]);

@@ -18,7 +18,7 @@ use std::thread::{self, ThreadId};
 
 use rustix::event::EventfdFlags;
 
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// An executor's.
 #[derive(Debug)]
@@ -201,7 +201,7 @@ mod tests {
 
     use super::super::{WAIT_MAX, current};
     use super::*;
-    use crate::io::executor::{sleep, tests::run};
+    use crate::executor::{sleep, testing::run};
 
     #[derive(Default)]
     struct Wakes(AtomicUsize);

@@ -9,7 +9,7 @@ use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{opcode, squeue};
 use rustix::io::Errno;
 
-use crate::io::features::is_unsupported;
+use crate::features::is_unsupported;
 
 /// A new file may be read and written as the umask allows.
 const FILE_MODE: libc::mode_t = 0o666;
@@ -17,7 +17,7 @@ const FILE_MODE: libc::mode_t = 0o666;
 /// It owns nothing: whoever starts it keeps the descriptors and the memory until it completes. A position of `u64::MAX` is
 /// the descriptor's own.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::io) enum Call {
+pub(crate) enum Call {
     Read {
         fd: RawFd,
         start: *mut u8,

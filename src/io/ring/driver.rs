@@ -15,7 +15,7 @@ use rustix::event::EventfdFlags;
 use super::epoll::Epoll;
 use super::uring::Uring;
 use super::{Bell, CURRENT, Ring, WAIT_MAX, Watch};
-use crate::io::executor::{self, Timers};
+use crate::executor::{self, Timers};
 
 /// How often a busy executor has the runtime look for ended operations.
 const RUNTIME_LOOK_PERIOD: Duration = Duration::from_micros(200);
@@ -24,7 +24,7 @@ const RUNTIME_LOOK_PERIOD: Duration = Duration::from_micros(200);
 const EPOLL_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The ring and the timers of an executor on epoll, for all of its life.
-pub(in crate::io) struct EpollDriver {
+pub(crate) struct EpollDriver {
     ring: Rc<Ring>,
     timers: Timers,
     _bell: Watch,
@@ -129,7 +129,7 @@ async fn drive(ring: Rc<Ring>, eventfd: OwnedFd, reader: OwnedFd, bell: OwnedFd)
         match woken.await {
             Some(Ok(())) => signal = executor::poll_when_woken(read_signal(Rc::clone(&file))),
             Some(Err(error)) => {
-                tracing::error!(%error, "the eventfd of an executor's ring cannot be read");
+                ringmain_base::log::error!(%error, "the eventfd of an executor's ring cannot be read");
                 return;
             }
             None => {}

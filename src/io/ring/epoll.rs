@@ -17,12 +17,12 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use super::Call;
 use super::bell::Bell;
 use super::reactor::{Completion, DiskQueue, HandedOver, Reactor};
-use crate::base::limits::{
+use crate::memlock;
+use crate::thread_pool::ThreadPool;
+use ringmain_base::limits::{
     DISK_THREADS_PER_EXECUTOR_MAX, DISK_THREADS_PER_EXECUTOR_MIN, DISK_THREADS_PER_PROCESS,
 };
-use crate::base::sync::lock;
-use crate::io::memlock;
-use crate::io::thread_pool::ThreadPool;
+use ringmain_base::sync::lock;
 
 /// Of one turn. The kernel keeps the rest for the next.
 const EVENTS_MAX: usize = 1024;

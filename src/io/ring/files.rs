@@ -12,10 +12,10 @@ use rustix::fs::OFlags;
 
 use super::memory::Gathered;
 use super::{Call, DiskQueue, Ring, StableBytes, StableBytesMut};
-use crate::io::executor;
-use crate::io::local::oneshot;
+use crate::executor;
+use crate::local::oneshot;
 
-pub(in crate::io) struct Files {
+pub(crate) struct Files {
     ring: Rc<Ring>,
     disk: DiskQueue,
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::Call;
 
-/// Where the calls for a disk wait in one ring. The default stands for files that belong to no [device](crate::io::device).
+/// Where the calls for a disk wait in one ring. The default stands for files that belong to no [device](crate::device).
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::io) struct DiskQueue {
+pub(crate) struct DiskQueue {
     pub(super) disk: usize,
     /// Producers wait for these calls, whatever their kind.
     pub(super) is_for_commits: bool,

@@ -10,9 +10,9 @@ use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
 
-use crate::base::limits::DISK_THREADS_PER_EXECUTOR_MAX;
-use crate::config::io::IoBackend;
-use crate::io::executor::tests::{run, run_on, wait_until};
+use crate::executor::testing::{run, run_on, wait_until};
+use ringmain_base::limits::DISK_THREADS_PER_EXECUTOR_MAX;
+use ringmain_config::io::IoBackend;
 
 fn file() -> Rc<std::fs::File> {
     Rc::new(tempfile::tempfile().expect("a file in the temporary directory"))

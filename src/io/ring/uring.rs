@@ -11,7 +11,7 @@ use rustix::event::PollFlags;
 
 use super::Call;
 use super::reactor::{Completion, DiskQueue, HandedOver, Reactor};
-use crate::io::memlock::{self, RingSize};
+use crate::memlock::{self, RingSize};
 
 /// Completions without an operation: those of cancellations.
 const NO_OPERATION: u64 = u64::MAX;
@@ -29,7 +29,7 @@ pub(super) struct Uring {
 }
 
 /// A ring with the flags that executors need.
-pub(in crate::io) fn build(size: RingSize) -> io::Result<IoUring> {
+pub(crate) fn build(size: RingSize) -> io::Result<IoUring> {
     // Completions are worked off when this thread enters the kernel anyway: nothing interrupts it
     // for them. (With `defer_taskrun` the eventfd would not be signalled before it asks.)
     IoUring::builder()

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::{Component, Path};
 
 use super::SimRandom;
-use crate::base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 /// The unit that a device writes whole, in bytes.
 const SECTOR_BYTES: usize = 512;

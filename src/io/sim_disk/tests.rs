@@ -1,5 +1,5 @@
 use super::*;
-use crate::io::sim_executor::SimExecutor;
+use crate::sim_executor::SimExecutor;
 
 fn run<T>(future: impl Future<Output = T>) -> Option<T> {
     SimExecutor::new(1).run(future)

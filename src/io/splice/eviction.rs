@@ -19,9 +19,9 @@ use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 use super::SpliceSource;
 use super::shared_pages::SharedPages;
-use crate::base::limits::SHARED_PAGES_MEMORY_DIVISOR;
-use crate::io::cgroup::CgroupLimits;
-use crate::io::device::Descriptor;
+use crate::cgroup::CgroupLimits;
+use crate::device::Descriptor;
+use ringmain_base::limits::SHARED_PAGES_MEMORY_DIVISOR;
 
 /// How often reports are taken and pages dropped.
 const PERIOD: Duration = Duration::from_millis(20);

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::base::limits::CACHED_BEHIND_READER_BYTES;
+use ringmain_base::limits::CACHED_BEHIND_READER_BYTES;
 
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::base::sync::lock;
-use crate::io::device::{Descriptor, Device};
+use crate::device::{Descriptor, Device};
+use ringmain_base::sync::lock;
 
 /// Readers at different places of one file that are recognized as sequential.
 const READERS_MAX: usize = 32;
@@ -26,7 +26,7 @@ impl SpliceSource {
         Self::on(descriptor, None)
     }
 
-    pub(in crate::io) fn on(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
+    pub(crate) fn on(descriptor: OwnedFd, device: Option<Arc<Device>>) -> Self {
         Self {
             descriptor: Descriptor::new(descriptor, device),
             ends: Arc::default(),

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::base::limits::IDLE_PIPES_PER_EXECUTOR_MAX;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::executor::tests::{PATIENCE, wait_until};
-use crate::io::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn_local, spawn_pinned};
-use crate::io::pipe::open_pipes;
-use crate::io::real_disk::{RealDisk, RealFile};
-use crate::io::socket::BoundListener;
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::executor::testing::{PATIENCE, wait_until};
+use crate::executor::{ExecutorHandle, ExecutorSettings, sleep, spawn_local, spawn_pinned};
+use crate::pipe::open_pipes;
+use crate::real_disk::{RealDisk, RealFile};
+use crate::socket::BoundListener;
+use ringmain_base::limits::IDLE_PIPES_PER_EXECUTOR_MAX;
 
 /// Runs `serve` on an executor with a socket, whose peer is given to `peer` on a thread of its own;
 /// gives what both return.
@@ -28,7 +28,7 @@ where
     T: Send + 'static,
     P: Send + 'static,
 {
-    let dir = crate::io::test_dir();
+    let dir = crate::test_dir();
     let path = dir.path().to_owned();
     std::fs::write(path.join("first"), [1; 4096]).expect("the directory is writable");
     let core = core_affinity::get_core_ids().expect("the affinity mask is readable")[0].id;
@@ -38,7 +38,7 @@ where
         first_file: Some(path.join("first")),
         ..ExecutorSettings::default()
     };
-    let address = crate::io::socket::probe_address("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = crate::socket::probe_address("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = BoundListener::bind(address).unwrap();
     let peer = std::thread::spawn(move || peer(TcpStream::connect(address).unwrap()));
     let served = spawn_pinned(settings, move || async move {

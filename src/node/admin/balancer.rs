@@ -14,26 +14,26 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{info, warn};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
-use tracing::{info, warn};
 
 use self::moving::{MOVES_AT_A_TIME, Move};
 use self::packing::Packer;
 use super::placement;
 use super::state::AdminState;
-use crate::base::{ShardId, TopicId};
-use crate::cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
-use crate::cluster::log_dirs::assignment::Assignment;
-use crate::cluster::pools::warnings::Warning;
-use crate::cluster::pools::{CoreLayout, ShardSet};
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::config::{BrokerConfig, format_cores};
-use crate::observability::ShardActivity;
-use crate::shard::coordinators::OFFSETS_TOPIC;
-use crate::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
-use crate::shard::messages::{Cost, PartitionKey, ShardCosts};
-use crate::shard::{ShardsHandle, broker_config};
+use ringmain_base::{ShardId, TopicId};
+use ringmain_cluster::balance::{CoreLoad, Displaced, Placed, even_out, place};
+use ringmain_cluster::log_dirs::assignment::Assignment;
+use ringmain_cluster::pools::warnings::Warning;
+use ringmain_cluster::pools::{CoreLayout, ShardSet};
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_config::{BrokerConfig, format_cores};
+use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
+use ringmain_engine::shard::coordinators::transactions::TRANSACTIONS_TOPIC;
+use ringmain_engine::shard::messages::{Cost, PartitionKey, ShardCosts};
+use ringmain_engine::shard::{ShardsHandle, broker_config};
+use ringmain_observability::ShardActivity;
 
 /// A partition that could not move to a core that it may run on is tried again after the first of these. The pause doubles,
 /// since each attempt holds the partition's requests and reloads its coordinator.
@@ -382,7 +382,7 @@ fn load(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observability::ShardMetrics;
+    use ringmain_observability::ShardMetrics;
 
     #[test]
     fn a_core_s_time_is_shared_out_by_what_its_partitions_did() {

@@ -16,15 +16,15 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster::QuorumSummary;
 use super::state::AdminState;
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::base::text::listed;
-use crate::cluster::MetadataImage;
-use crate::config::Endpoint;
-use crate::net::dialing::first_success;
-use crate::net::duplex;
-use crate::net::peer_login::PeerLoginError;
-use crate::security::node::NodeSecurity;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::listed;
+use ringmain_cluster::MetadataImage;
+use ringmain_config::Endpoint;
+use ringmain_engine::net::dialing::first_success;
+use ringmain_engine::net::duplex;
+use ringmain_engine::net::peer_login::PeerLoginError;
+use ringmain_security::node::NodeSecurity;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,7 +33,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 const EXAMPLES_MAX: usize = 3;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct StopCheck {
+pub struct StopCheck {
     pub node: i32,
     pub can_stop: bool,
     pub reasons: Vec<String>,

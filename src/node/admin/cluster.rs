@@ -10,16 +10,16 @@ use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 
 use super::state::AdminState;
-use crate::base::NodeId;
-use crate::base::compact::SortCompact;
-use crate::cluster::MetadataImage;
-use crate::cluster::image::NO_LEADER;
-use crate::config::Endpoint;
-use crate::shard::ReplicaLag;
+use ringmain_base::NodeId;
+use ringmain_base::compact::SortCompact;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::NO_LEADER;
+use ringmain_config::Endpoint;
+use ringmain_engine::shard::ReplicaLag;
 
 /// Partitions are named as `topic-0`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct ClusterStatus {
+pub struct ClusterStatus {
     pub quorum: QuorumSummary,
     pub brokers: Vec<BrokerStatus>,
     /// With their controller listeners. One that is down, starting or stopping counts as fenced.
@@ -43,7 +43,7 @@ pub(crate) struct ClusterStatus {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct QuorumSummary {
+pub struct QuorumSummary {
     pub controller: Option<i32>,
     pub term: u64,
     pub voters: Vec<i32>,
@@ -51,7 +51,7 @@ pub(crate) struct QuorumSummary {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct BrokerStatus {
+pub struct BrokerStatus {
     pub id: i32,
     pub address: String,
     pub state: BrokerState,
@@ -59,14 +59,14 @@ pub(crate) struct BrokerStatus {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum BrokerState {
+pub enum BrokerState {
     Active,
     ShuttingDown,
     Fenced,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct FollowerLag {
+pub struct FollowerLag {
     pub partition: String,
     pub follower: i32,
     pub records: u64,
@@ -74,7 +74,7 @@ pub(crate) struct FollowerLag {
 
 /// A line of `ringmain cluster status`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct BrokerRow {
+pub struct BrokerRow {
     pub id: i32,
     pub address: String,
     pub rack: Option<String>,
@@ -113,12 +113,12 @@ struct OwnCounts {
 }
 
 /// Why a partition has no leader although the broker of its sole replica runs.
-pub(crate) fn why_sole_replica_is_offline(broker: i32) -> String {
+pub fn why_sole_replica_is_offline(broker: i32) -> String {
     format!("its only replica is damaged or on a failed disk; see the log of broker {broker}")
 }
 
 /// Why a partition has no leader, and which brokers to start. `down` are its replicas that are not available.
-pub(crate) fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String {
+pub fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String {
     let list = |brokers: &[i32]| {
         let brokers: Vec<String> = brokers.iter().map(ToString::to_string).collect();
         brokers.join(", ")
@@ -145,7 +145,7 @@ pub(crate) fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) ->
 
 impl ClusterStatus {
     /// A single node counts as its own controller.
-    pub(crate) fn of(state: &AdminState, image: &MetadataImage) -> Self {
+    pub fn of(state: &AdminState, image: &MetadataImage) -> Self {
         let node = state.node_id();
         let quorum = state.quorum().unwrap_or_else(|| QuorumSummary {
             controller: Some(node.0),
@@ -255,7 +255,7 @@ impl ClusterStatus {
         }
     }
 
-    pub(crate) fn brokers_in(&self, state: BrokerState) -> impl Iterator<Item = &BrokerStatus> {
+    pub fn brokers_in(&self, state: BrokerState) -> impl Iterator<Item = &BrokerStatus> {
         self.brokers.iter().filter(move |it| it.state == state)
     }
 
@@ -268,7 +268,7 @@ impl ClusterStatus {
         let mut registry = Registry::with_prefix("ringmain");
         registry.register_collector(Box::new(self));
         if let Err(error) = prometheus_text::encode(text, &registry) {
-            tracing::error!(%error, "metrics cannot be written");
+            ringmain_base::log::error!(%error, "metrics cannot be written");
         }
     }
 }
@@ -355,9 +355,9 @@ impl Collector for ClusterStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
-    use crate::cluster::{MetadataRecord, PartitionImage};
-    use crate::shard::messages::PartitionKey;
+    use ringmain_base::TopicId;
+    use ringmain_cluster::{MetadataRecord, PartitionImage};
+    use ringmain_engine::shard::messages::PartitionKey;
 
     #[test]
     fn lists_cover_the_cluster_and_gauges_what_the_node_leads() {

@@ -11,21 +11,21 @@ use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 
 use super::state::AdminState;
-use crate::cluster::log_dirs::{LogDir, LogDirs};
+use ringmain_cluster::log_dirs::{LogDir, LogDirs};
 
 pub(crate) const FAILED_ACTION: &str = "If the disk can be mounted or repaired, do so and restart the node. \
     Otherwise mount a new disk at its path, and run `ringmain disk forget PATH` on the node's host to have the replicas rebuilt.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum DiskState {
+pub enum DiskState {
     Failed,
     Stalled,
     Full,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DiskProblem {
+pub struct DiskProblem {
     pub node_id: i32,
     pub path: String,
     pub state: DiskState,
@@ -101,7 +101,7 @@ pub(super) fn append_metrics(state: &AdminState, text: &mut String) {
     let mut registry = Registry::with_prefix("ringmain");
     registry.register_collector(Box::new(DiskGauges(dirs)));
     if let Err(error) = prometheus_text::encode(text, &registry) {
-        tracing::error!(%error, "metrics cannot be written");
+        ringmain_base::log::error!(%error, "metrics cannot be written");
     }
 }
 

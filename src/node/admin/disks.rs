@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::state::AdminState;
-use crate::protocol::dir_details::DirDetails;
+use ringmain_protocol::dir_details::DirDetails;
 
 #[derive(Debug, Serialize)]
 pub(super) struct DiskStatus {

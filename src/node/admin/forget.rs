@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::base::text::listed;
+use ringmain_base::text::listed;
 
 /// Partitions that a refusal names.
 const NAMED_MAX: usize = 10;
@@ -15,7 +15,7 @@ pub(crate) type ForgetCall = (
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ForgetRequest {
+pub struct ForgetRequest {
     /// Its id or its path.
     pub disk: String,
     /// Gives up last copies too.
@@ -27,7 +27,7 @@ pub(crate) struct ForgetRequest {
 
 /// What forgetting a disk does, or did. Partitions are named as `topic-0`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ForgetPlan {
+pub struct ForgetPlan {
     pub node_id: i32,
     pub id: String,
     pub path: String,
@@ -43,7 +43,7 @@ pub(crate) struct ForgetPlan {
 
 /// Each is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ForgetError {
+pub enum ForgetError {
     #[error("{0}")]
     Unknown(String),
     #[error("{0}")]

@@ -10,9 +10,9 @@ use axum::response::{IntoResponse, Response};
 use super::listener::Peer;
 use super::login::{Credentials, VIA, log_in};
 use super::state::AdminState;
-use crate::security::acl::{Caller, Operation};
-use crate::security::listener::ListenerSecurity;
-use crate::security::node::NodeSecurity;
+use ringmain_security::acl::{Caller, Operation};
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::node::NodeSecurity;
 
 /// What [`guard`] needs.
 #[derive(Clone)]

@@ -17,18 +17,18 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::serve::{IncomingStream, Listener};
+use ringmain_base::log::warn;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
-use tracing::warn;
 
 use super::login::VIA;
-use crate::net::admission::{Admission, Ticket};
-use crate::net::duplex::{self, Duplex};
-use crate::net::handshake_thread::HandshakeThread;
-use crate::net::incoming::{self, Incoming};
-use crate::security::listener::ListenerSecurity;
+use ringmain_engine::net::admission::{Admission, Ticket};
+use ringmain_engine::net::duplex::{self, Duplex};
+use ringmain_engine::net::handshake_thread::HandshakeThread;
+use ringmain_engine::net::incoming::{self, Incoming};
+use ringmain_security::listener::ListenerSecurity;
 
 const REQUEST_SLOTS: usize = 128;
 /// What a connection without a request slot may send for one response: headers with the largest token.

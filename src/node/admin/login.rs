@@ -11,9 +11,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::state::AdminState;
-use crate::security::audit;
-use crate::security::listener::ListenerSecurity;
-use crate::security::sasl::Login;
+use ringmain_security::audit;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::sasl::Login;
 
 pub(super) const VIA: &str = "admin HTTP";
 

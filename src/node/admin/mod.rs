@@ -12,21 +12,21 @@
 //! Deliberately absent: anything that changes the broker. `console` adds its routes to this server.
 
 pub mod balancer;
-pub(crate) mod can_stop;
-pub(crate) mod cluster;
-pub(crate) mod disk_problems;
+pub mod can_stop;
+pub mod cluster;
+pub mod disk_problems;
 mod disks;
-pub(crate) mod forget;
+pub mod forget;
 mod guard;
 mod listener;
 pub(crate) mod login;
-pub(crate) mod placement;
-pub(crate) mod remote_problems;
+pub mod placement;
+pub mod remote_problems;
 mod server;
 mod state;
-pub(crate) mod stats;
+pub mod stats;
 mod status;
-pub(crate) mod tier;
+pub mod tier;
 
 mod compat;
 

@@ -3,17 +3,17 @@
 use serde::{Deserialize, Serialize};
 
 use super::state::AdminState;
-use crate::cluster::MetadataImage;
-use crate::cluster::pools::CoreLayout;
-use crate::cluster::pools::warnings::{self, Warning};
-use crate::config::BrokerConfig;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::pools::CoreLayout;
+use ringmain_cluster::pools::warnings::{self, Warning};
+use ringmain_config::BrokerConfig;
 
 /// Listed for one core, in name order.
 pub(crate) const TOPICS_PER_CORE_MAX: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct PoolStatus {
+pub struct PoolStatus {
     pub name: String,
     pub cores: Vec<usize>,
     pub listeners: Vec<String>,
@@ -22,7 +22,7 @@ pub(crate) struct PoolStatus {
 /// The cores that run the partitions which are being written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CoresInUse {
+pub struct CoresInUse {
     pub cores: Vec<usize>,
     /// Of the last change.
     pub reason: String,
@@ -31,12 +31,12 @@ pub(crate) struct CoresInUse {
 /// A topic's partitions on one core, whether it leads or follows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TopicOnCore {
+pub struct TopicOnCore {
     pub topic: String,
     pub partitions: Vec<usize>,
 }
 
-pub(crate) fn pool_of(pools: &[PoolStatus], core: usize) -> Option<String> {
+pub fn pool_of(pools: &[PoolStatus], core: usize) -> Option<String> {
     let pool = pools.iter().find(|it| it.cores.contains(&core))?;
     Some(pool.name.clone())
 }

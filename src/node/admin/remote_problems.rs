@@ -8,14 +8,14 @@ use super::state::AdminState;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RemoteKind {
+pub enum RemoteKind {
     LinkStalled,
     ObjectStoreFailing,
 }
 
 /// Its fields are also those of a problem in `/v1/overview`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RemoteProblem {
+pub struct RemoteProblem {
     pub kind: RemoteKind,
     /// Of a link, the same on all nodes.
     pub summary: String,

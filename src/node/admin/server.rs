@@ -23,8 +23,8 @@ use super::placement::{self, CoresInUse, PoolStatus};
 use super::remote_problems::RemoteProblem;
 use super::state::AdminState;
 use super::status::Status;
-use crate::observability::registry;
-use crate::security::listener::ListenerSecurity;
+use ringmain_observability::registry;
+use ringmain_security::listener::ListenerSecurity;
 
 /// How long answers in flight may take once the server is asked to stop. Then they are cut off: an
 /// idle keep-alive connection must not hold up the broker's end.
@@ -43,7 +43,7 @@ pub enum AdminError {
 /// works on without it.
 pub(crate) async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
     if let Err(error) = run(listener, state, more, std::future::pending()).await {
-        tracing::error!(%error, "no admin interface");
+        ringmain_base::log::error!(%error, "no admin interface");
     }
 }
 

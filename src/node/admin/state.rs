@@ -11,18 +11,18 @@ use super::cluster::{ClusterStatus, QuorumSummary};
 use super::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use super::placement::CoresInUse;
 use super::stats::History;
-use crate::base::sync::lock;
-use crate::base::{NodeId, ShardId, TimestampMs};
-use crate::cluster::log_dirs::LogDirs;
-use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
-use crate::cluster::{ControlHandle, MetadataImage, shard_of};
-use crate::config::BrokerConfig;
-use crate::observability::{Health, MetricsRegistry};
-use crate::security::node::NodeSecurity;
-use crate::shard::messages::PartitionKey;
-use crate::shard::tiering::TierLink;
-use crate::shard::{ReplicaLag, broker_config};
-use crate::tier::bucket::Bucket;
+use ringmain_base::sync::lock;
+use ringmain_base::{NodeId, ShardId, TimestampMs};
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_cluster::quorum::{QuorumDescription, QuorumRequest};
+use ringmain_cluster::tier::bucket::Bucket;
+use ringmain_cluster::{ControlHandle, MetadataImage, shard_of};
+use ringmain_config::BrokerConfig;
+use ringmain_engine::shard::messages::PartitionKey;
+use ringmain_engine::shard::tiering::TierLink;
+use ringmain_engine::shard::{ReplicaLag, broker_config};
+use ringmain_observability::{Health, MetricsRegistry};
+use ringmain_security::node::NodeSecurity;
 
 /// Moves that are remembered.
 const MOVES_KEPT: usize = 20;
@@ -292,7 +292,8 @@ impl AdminState {
     }
 
     /// `None` until the node has joined its cluster.
-    pub(crate) fn log_dirs(&self) -> Option<Arc<LogDirs>> {
+    #[doc(hidden)]
+    pub fn log_dirs(&self) -> Option<Arc<LogDirs>> {
         self.0.log_dirs.get().cloned()
     }
 
@@ -329,7 +330,8 @@ impl AdminState {
         lock(&self.0.moves).last.iter().cloned().collect()
     }
 
-    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+    #[doc(hidden)]
+    pub fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&lock(&self.0.image))
     }
 
@@ -340,7 +342,8 @@ impl AdminState {
     }
 
     /// The settings in force by the image that the shards act on.
-    pub(crate) fn config(&self) -> Option<BrokerConfig> {
+    #[doc(hidden)]
+    pub fn config(&self) -> Option<BrokerConfig> {
         broker_config(&self.image(), self.0.config.get()?).ok()
     }
 
@@ -351,7 +354,8 @@ impl AdminState {
         }
     }
 
-    pub(crate) fn metrics(&self) -> &MetricsRegistry {
+    #[doc(hidden)]
+    pub fn metrics(&self) -> &MetricsRegistry {
         &self.0.metrics
     }
 

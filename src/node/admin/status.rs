@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::state::{AdminState, MovedPartition};
-use crate::base::compact::SortCompact;
-use crate::cluster::MetadataImage;
-use crate::observability::ShardActivity;
-use crate::shard::messages::PartitionKey;
+use ringmain_base::compact::SortCompact;
+use ringmain_cluster::MetadataImage;
+use ringmain_engine::shard::messages::PartitionKey;
+use ringmain_observability::ShardActivity;
 
 /// The broker at a glance.
 #[derive(Debug, Clone, PartialEq, Serialize)]

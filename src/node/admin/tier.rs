@@ -2,15 +2,15 @@
 
 mod origins;
 pub(crate) mod ownership;
-pub(crate) mod restore;
+pub mod restore;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::Offset;
-use crate::cluster::MetadataImage;
-use crate::tier::inspect::{Listing, read_whole};
-use crate::tier::keys::Stamp;
-use crate::tier::store::{Store, StoreError};
+use ringmain_base::Offset;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::tier::inspect::{Listing, read_whole};
+use ringmain_cluster::tier::keys::Stamp;
+use ringmain_cluster::tier::store::{Store, StoreError};
 
 /// What one request of a verification reads, but for the last object. Each object counts as at least a thousandth.
 const VERIFIED_BYTES_MAX: u64 = 1 << 30;
@@ -32,7 +32,7 @@ impl From<StoreError> for TierError {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct PartitionTier {
+pub struct PartitionTier {
     /// The first offset that is not uploaded.
     pub end_offset: i64,
     pub size_bytes: u64,
@@ -57,7 +57,7 @@ impl PartitionTier {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct TierStatus {
+pub struct TierStatus {
     pub node_id: i32,
     pub url: String,
     /// The node's latest failure, while it lasts.
@@ -70,7 +70,7 @@ pub(crate) struct TierStatus {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PartitionStatus {
+pub struct PartitionStatus {
     pub topic: String,
     pub partition: i32,
     pub leader: Option<i32>,
@@ -84,7 +84,7 @@ pub(crate) struct PartitionStatus {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct VerifyRequest {
+pub struct VerifyRequest {
     pub topic: String,
     pub partition: i32,
     #[serde(default)]
@@ -95,7 +95,7 @@ pub(crate) struct VerifyRequest {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Verified {
+pub struct Verified {
     pub objects: u64,
     pub bytes: u64,
     pub problems: Vec<String>,
@@ -165,16 +165,16 @@ pub(crate) async fn verify(
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct AdoptRequest {
+pub struct AdoptRequest {
     pub cluster_id: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ClaimRequest {}
+pub struct ClaimRequest {}
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Claimed {
+pub struct Claimed {
     /// The stopped processes whose heartbeats were deleted.
     pub writers: usize,
     /// Those with uploads that the metadata lacks, as `TOPIC-N`.

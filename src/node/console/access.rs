@@ -10,10 +10,10 @@ use axum::http::{HeaderMap, StatusCode};
 use super::{ApiError, Console};
 use crate::admin::Peer;
 use crate::admin::login::{Credentials, log_in};
-use crate::security::ANONYMOUS;
-use crate::security::listener::ListenerSecurity;
-use crate::security::node::{ADMIN_LISTENER, NodeSecurity};
-use crate::security::sasl::Login;
+use ringmain_security::ANONYMOUS;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::node::{ADMIN_LISTENER, NodeSecurity};
+use ringmain_security::sasl::Login;
 
 /// The page sends it with each request.
 const PAGE_HEADER: &str = "x-ringmain-page";

@@ -9,11 +9,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 
 use super::Console;
-use crate::base::TimestampMs;
-use crate::base::sync::lock;
-use crate::security::listener::ListenerSecurity;
-use crate::security::sasl::credential::ScramCredential;
-use crate::security::sasl::{Login, SaslServer};
+use ringmain_base::TimestampMs;
+use ringmain_base::sync::lock;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::sasl::credential::ScramCredential;
+use ringmain_security::sasl::{Login, SaslServer};
 
 const LIFETIME_SECONDS: i64 = 8 * 3600;
 const LOGINS_MAX: usize = 1024;

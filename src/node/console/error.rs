@@ -5,12 +5,12 @@ use axum::response::{IntoResponse, Response};
 use kafka_protocol::ResponseError;
 use serde_json::json;
 
-use crate::client::ClientError;
-use crate::client::error::{error_name, is_retriable};
+use ringmain_client::ClientError;
+use ringmain_client::error::{error_name, is_retriable};
 
 /// Sent as `{"error": {"code": ..., "message": ...}}`. The message says what to do.
 #[derive(Debug, Clone)]
-pub(crate) struct ApiError {
+pub struct ApiError {
     pub status: StatusCode,
     /// In snake case. An error of Kafka's protocol has its name there, such as `topic_already_exists`.
     pub code: String,

@@ -16,7 +16,7 @@ pub(crate) struct Json<T>(pub T);
 
 pub(crate) struct Query<T>(pub T);
 
-pub(crate) struct Path<T>(pub T);
+pub struct Path<T>(pub T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = ApiError;

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::time::timeout;
 
 use super::{ApiError, Console};
-use crate::security::audit::shorten;
+use ringmain_security::audit::shorten;
 
 /// Enough for a record of the default `max.message.bytes` in base64.
 pub(super) const BODY_BYTES_MAX: usize = 2 << 20;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::access::{Admission, Visitor};
 use super::{ApiError, Console, Json};
 use crate::admin::login::Credentials;
-use crate::security::sasl::{MAX_TOKEN_BYTES, Mechanism};
+use ringmain_security::sasl::{MAX_TOKEN_BYTES, Mechanism};
 
 #[derive(Serialize)]
 struct SessionBody {

@@ -27,13 +27,13 @@ use axum::routing::any;
 use axum::{Router, middleware};
 
 use crate::admin::AdminState;
-use crate::config::{BrokerConfig, Endpoint};
-use crate::security::node::NodeSecurity;
-use crate::shard::connections::ConsoleLink;
 use cookies::Logins;
 use error::ApiError;
 use extract::{Json, Path, Query};
 use nodes::Nodes;
+use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_engine::shard::connections::ConsoleLink;
+use ringmain_security::node::NodeSecurity;
 use session::{Need, Session};
 
 /// Clones are the same.

@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use super::access::{Admission, Visitor};
 use super::{ApiError, Console};
 use crate::admin::{AdminState, stats};
-use crate::base::NodeId;
-use crate::client::Cluster;
-use crate::net::console_link::User;
-use crate::security::acl::{AclSet, Caller, Operation, PatternType, ResourceType};
-use crate::security::{ANONYMOUS, audit};
+use ringmain_base::NodeId;
+use ringmain_client::Cluster;
+use ringmain_engine::net::console_link::User;
+use ringmain_security::acl::{AclSet, Caller, Operation, PatternType, ResourceType};
+use ringmain_security::{ANONYMOUS, audit};
 
 const VIA: &str = "console";
 const CALLS_MAX: usize = 16;

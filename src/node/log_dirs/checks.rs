@@ -5,21 +5,21 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{HeldDirs, Listed, Locks};
-use crate::cluster::directory_check::{check_further_directory, resolve};
-use crate::cluster::identity::{
+use ringmain_cluster::directory_check::{check_further_directory, resolve};
+use ringmain_cluster::identity::{
     DataDirectoryError, IDENTITY_FILE_NAME, Identity, SEVERAL_DIRS_FORMAT_VERSION,
     is_one_of_several, read_identity_file,
 };
-use crate::cluster::log_dirs::absolute;
-use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
-use crate::cluster::log_dirs::survey::{Content, Role, survey};
-use crate::cluster::store::{RealFiles, has_records, read_image};
-use crate::config::BrokerConfig;
-use crate::io::device::within;
-use crate::storage::names::parse_partition_folder;
+use ringmain_cluster::log_dirs::absolute;
+use ringmain_cluster::log_dirs::file::{self, KnownDir, StoredDirs};
+use ringmain_cluster::log_dirs::survey::{Content, Role, survey};
+use ringmain_cluster::store::{RealFiles, has_records, read_image};
+use ringmain_config::BrokerConfig;
+use ringmain_io::device::within;
+use ringmain_storage::names::parse_partition_folder;
 
 /// What is at a path.
 enum Seen {
@@ -184,7 +184,7 @@ fn resolved(path: &Path) -> PathBuf {
     resolve(path).unwrap_or_else(|_| path.to_owned())
 }
 
-pub(crate) fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
+pub fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
     for (index, one) in paths.iter().enumerate() {
         for other in &paths[..index] {
             let (shown, other_shown) = (one.display(), other.display());

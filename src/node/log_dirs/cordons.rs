@@ -9,17 +9,17 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::admin::AdminState;
-use crate::cluster::ConfigResource;
-use crate::cluster::control::ControlHandle;
-use crate::cluster::controller::{ConfigChange, ConfigEdit};
-use crate::cluster::log_dirs::LogDirs;
-use crate::config::Entries;
-use crate::config::dir_moves::{CORDONED_DIRS, CordonedDirs, set_all_dirs_cordoned};
+use ringmain_cluster::ConfigResource;
+use ringmain_cluster::control::ControlHandle;
+use ringmain_cluster::controller::{ConfigChange, ConfigEdit};
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_config::Entries;
+use ringmain_config::dir_moves::{CORDONED_DIRS, CordonedDirs, set_all_dirs_cordoned};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `in_file` is the setting without dynamic changes.
-pub(in crate::node) async fn report_cordons(
+pub(crate) async fn report_cordons(
     dirs: Arc<LogDirs>,
     in_file: CordonedDirs,
     state: AdminState,

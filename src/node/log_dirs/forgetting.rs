@@ -7,30 +7,30 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::warn;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use tracing::warn;
 
 use super::{Locks, lock_checked};
 use crate::admin::AdminState;
 use crate::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
-use crate::base::sync::lock;
-use crate::base::{ShardId, TopicId};
-use crate::cluster::MetadataImage;
-use crate::cluster::control::ControlHandle;
-use crate::cluster::directory_check::check_further_directory;
-use crate::cluster::identity::{Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity};
-use crate::cluster::log_dirs::failure::{is_last_copy, is_released, name_of};
-use crate::cluster::log_dirs::file::is_in_doubt;
-use crate::cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
-use crate::cluster::store::RealFiles;
-use crate::config::BrokerConfig;
-use crate::io::device::within;
-use crate::io::disk::Space;
-use crate::observability::logging;
-use crate::shard::{ShardsHandle, broker_config};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::sync::lock;
+use ringmain_base::{ShardId, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::control::ControlHandle;
+use ringmain_cluster::directory_check::check_further_directory;
+use ringmain_cluster::identity::{Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity};
+use ringmain_cluster::log_dirs::failure::{is_last_copy, is_released, name_of};
+use ringmain_cluster::log_dirs::file::is_in_doubt;
+use ringmain_cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
+use ringmain_cluster::store::RealFiles;
+use ringmain_config::BrokerConfig;
+use ringmain_engine::shard::{ShardsHandle, broker_config};
+use ringmain_io::device::within;
+use ringmain_io::disk::Space;
+use ringmain_observability::logging;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// For the controller to take the replicas out of ISR and ELR.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -39,7 +39,7 @@ const NO_CONTROLLER: &str = "this node cannot reach a controller; see `ringmain 
 /// For each look at the path, where the failed disk may still hang.
 const PATH_WAIT_MAX: Duration = Duration::from_secs(3);
 
-pub(in crate::node) struct Forgetter {
+pub(crate) struct Forgetter {
     pub dirs: Arc<LogDirs>,
     pub state: AdminState,
     pub shards: ShardsHandle,

@@ -20,14 +20,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::NodeError;
-use crate::base::sync::lock;
-use crate::cluster::identity::{DataDirectoryError, check_for_node, lock_checked, lock_for_node};
-use crate::cluster::log_dirs::file::StoredDirs;
-use crate::cluster::log_dirs::survey::{Content, Role};
-use crate::config::BrokerConfig;
-use crate::io::device::within;
+use ringmain_base::sync::lock;
+use ringmain_cluster::identity::{DataDirectoryError, check_for_node, lock_checked, lock_for_node};
+use ringmain_cluster::log_dirs::file::StoredDirs;
+use ringmain_cluster::log_dirs::survey::{Content, Role};
+use ringmain_config::BrokerConfig;
+use ringmain_io::device::within;
 
-pub(crate) use checks::check_apart;
+pub use checks::check_apart;
 pub(super) use cordons::report_cordons;
 pub(super) use forgetting::Forgetter;
 pub(super) use preparing::Joined;

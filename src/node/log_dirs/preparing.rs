@@ -7,36 +7,36 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::{HeldDirs, Listed};
-use crate::base::{ShardId, TopicId};
-use crate::cluster::MetadataImage;
-use crate::cluster::identity::{
+use ringmain_base::{ShardId, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::identity::{
     BACKLOG_FORMAT_VERSION, Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity,
 };
-use crate::cluster::log_dirs::binding::bind;
-use crate::cluster::log_dirs::survey::{Content, Role};
-use crate::cluster::log_dirs::{
+use ringmain_cluster::log_dirs::binding::bind;
+use ringmain_cluster::log_dirs::survey::{Content, Role};
+use ringmain_cluster::log_dirs::{
     DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, ballast_of, file,
 };
-use crate::cluster::store::RealFiles;
-use crate::config::{BrokerConfig, format_cores};
-use crate::io::device::within;
-use crate::io::disk::Space;
-use crate::io::folders::RealFolders;
-use crate::io::topology::Topology;
-use crate::replica_manager::sweep::{
+use ringmain_cluster::store::RealFiles;
+use ringmain_config::{BrokerConfig, format_cores};
+use ringmain_engine::replica_manager::sweep::{
     attempt, mark_dropped, put_second_copies_aside, put_unowned_aside, sweep_data_dir,
 };
-use crate::replica_manager::unfinished_moves;
-use crate::shard::broker_config;
-use crate::storage::checkpoint::core_dir;
-use crate::storage::error::is_full;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_engine::replica_manager::unfinished_moves;
+use ringmain_engine::shard::broker_config;
+use ringmain_io::device::within;
+use ringmain_io::disk::Space;
+use ringmain_io::folders::RealFolders;
+use ringmain_io::topology::Topology;
+use ringmain_storage::checkpoint::core_dir;
+use ringmain_storage::error::is_full;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// What a node knows when it has joined its cluster.
-pub(in crate::node) struct Joined<'a> {
+pub(crate) struct Joined<'a> {
     /// Of the directory with the metadata.
     pub identity: Identity,
     pub image: &'a MetadataImage,
@@ -49,7 +49,7 @@ pub(in crate::node) struct Joined<'a> {
 impl HeldDirs {
     /// # Errors
     /// One line that says what to do.
-    pub(in crate::node) fn prepare(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
+    pub(crate) fn prepare(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
         let node = joined.identity.node_id;
         self.release_ballast();
         let dirs = match self.listed.as_slice() {

@@ -4,29 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{error, info, warn};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{error, info, warn};
 
 use super::Locks;
 use crate::admin::AdminState;
 use crate::admin::disk_problems::FAILED_ACTION;
-use crate::base::sync::lock;
-use crate::cluster::log_dirs::LogDirs;
-use crate::cluster::log_dirs::failure::{is_unconfirmed, or_disk_change};
-use crate::observability::logging;
+use ringmain_base::sync::lock;
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_cluster::log_dirs::failure::{is_unconfirmed, or_disk_change};
+use ringmain_observability::logging;
 
 /// The wait for a confirmation is counted in such steps, so a pause of the process does not use it up.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-pub(in crate::node) fn exit_if_fatal(dirs: &LogDirs) {
+pub(crate) fn exit_if_fatal(dirs: &LogDirs) {
     if let Some(message) = dirs.fatal_failure() {
         logging::exit(1, &message);
     }
 }
 
 /// `confirmation_timeout` is `log.dir.failure.timeout.ms`.
-pub(in crate::node) async fn watch(
+pub(crate) async fn watch(
     dirs: Arc<LogDirs>,
     state: AdminState,
     locks: Locks,

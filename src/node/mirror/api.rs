@@ -1,4 +1,4 @@
-//! The bodies of [`crate::protocol::link`], and the side that asks. The JSON of `ringmain link` and of `/v1/links` is
+//! The bodies of [`ringmain_protocol::link`], and the side that asks. The JSON of `ringmain link` and of `/v1/links` is
 //! made of these types.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,13 +8,13 @@ use kafka_protocol::ResponseError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::compact::SortCompact;
-use crate::base::text::printable;
-use crate::client::{Client, ClientError, Cluster};
-use crate::cluster::links::{LinkSpec, NameFilter};
-use crate::config::client::SentProperties;
-use crate::partition::mirror::comparison::Tally;
-use crate::protocol::link::LinkError;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::printable;
+use ringmain_client::{Client, ClientError, Cluster};
+use ringmain_cluster::links::{LinkSpec, NameFilter};
+use ringmain_config::client::SentProperties;
+use ringmain_engine::partition::mirror::comparison::Tally;
+use ringmain_protocol::link::LinkError;
 
 /// For requests that make the node ask the source.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
@@ -22,7 +22,7 @@ const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
 /// An empty list of topics means all of the link.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Request {
+pub enum Request {
     /// The response is a [`Report`].
     Create {
         name: String,
@@ -74,7 +74,7 @@ pub(crate) enum Request {
 
 /// `None` leaves a part as it is, and so does an empty list in a filter.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Changes {
+pub struct Changes {
     pub source: Option<String>,
     pub client: Option<SentProperties>,
     pub topics: Option<NameFilter>,
@@ -85,7 +85,7 @@ pub(crate) struct Changes {
 
 /// Something of the source that does not carry over.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Note {
+pub struct Note {
     /// `topic`, `setting`, `group`, `user`, `acl`, `quota` or `feature`.
     pub kind: String,
     pub name: String,
@@ -94,7 +94,7 @@ pub(crate) struct Note {
 
 impl Note {
     pub(super) fn new(kind: &str, name: impl ToString, reason: impl ToString) -> Self {
-        let short = |text: String| crate::base::text::shortened_to(&text, 1000).into_owned();
+        let short = |text: String| ringmain_base::text::shortened_to(&text, 1000).into_owned();
         Self {
             kind: kind.to_owned(),
             name: short(name.to_string()),
@@ -103,10 +103,10 @@ impl Note {
     }
 }
 
-pub(crate) const EXCLUSION_ADVICE: &str = "to do without one, give it to `ringmain link alter --exclude-topic`, together with the present exclusions that `ringmain link status` shows";
+pub const EXCLUSION_ADVICE: &str = "to do without one, give it to `ringmain link alter --exclude-topic`, together with the present exclusions that `ringmain link status` shows";
 
 /// Names the topics that lack a mirror, and says what to do. `None` if there are none.
-pub(crate) fn explain_unmirrored(topics: &[Note]) -> Option<String> {
+pub fn explain_unmirrored(topics: &[Note]) -> Option<String> {
     const NAMED_MAX: usize = 20;
     let named = topics.iter().take(NAMED_MAX);
     let mut named: Vec<_> = named
@@ -128,7 +128,7 @@ pub(crate) fn explain_unmirrored(topics: &[Note]) -> Option<String> {
 
 /// What a new link copies.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub struct Report {
     pub source_cluster_id: String,
     pub source_brokers: usize,
     pub topics: Vec<ReportedTopic>,
@@ -139,7 +139,7 @@ pub(crate) struct Report {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct ReportedTopic {
+pub struct ReportedTopic {
     pub name: String,
     pub partitions: usize,
     /// Here.
@@ -154,7 +154,7 @@ pub(crate) struct ReportedTopic {
 /// In the order in which a mirror passes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Stage {
+pub enum Stage {
     Copying,
     Draining,
     Sealed,
@@ -163,7 +163,7 @@ pub(crate) enum Stage {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum PartitionState {
+pub enum PartitionState {
     /// It has no leader, or that has not answered.
     Unknown,
     Copying,
@@ -175,7 +175,7 @@ pub(crate) enum PartitionState {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PartitionStatus {
+pub struct PartitionStatus {
     pub partition: i32,
     pub leader: i32,
     pub state: PartitionState,
@@ -190,7 +190,7 @@ pub(crate) struct PartitionStatus {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TopicStatus {
+pub struct TopicStatus {
     pub name: String,
     pub state: Stage,
     /// `None` unless it is known of all partitions.
@@ -201,7 +201,7 @@ pub(crate) struct TopicStatus {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct LinkStatus {
+pub struct LinkStatus {
     pub name: String,
     pub source: String,
     pub source_cluster_id: String,
@@ -237,7 +237,7 @@ pub(crate) struct LinkStatus {
 
 /// How far one partition has been compared. Pass it on to continue.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Verified {
+pub struct Verified {
     pub topic: String,
     pub partition: i32,
     /// The offsets that both sides had at the start, and the next one to compare.
@@ -348,10 +348,7 @@ impl LinkStatus {
 }
 
 /// Asks one node.
-pub(crate) fn ask<T: DeserializeOwned>(
-    client: &mut Client,
-    request: &Request,
-) -> Result<T, ClientError> {
+pub fn ask<T: DeserializeOwned>(client: &mut Client, request: &Request) -> Result<T, ClientError> {
     let refused = |what: &str, error: ResponseError, reason: String| ClientError::Refused {
         what: what.to_owned(),
         code: error.code(),
@@ -392,7 +389,7 @@ pub(crate) fn ask<T: DeserializeOwned>(
 }
 
 /// Asks any node that reaches the quorum.
-pub(crate) fn change<T: DeserializeOwned>(
+pub fn change<T: DeserializeOwned>(
     cluster: &mut Cluster,
     request: &Request,
 ) -> Result<T, ClientError> {
@@ -400,7 +397,7 @@ pub(crate) fn change<T: DeserializeOwned>(
 }
 
 /// The topics that lack a mirror, by a new survey of the source.
-pub(crate) fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, ClientError> {
+pub fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>, ClientError> {
     let request = Request::Unmirrored {
         name: name.to_owned(),
     };
@@ -416,7 +413,7 @@ pub(crate) fn unmirrored(cluster: &mut Cluster, name: &str) -> Result<Vec<Note>,
 }
 
 /// Asks all nodes, and joins what they know. The flag says whether all have answered.
-pub(crate) fn status(
+pub fn status(
     cluster: &mut Cluster,
     name: Option<&str>,
 ) -> Result<(Vec<LinkStatus>, bool), ClientError> {

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use super::runner::{Runner, tombstone_retention_ms};
 use super::source::Source;
-use crate::base::{Offset, TimestampMs, TopicId};
-use crate::client::topics::LATEST;
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{Offset, TimestampMs, TopicId};
+use ringmain_client::topics::LATEST;
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_storage::log_manager::PartitionKey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time is stored so often within `delete.retention.ms`, between these bounds. Each time takes a metadata entry.

@@ -7,8 +7,8 @@ use kafka_protocol::ResponseError;
 
 use super::runner::Runner;
 use super::source::{NO_LEADER, Source, SourceMetadata, refusal};
-use crate::base::TopicId;
-use crate::client::TopicInfo;
+use ringmain_base::TopicId;
+use ringmain_client::TopicInfo;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// While nothing suggests a change.

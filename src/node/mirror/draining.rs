@@ -9,13 +9,13 @@ use super::runner::Runner;
 use super::source::Source;
 use super::sync;
 use super::topics::CheckedTopics;
-use crate::base::text::printable;
-use crate::base::time::monotonic_now;
-use crate::base::{Offset, TopicId};
-use crate::client::topics::LATEST;
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::links::Phase;
-use crate::partition::mirror::drain::{Drain, Ends, STILL_TIME, Wait};
+use ringmain_base::text::printable;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::{Offset, TopicId};
+use ringmain_client::topics::LATEST;
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::links::Phase;
+use ringmain_engine::partition::mirror::drain::{Drain, Ends, STILL_TIME, Wait};
 
 /// Before the whole source is surveyed again.
 const RETRY_TIME: Duration = Duration::from_millis(500);

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use super::progress::{Progress, Sighting};
 use super::runner::Runner;
 use super::source::Source;
-use crate::base::Offset;
-use crate::client::topics::LATEST;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::Offset;
+use ringmain_client::topics::LATEST;
+use ringmain_storage::log_manager::PartitionKey;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(100);

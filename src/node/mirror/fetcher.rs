@@ -5,27 +5,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::directory::Trouble;
 use super::progress::Sighting;
 use super::runner::Runner;
 use super::source::explain;
 use super::tombstones::TombstoneRetentions;
-use crate::base::compact::SortCompact;
-use crate::base::time::monotonic_now;
-use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
-use crate::client::source::session::FetchSession;
-use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
-use crate::client::topics::EARLIEST;
-use crate::client::{Client, ClientError};
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::links::{FirstCopy, Stop};
-use crate::partition::PartitionError;
-use crate::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
-use crate::shard::mirrors::PendingAppends;
-use crate::storage::BatchView;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use ringmain_client::source::session::FetchSession;
+use ringmain_client::source::{FetchLimits, SourceFetch, SourceFetched};
+use ringmain_client::topics::EARLIEST;
+use ringmain_client::{Client, ClientError};
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::links::{FirstCopy, Stop};
+use ringmain_engine::partition::PartitionError;
+use ringmain_engine::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
+use ringmain_engine::shard::mirrors::PendingAppends;
+use ringmain_storage::BatchView;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A fetcher holds two responses at most. One is larger only if its first batch is.
 const FETCH_BYTES: u64 = 8 << 20;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::api::Note;
 use super::fetcher::RESPONSE_BYTES_MAX;
 use super::source::Source;
-use crate::base::text::counted;
-use crate::client::source::{FetchLimits, SourceFetch, SourceFetched};
-use crate::partition::mirror::explain_old_format;
+use ringmain_base::text::counted;
+use ringmain_client::source::{FetchLimits, SourceFetch, SourceFetched};
+use ringmain_engine::partition::mirror::explain_old_format;
 
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(60);
 const PARTITIONS_PER_FETCH: usize = 1000;
@@ -107,7 +107,7 @@ impl<'a> Findings<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
+    use ringmain_base::TopicId;
 
     #[test]
     fn an_old_batch_is_found_behind_large_ones_and_an_unread_partition_is_named() {

@@ -2,17 +2,17 @@
 
 use bytes::BytesMut;
 
-use crate::base::{LeaderEpoch, Offset, TimestampMs, TopicId};
-use crate::client::source::{SourceFetch, read_group_offsets, read_offsets, read_source_fetch};
-use crate::client::{configs, metadata};
-use crate::cluster::links::FirstCopy;
-use crate::partition::LeaderEpochs;
-use crate::partition::mirror::comparison::{Tally, compare};
-use crate::partition::mirror::{Cursor, MirrorPosition, MirrorRules, SourceRead};
-use crate::partition::replayed::Replayed;
-use crate::protocol::batch::write_crc;
-use crate::protocol::wire::Reader;
-use crate::storage::BatchView;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use ringmain_client::source::{SourceFetch, read_group_offsets, read_offsets, read_source_fetch};
+use ringmain_client::{configs, metadata};
+use ringmain_cluster::links::FirstCopy;
+use ringmain_engine::partition::LeaderEpochs;
+use ringmain_engine::partition::mirror::comparison::{Tally, compare};
+use ringmain_engine::partition::mirror::{Cursor, MirrorPosition, MirrorRules, SourceRead};
+use ringmain_engine::partition::replayed::Replayed;
+use ringmain_protocol::batch::write_crc;
+use ringmain_protocol::wire::Reader;
+use ringmain_storage::BatchView;
 
 /// Takes the bytes as each kind of response, and as batches. The first byte picks versions and rules. Returns
 /// whether a mirror would append anything.
@@ -118,8 +118,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocol::batch::{Compression, assign};
-    use crate::protocol::builder::BatchBuilder;
+    use ringmain_protocol::batch::{Compression, assign};
+    use ringmain_protocol::builder::BatchBuilder;
 
     proptest! {
         #[test]

@@ -15,7 +15,7 @@
 //! Deliberately absent: any request that changes the source, and the rules, which are in `partition::mirror` and
 //! `cluster::controller::links`.
 
-pub(crate) mod api;
+pub mod api;
 mod catch_up;
 mod directory;
 mod draining;
@@ -44,14 +44,14 @@ use std::sync::{Arc, Mutex};
 use futures_lite::future::block_on;
 
 use crate::admin::AdminState;
-use crate::base::sync::lock;
-use crate::broker::links::LinkCall;
-use crate::cluster::controller::links::{LinkCommand, LinkReply};
-use crate::cluster::{ControlHandle, ControllerError};
-use crate::config::BrokerConfig;
-use crate::config::value::Value;
-use crate::shard::ShardsHandle;
-use crate::shard::mirrors::MirrorPort;
+use ringmain_base::sync::lock;
+use ringmain_cluster::controller::links::{LinkCommand, LinkReply};
+use ringmain_cluster::{ControlHandle, ControllerError};
+use ringmain_config::BrokerConfig;
+use ringmain_config::value::Value;
+use ringmain_engine::broker::links::LinkCall;
+use ringmain_engine::shard::ShardsHandle;
+use ringmain_engine::shard::mirrors::MirrorPort;
 use runner::Runner;
 
 /// Requests that may wait. Further ones are refused.

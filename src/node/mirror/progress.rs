@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::directory::Trouble;
-use crate::base::{LeaderEpoch, Offset};
-use crate::cluster::links::Stop;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_cluster::links::Stop;
 
 /// An older sighting of the source's end does not show that a mirror is caught up.
 const SIGHTING_AGE_MAX: Duration = Duration::from_secs(5);

@@ -9,13 +9,13 @@ use super::groups;
 use super::security::SourceSecurity;
 use super::source::{Source, explain, refusal};
 use super::topics::{Matcher, Survey};
-use crate::base::compact::SortCompact;
-use crate::client::TopicInfo;
-use crate::client::configs::Resource;
-use crate::client::source::{FetchLimits, SourceFetch};
-use crate::client::topics::{EARLIEST, LATEST};
-use crate::cluster::controller::links::following::replication_factor;
-use crate::cluster::links::{Link, NameFilter};
+use ringmain_base::compact::SortCompact;
+use ringmain_client::TopicInfo;
+use ringmain_client::configs::Resource;
+use ringmain_client::source::{FetchLimits, SourceFetch};
+use ringmain_client::topics::{EARLIEST, LATEST};
+use ringmain_cluster::controller::links::following::replication_factor;
+use ringmain_cluster::links::{Link, NameFilter};
 
 /// What no request tells of a source, or what every source has.
 const ALWAYS: [(&str, &str); 3] = [

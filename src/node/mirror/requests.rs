@@ -12,15 +12,15 @@ use super::api::{Changes, LinkStatus, Note, Report, Request, Verified, explain_u
 use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
 use super::{Mirrors, report, security, status, verify};
-use crate::base::text::shortened;
-use crate::broker::errors::controller_code;
-use crate::broker::links::{LINK_API_NAME, LinkCall};
-use crate::cluster::ControllerError;
-use crate::cluster::controller::links::{LinkCommand, check_none_stopped, no_link};
-use crate::cluster::links::{Link, LinkSpec};
-use crate::protocol::link::LinkError;
-use crate::security::acl::{CLUSTER, Caller, Operation, ResourceType};
-use crate::security::audit;
+use ringmain_base::text::shortened;
+use ringmain_cluster::ControllerError;
+use ringmain_cluster::controller::links::{LinkCommand, check_none_stopped, no_link};
+use ringmain_cluster::links::{Link, LinkSpec};
+use ringmain_engine::broker::errors::controller_code;
+use ringmain_engine::broker::links::{LINK_API_NAME, LinkCall};
+use ringmain_protocol::link::LinkError;
+use ringmain_security::acl::{CLUSTER, Caller, Operation, ResourceType};
+use ringmain_security::audit;
 
 const CALLS_MAX: usize = 8;
 const NAME_CHARS_MAX: usize = 64;

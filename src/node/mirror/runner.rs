@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::directory::{self, Trouble};
 use super::fetcher::{self, Assigned};
@@ -13,15 +13,15 @@ use super::source::{Access, SourceMetadata};
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
 use super::{Host, ends};
-use crate::base::sync::lock;
-use crate::base::time::monotonic_now;
-use crate::base::token_bucket::TokenBucket;
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::links::{Link, Phase, Stop};
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::config::{TopicConfig, TopicDefaults};
-use crate::partition::mirror::MirrorRules;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::sync::lock;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::token_bucket::TokenBucket;
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::links::{Link, Phase, Stop};
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_config::{TopicConfig, TopicDefaults};
+use ringmain_engine::partition::mirror::MirrorRules;
+use ringmain_storage::log_manager::PartitionKey;
 
 const TICK: Duration = Duration::from_millis(200);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,14 +8,14 @@ use serde::Serialize;
 use super::Host;
 use super::api::Note;
 use super::source::{Source, explain};
-use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
-use crate::broker::quotas::entity_of;
-use crate::client::ClientError;
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::links::Link;
-use crate::security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD_PRINCIPAL};
-use crate::security::image::{SecurityChange, SecurityImage};
-use crate::security::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
+use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use ringmain_client::ClientError;
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::links::Link;
+use ringmain_engine::broker::quotas::entity_of;
+use ringmain_security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD_PRINCIPAL};
+use ringmain_security::image::{SecurityChange, SecurityImage};
+use ringmain_security::quota::{QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 
 const OWN_ACLS_NOTED_MAX: usize = 100;
 
@@ -203,7 +203,7 @@ pub(super) fn copy(source: &mut Source, host: &Host, name: &str) -> Result<Vec<N
         }
     }
     if !changes.is_empty() {
-        tracing::info!(target: "audit", link = name, changes = changes.len(), "a link has changed ACLs or quotas");
+        ringmain_base::log::info!(target: "audit", link = name, changes = changes.len(), "a link has changed ACLs or quotas");
     }
     for (entity, values) in &theirs.quotas {
         if !copied.contains(&digest(entity)) && image.security().quotas.get(entity) != Some(values)

@@ -3,13 +3,13 @@
 use std::sync::LazyLock;
 
 use super::api::Note;
-use crate::base::text::shortened;
-use crate::client::TopicInfo;
-use crate::client::configs::{ConfigSource, DescribedConfig};
-use crate::cluster::controller::links::following::{SourceTopic, is_local_setting};
-use crate::cluster::image::Overrides;
-use crate::config::TopicDefaults;
-use crate::config::table::{Support, topic_setting};
+use ringmain_base::text::shortened;
+use ringmain_client::TopicInfo;
+use ringmain_client::configs::{ConfigSource, DescribedConfig};
+use ringmain_cluster::controller::links::following::{SourceTopic, is_local_setting};
+use ringmain_cluster::image::Overrides;
+use ringmain_config::TopicDefaults;
+use ringmain_config::table::{Support, topic_setting};
 
 /// These carry over also where the source has them by default, since defaults differ.
 const EFFECTIVE_SETTINGS: [&str; 12] = [

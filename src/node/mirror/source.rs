@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::text::{printable, shortened, shortened_to};
-use crate::client::connection::host_of;
-use crate::client::connector::Connector;
-use crate::client::error::error_name;
-use crate::client::{Client, ClientError, ClusterInfo, ConnectOptions, TopicInfo};
-use crate::cluster::links::LinkSpec;
+use ringmain_base::text::{printable, shortened, shortened_to};
+use ringmain_client::connection::host_of;
+use ringmain_client::connector::Connector;
+use ringmain_client::error::error_name;
+use ringmain_client::{Client, ClientError, ClusterInfo, ConnectOptions, TopicInfo};
+use ringmain_cluster::links::LinkSpec;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A larger source has more brokers than a node opens connections and threads for.
@@ -356,8 +356,8 @@ pub(super) fn refusal(code: i16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TopicId;
-    use crate::client::PartitionInfo;
+    use ringmain_base::TopicId;
+    use ringmain_client::PartitionInfo;
 
     fn view(id: u128, epochs: &[i32]) -> SourceMetadata {
         let partitions = (0..).zip(epochs).map(|(index, _)| PartitionInfo {

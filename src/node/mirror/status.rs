@@ -7,12 +7,12 @@ use super::api::{LinkStatus, PartitionState, PartitionStatus, Stage, TopicStatus
 use super::directory::Trouble;
 use super::progress::{Progress, STALL_TIME};
 use super::runner::{Runner, Shared};
-use crate::base::{Offset, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::cluster::controller::links::select;
-use crate::cluster::links::{Mirror, Phase};
-use crate::observability::node_metrics::LinkMetrics;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::controller::links::select;
+use ringmain_cluster::links::{Mirror, Phase};
+use ringmain_observability::node_metrics::LinkMetrics;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Rates are taken over so many samples, which are a second apart.
 const SAMPLES_KEPT: usize = 6;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::api::{Note, explain_unmirrored};
 use super::catch_up::CatchUp;
@@ -13,11 +13,11 @@ use super::runner::Runner;
 use super::security;
 use super::source::Source;
 use super::topics::{CheckedTopics, Survey};
-use crate::base::Offset;
-use crate::client::topics::LATEST;
-use crate::cluster::MetadataImage;
-use crate::cluster::links::Link;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::Offset;
+use ringmain_client::topics::LATEST;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::links::Link;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// From the start of one pass to that of the next.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::fetcher::Assigned;
 use super::topics::TOPICS_PER_REQUEST;
-use crate::client::configs::DescribedConfig;
-use crate::client::{Client, ClientError};
-use crate::partition::mirror::MirrorRules;
+use ringmain_client::configs::DescribedConfig;
+use ringmain_client::{Client, ClientError};
+use ringmain_engine::partition::mirror::MirrorRules;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: &str = "delete.retention.ms";

@@ -7,16 +7,16 @@ use super::api::Note;
 use super::settings::source_topic;
 use super::source::{Source, explain, refusal};
 use super::tombstones;
-use crate::base::TimestampMs;
-use crate::base::text::shortened;
-use crate::client::{ClusterInfo, TopicInfo};
-use crate::cluster::MetadataImage;
-use crate::cluster::controller::links::LinkCommand;
-use crate::cluster::controller::links::following::{
+use ringmain_base::TimestampMs;
+use ringmain_base::text::shortened;
+use ringmain_client::{ClusterInfo, TopicInfo};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::controller::links::following::{
     SourceTopic, SourceTopics, Treatment, first_phase, followed_settings, treatment,
 };
-use crate::cluster::links::{Link, NameFilter, Phase};
-use crate::protocol::pattern::{Pattern, Subject};
+use ringmain_cluster::links::{Link, NameFilter, Phase};
+use ringmain_protocol::pattern::{Pattern, Subject};
 
 pub(super) const TOPICS_PER_REQUEST: usize = 500;
 /// A topic's settings take over a kilobyte. So a periodic survey reads those of a few mirrors, and of all within so many surveys.

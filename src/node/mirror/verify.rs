@@ -11,16 +11,16 @@ use super::api::Verified;
 use super::fetcher::RESPONSE_BYTES_MAX;
 use super::runner::{Runner, tombstone_retention_ms};
 use super::source::{Source, refusal};
-use crate::base::Offset;
-use crate::client::fetched::whole_batches;
-use crate::client::source::{FetchLimits, SourceFetch};
-use crate::client::topics::{EARLIEST, LATEST};
-use crate::partition::mirror::comparison::compare;
-use crate::partition::mirror::replica::LINK_COORDINATOR_EPOCH;
-use crate::protocol::batch::Attributes;
-use crate::protocol::marker::EndMarker;
-use crate::storage::BatchView;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::Offset;
+use ringmain_client::fetched::whole_batches;
+use ringmain_client::source::{FetchLimits, SourceFetch};
+use ringmain_client::topics::{EARLIEST, LATEST};
+use ringmain_engine::partition::mirror::comparison::compare;
+use ringmain_engine::partition::mirror::replica::LINK_COORDINATOR_EPOCH;
+use ringmain_protocol::batch::Attributes;
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::BatchView;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// A request returns what it has after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ pub(super) fn step(
         let failed = |reason: String| {
             format!(
                 "{}-{partition}: {reason}",
-                crate::base::text::shortened(&name)
+                ringmain_base::text::shortened(&name)
             )
         };
         let found = image

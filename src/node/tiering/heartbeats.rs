@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringmain_base::log::{error, info, warn};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{error, info, warn};
 
 use super::writer_file::WriterFile;
 use super::{TICK, wait_until};
 use crate::admin::AdminState;
-use crate::base::TimestampMs;
-use crate::base::time::monotonic_now;
-use crate::cluster::MetadataImage;
-use crate::config::BrokerConfig;
-use crate::config::tier::is_tiered;
-use crate::observability::rate_limit::RateLimit;
-use crate::observability::tier::Scope;
-use crate::tier::bucket::Bucket;
-use crate::tier::catalog;
-use crate::tier::store::{Store, StoreError};
-use crate::tier::writers::tracker::{Tracker, Verdict};
-use crate::tier::writers::{
+use ringmain_base::TimestampMs;
+use ringmain_base::time::monotonic_now;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::tier::bucket::Bucket;
+use ringmain_cluster::tier::catalog;
+use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::tier::writers::tracker::{Tracker, Verdict};
+use ringmain_cluster::tier::writers::{
     Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Writer, Writers, load_heartbeats,
     timeout_of,
 };
+use ringmain_config::BrokerConfig;
+use ringmain_config::tier::is_tiered;
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_observability::tier::Scope;
 
 /// Beyond so many, the sequences of processes without a heartbeat in the store are dropped.
 const SEQUENCES_MAX: usize = 64;
@@ -50,7 +50,7 @@ enum Problem {
     Unshared,
 }
 
-pub(in crate::node) struct Heartbeats {
+pub(crate) struct Heartbeats {
     data_dir: PathBuf,
     interval: Duration,
     file: WriterFile,

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
+use ringmain_base::log::warn;
 use serde::{Deserialize, Serialize};
-use tracing::warn;
 
-use crate::cluster::store::files::{RealFiles, publish_file};
-use crate::storage::framing::{frame, unframe};
-use crate::tier::writers::Writer;
-use crate::tier::writers::tracker::Sequences;
+use ringmain_cluster::store::files::{RealFiles, publish_file};
+use ringmain_cluster::tier::writers::Writer;
+use ringmain_cluster::tier::writers::tracker::Sequences;
+use ringmain_storage::framing::{frame, unframe};
 
 const FILE_NAME: &str = "tier-writer";
 const MAGIC: &[u8; 4] = b"RMTW";
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_first_format_is_read() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/tier");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/tier");
         let file = WriterFile::load(&dir).unwrap();
         assert!(file.url.starts_with("file://") && !file.may_be_unshared);
         assert_eq!(file.sequences.len(), 2);

@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 use super::frame::FrameError;
 use super::secure::{self, Stream};
 use super::{HANDSHAKE_TIMEOUT, PEER_TIMEOUT, configure};
-use crate::cluster::addressing::{Destination, Greeting};
-use crate::net::dialing::first_success;
-use crate::security::node::NodeSecurity;
+use ringmain_cluster::addressing::{Destination, Greeting};
+use ringmain_engine::net::dialing::first_success;
+use ringmain_security::node::NodeSecurity;
 
 /// How often the name of an open connection is looked up again.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);

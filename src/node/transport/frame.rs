@@ -13,8 +13,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
-use crate::net::peer_login::PeerLoginError;
+use ringmain_base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
+use ringmain_engine::net::peer_login::PeerLoginError;
 
 const MAGIC: [u8; 8] = *b"RMQUORUM";
 const HEADER_BYTES: usize = 8;

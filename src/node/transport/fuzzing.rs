@@ -3,9 +3,9 @@
 use futures_lite::future::block_on;
 
 use super::frame;
-use crate::cluster::MetadataImage;
-use crate::cluster::plane::Message;
-use crate::cluster::quorum;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::plane::Message;
+use ringmain_cluster::quorum;
 
 /// Decodes the preamble and first message of a controller connection, and encodes them again.
 pub fn reencode(mut stream: &[u8]) -> Option<Vec<u8>> {

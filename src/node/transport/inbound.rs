@@ -8,23 +8,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{debug, warn};
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
 use super::secure::{self, Dialer, Stream};
 use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
-use crate::cluster::addressing::Greeting;
-use crate::net::admission::Ticket;
-use crate::net::duplex::Duplex;
-use crate::net::handshake_thread::HandshakeThread;
-use crate::net::incoming::{self, Incoming};
-use crate::security::node::NodeSecurity;
+use ringmain_cluster::addressing::Greeting;
+use ringmain_engine::net::admission::Ticket;
+use ringmain_engine::net::duplex::Duplex;
+use ringmain_engine::net::handshake_thread::HandshakeThread;
+use ringmain_engine::net::incoming::{self, Incoming};
+use ringmain_security::node::NodeSecurity;
 
 /// Each peer needs one. Further ones are closed. A connection counts from its first message on.
 const CONNECTIONS_MAX: usize = 256;
@@ -33,7 +33,7 @@ const SMALL_FRAME_BYTES_MAX: u32 = 64 << 10;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A connection that speaks Kafka's protocol.
-pub(in crate::node) struct KafkaClient {
+pub(crate) struct KafkaClient {
     pub stream: Box<dyn Duplex>,
     /// The bytes that were read from it.
     pub start: [u8; 8],
@@ -44,7 +44,7 @@ pub(in crate::node) struct KafkaClient {
 }
 
 /// Runs until it is dropped. A listener with TLS needs `thread`.
-pub(in crate::node) async fn accept<M: DeserializeOwned + Send + 'static>(
+pub(crate) async fn accept<M: DeserializeOwned + Send + 'static>(
     listener: TcpListener,
     events: mpsc::Sender<PeerEvent<M>>,
     own: watch::Receiver<Greeting>,

@@ -19,11 +19,11 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-use crate::cluster::addressing::Destination;
-use crate::config::Endpoint;
-use crate::observability::rate_limit::RateLimit;
 pub(super) use inbound::{KafkaClient, accept};
 pub(super) use outbound::Outbound;
+use ringmain_cluster::addressing::Destination;
+use ringmain_config::Endpoint;
+use ringmain_observability::rate_limit::RateLimit;
 
 /// For connecting, and for sent bytes to be acknowledged. Without the last, TCP's exponential
 /// backoff would keep a connection silent long after a network partition has healed.

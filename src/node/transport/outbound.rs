@@ -5,19 +5,19 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::{debug, info, warn};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{debug, info, warn};
 
 use super::dialer::{Connection, Dialer};
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
 use super::secure::Stream;
 use super::{IDLE_MAX, LogLimit, PeerEvent};
-use crate::base::text::printable;
-use crate::cluster::addressing::{Destination, Greeting};
-use crate::security::node::NodeSecurity;
+use ringmain_base::text::printable;
+use ringmain_cluster::addressing::{Destination, Greeting};
+use ringmain_security::node::NodeSecurity;
 
 /// Messages beyond any of these limits are dropped. The queue limits are per peer.
 const PEERS_MAX: usize = 1024;
@@ -34,7 +34,7 @@ const LOGGED_CAUSES_MAX: usize = 16;
 
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
-pub(in crate::node) struct Outbound<M> {
+pub(crate) struct Outbound<M> {
     peers: HashMap<Destination, (mpsc::Sender<Queued>, Arc<Semaphore>)>,
     events: mpsc::Sender<PeerEvent<M>>,
     own: watch::Receiver<Greeting>,

@@ -4,18 +4,16 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::frame::{self, FrameError};
-use crate::cluster::addressing::Greeting;
-use crate::config::security::SecurityProtocol;
-use crate::net::duplex::{self, Duplex};
-use crate::net::peer_login::{self, LoginStream, PeerLoginError};
-use crate::security::acl::Caller;
-use crate::security::node::NodeSecurity;
+use ringmain_cluster::addressing::Greeting;
+use ringmain_config::security::SecurityProtocol;
+use ringmain_engine::net::duplex::{self, Duplex};
+use ringmain_engine::net::peer_login::{self, PeerLoginError};
+use ringmain_security::acl::Caller;
+use ringmain_security::node::NodeSecurity;
 
 const GREETING: u8 = b'G';
 const GREETING_VERSION: u16 = 3;
@@ -24,23 +22,6 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
-
-impl LoginStream for Box<dyn Duplex + '_> {
-    async fn receive(&mut self, len: usize) -> io::Result<BytesMut> {
-        let mut bytes = BytesMut::zeroed(len);
-        self.read_exact(&mut bytes).await?;
-        Ok(bytes)
-    }
-
-    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.write_all(bytes).await?;
-        self.flush().await
-    }
-
-    async fn sleep(duration: Duration) {
-        tokio::time::sleep(duration).await;
-    }
-}
 
 /// The side that has dialed `host`; also returns who has answered, if its release says so. The caller bounds the time.
 pub(super) async fn open(

@@ -4,9 +4,9 @@ use tokio::sync::{mpsc, watch};
 
 use super::frame::FrameError;
 use super::*;
-use crate::base::NodeId;
-use crate::cluster::addressing::Greeting;
-use crate::security::node::NodeSecurity;
+use ringmain_base::NodeId;
+use ringmain_cluster::addressing::Greeting;
+use ringmain_security::node::NodeSecurity;
 
 const PREAMBLE: &[u8] = b"RMQUORUM\0\x01\0\x01";
 

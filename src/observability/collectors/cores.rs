@@ -11,7 +11,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::{counters, family, gauges};
-use crate::observability::shard_metrics::ShardMetrics;
+use crate::shard_metrics::ShardMetrics;
 
 #[derive(Debug)]
 pub(super) struct Cores(pub Vec<Arc<ShardMetrics>>);

@@ -9,10 +9,10 @@ use std::time::Instant;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{gauge, gauges};
-use crate::base::compact::SortCompact;
-use crate::base::text::{needs_escape, printable};
-use crate::observability::shard_metrics::ShardMetrics;
-use crate::observability::snapshot::{GroupLag, TopicLag};
+use crate::shard_metrics::ShardMetrics;
+use crate::snapshot::{GroupLag, TopicLag};
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::{needs_escape, printable};
 
 /// A group id can have 32 KiB, and would be repeated in each of its series.
 const LABEL_BYTES_MAX: usize = 255;

@@ -7,7 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{counters, gauges};
-use crate::observability::node_metrics::{LinkMetrics, NodeMetrics};
+use crate::node_metrics::{LinkMetrics, NodeMetrics};
 
 type Family = (&'static str, &'static str, fn(&LinkMetrics) -> Option<u64>);
 

@@ -10,8 +10,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::observability::node_metrics::NodeMetrics;
-use crate::observability::process::ProcessUsage;
+use crate::node_metrics::NodeMetrics;
+use crate::process::ProcessUsage;
 
 #[derive(Debug)]
 pub(super) struct Process {

@@ -11,9 +11,9 @@ use prometheus_client::metrics::MetricType;
 use kafka_protocol::messages::ApiKey;
 
 use super::counters;
-use crate::observability::api_metrics::{API_KEYS, Stage, error_name};
-use crate::observability::histogram::{BOUNDS_NS, HistogramSnapshot};
-use crate::observability::shard_metrics::ShardMetrics;
+use crate::api_metrics::{API_KEYS, Stage, error_name};
+use crate::histogram::{BOUNDS_NS, HistogramSnapshot};
+use crate::shard_metrics::ShardMetrics;
 
 #[derive(Debug)]
 pub(super) struct Requests(pub Vec<Arc<ShardMetrics>>);

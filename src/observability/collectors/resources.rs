@@ -7,7 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Sources, gauge, gauges};
-use crate::observability::snapshot::BacklogSnapshot;
+use crate::snapshot::BacklogSnapshot;
 
 #[derive(Debug)]
 pub(super) struct Resources(pub Sources);

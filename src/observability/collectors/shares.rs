@@ -8,7 +8,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::counters;
 use super::groups::label_of;
-use crate::observability::share::{GroupCounters, ShareMetrics};
+use crate::share::{GroupCounters, ShareMetrics};
 
 type Read = fn(&GroupCounters) -> &AtomicU64;
 

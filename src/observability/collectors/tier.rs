@@ -6,8 +6,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Sources, counters, gauge};
-use crate::observability::snapshot::TierSnapshot;
-use crate::observability::tier::Operation;
+use crate::snapshot::TierSnapshot;
+use crate::tier::Operation;
 
 #[derive(Debug)]
 pub(super) struct Tier(pub Sources);

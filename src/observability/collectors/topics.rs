@@ -6,10 +6,10 @@ use std::sync::Arc;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{counters, gauges};
-use crate::base::compact::SortCompact;
-use crate::observability::shard_metrics::ShardMetrics;
-use crate::observability::snapshot::{PartitionSnapshot, TierSnapshot};
-use crate::observability::traffic::{TopicTraffic, Traffic};
+use crate::shard_metrics::ShardMetrics;
+use crate::snapshot::{PartitionSnapshot, TierSnapshot};
+use crate::traffic::{TopicTraffic, Traffic};
+use ringmain_base::compact::SortCompact;
 
 /// No topic can have this name.
 const OTHER_TOPICS: &str = "(other)";

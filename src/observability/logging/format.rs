@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::output::event_time;
-use crate::base::text::{needs_escape, printable};
+use ringmain_base::text::{needs_escape, printable};
 
 pub(super) struct Clock;
 

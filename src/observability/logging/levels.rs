@@ -5,16 +5,17 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
+use ringmain_base::log::warn;
 use tracing::level_filters::LevelFilter;
-use tracing::{Level, enabled, warn};
+use tracing::{Level, enabled};
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
-pub(crate) const ROOT: &str = "root";
+pub const ROOT: &str = "root";
 
 /// Kafka's names. Only the line with which the process ends is fatal, and that is always written.
-pub(crate) const LEVELS: [(&str, LevelFilter); 6] = [
+pub const LEVELS: [(&str, LevelFilter); 6] = [
     ("DEBUG", LevelFilter::DEBUG),
     ("ERROR", LevelFilter::ERROR),
     ("FATAL", LevelFilter::OFF),
@@ -51,7 +52,7 @@ const TARGETS: [&str; 22] = [
 
 static LOGGERS: OnceLock<Loggers> = OnceLock::new();
 
-pub(crate) struct Loggers {
+pub struct Loggers {
     levels: Mutex<Levels>,
     filter: reload::Handle<EnvFilter, Registry>,
 }
@@ -62,19 +63,19 @@ pub(super) fn install(directives: &str, filter: reload::Handle<EnvFilter, Regist
 }
 
 /// `None` in a program that has installed a subscriber of its own.
-pub(crate) fn loggers() -> Option<&'static Loggers> {
+pub fn loggers() -> Option<&'static Loggers> {
     LOGGERS.get()
 }
 
 impl Loggers {
     /// Each logger, with the name of the level that it has or inherits.
-    pub(crate) fn list(&self) -> BTreeMap<String, &'static str> {
+    pub fn list(&self) -> BTreeMap<String, &'static str> {
         let levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
         levels.list()
     }
 
     /// With `None` a logger inherits its level again. Unknown loggers are ignored.
-    pub(crate) fn change(&self, changes: &[(String, Option<LevelFilter>)]) {
+    pub fn change(&self, changes: &[(String, Option<LevelFilter>)]) {
         let log = || {
             for (logger, level) in changes {
                 warn!(target: "events::log", event = "log_level_changed", logger,

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tracing::warn;
+use ringmain_base::log::warn;
 
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// What a line counts for until it is formatted.
@@ -147,7 +147,7 @@ impl Write for Output {
 
 /// Runs `log`, which logs about so many lines, on the log thread: formatting thousands would hold up the caller. The
 /// lines keep their place in the log, and have the time of this call.
-pub(crate) fn defer(lines: usize, log: impl FnOnce() + Send + 'static) {
+pub fn defer(lines: usize, log: impl FnOnce() + Send + 'static) {
     if writes_directly() {
         log();
     } else {
@@ -156,7 +156,7 @@ pub(crate) fn defer(lines: usize, log: impl FnOnce() + Send + 'static) {
 }
 
 /// From now on no caller waits for stderr. The process has to [`flush`] before it ends.
-pub(crate) fn start_thread() -> io::Result<()> {
+pub fn start_thread() -> io::Result<()> {
     thread::Builder::new()
         .name("log".to_owned())
         .spawn(write_queued)?;
@@ -190,7 +190,7 @@ fn write_queued() {
 }
 
 /// Waits until the lines so far are written, but no longer than [`FLUSH_WAIT_MAX`].
-pub(crate) fn flush() {
+pub fn flush() {
     let waiting = queue();
     let added = waiting.added;
     drop(WRITTEN.wait_timeout_while(waiting, FLUSH_WAIT_MAX, |it| it.written < added));

@@ -9,7 +9,7 @@ use flate2::bufread::GzDecoder;
 use zstd::zstd_safe;
 
 use super::{XERIAL_MAGIC, XERIAL_VERSIONS};
-use crate::protocol::batch::Compression;
+use crate::batch::Compression;
 
 /// The least that snappy needs for a number of bytes: three for a copy of 64.
 const SNAPPY_EXPANSION_MAX: usize = 22;
@@ -46,7 +46,7 @@ enum Codec<'a> {
 
 impl<'a> Decoder<'a> {
     /// gzip, whose cost no size bounds, fails once `is_overdue`.
-    pub(crate) fn new(
+    pub fn new(
         compression: Compression,
         packed: &'a [u8],
         is_overdue: &'a dyn Fn() -> bool,

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 
 use zstd::zstd_safe::DCtx;
 
-use crate::protocol::batch::Compression;
+use crate::batch::Compression;
 
 const ZSTD_BLOCK_BYTES_MAX: usize = 128 << 10;
 const LZ4_BLOCK_BYTES_MAX: usize = 64 << 10;

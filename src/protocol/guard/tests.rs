@@ -21,8 +21,8 @@ use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use proptest::prelude::*;
 
 use super::*;
-use crate::protocol::transcode;
-use crate::protocol::versions::APIS;
+use crate::transcode;
+use crate::versions::APIS;
 
 mod groups;
 mod security;
@@ -284,7 +284,7 @@ fn an_optional_struct_is_marked_by_one_or_a_negative_byte() {
     // No topics, a limit, the marker, a cursor at partition 7 of "t", and no tagged fields.
     let body = |marker: u8| vec![1, 0, 0, 0, 9, marker, 2, b't', 0, 0, 0, 7, 0, 0];
     let cursor = |body: Vec<u8>| {
-        crate::protocol::decode::<DescribeTopicPartitionsRequest>(key, 0, body.into())
+        crate::decode::<DescribeTopicPartitionsRequest>(key, 0, body.into())
             .map(|request| request.cursor.map(|it| it.partition_index))
     };
     assert_eq!(cursor(body(1)), Ok(Some(7)));

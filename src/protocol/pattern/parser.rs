@@ -8,7 +8,7 @@ use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind, Look, Repetition};
 
 use super::PatternError::{self, Syntax, TooLarge};
 use super::Subject;
-use crate::base::limits::{
+use ringmain_base::limits::{
     PATTERN_DEPTH_MAX, PATTERN_NODES_MAX, PATTERN_PARSE_STEPS_MAX, STRING_BYTES_MAX,
     TOPIC_NAME_CHARS_MAX,
 };

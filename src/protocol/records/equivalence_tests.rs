@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::protocol::builder::BatchBuilder;
+use crate::builder::BatchBuilder;
 
 const NOW: TimestampMs = TimestampMs(1 << 40);
 const RECORDS_BYTES_MAX: u64 = 2 << 20;

@@ -3,9 +3,9 @@
 use std::io::{self, BufRead, BufReader};
 
 use super::RecordView;
-use crate::base::crc;
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::protocol::batch::{self, BatchHeader};
+use crate::batch::{self, BatchHeader};
+use ringmain_base::crc;
+use ringmain_base::limits::BATCH_HEADER_BYTES;
 
 /// Visits every record, and checks that nothing follows the last. Returns the greatest length field of a record.
 pub(super) fn walk(

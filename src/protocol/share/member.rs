@@ -3,10 +3,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{AcquiredRange, PartitionResponse, ShareRequest, ShareResponse, Status};
-use crate::base::{Offset, TopicId};
-use crate::protocol::wire::{Reader, WireError, Writer};
+use crate::wire::{Reader, WireError, Writer};
+use ringmain_base::{Offset, TopicId};
 
-pub(crate) const VERSION: i16 = 2;
+pub const VERSION: i16 = 2;
 
 impl ShareRequest {
     /// A ShareFetch if it has limits, or else a ShareAcknowledge.

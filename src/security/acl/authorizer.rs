@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use super::set::PatternAcls;
 use super::{Acl, AclSet, Caller, Operation, PatternType, Permission, ResourceType, WILDCARD};
-use crate::base::compact::CollectCompact;
-use crate::base::text::printable;
-use crate::config::BrokerSettings;
-use crate::config::value::Value;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::printable;
+use ringmain_config::BrokerSettings;
+use ringmain_config::value::Value;
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// A node's rules beside the ACLs: `super.users` and `allow.everyone.if.no.acl.found`.
 #[derive(Debug, Clone)]
-pub(crate) struct Authorizer {
+pub struct Authorizer {
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
 }

@@ -3,7 +3,7 @@
 use super::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum PatternFilter {
+pub enum PatternFilter {
     /// Patterns of both types that have the filter's name.
     #[default]
     Any,
@@ -14,7 +14,7 @@ pub(crate) enum PatternFilter {
 
 /// `None` matches everything. Principals and hosts are compared as text: `*` finds only `*`.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct AclFilter<'a> {
+pub struct AclFilter<'a> {
     pub resource: Option<ResourceType>,
     pub pattern: PatternFilter,
     pub name: Option<&'a str>,

@@ -68,7 +68,7 @@ impl Network {
 }
 
 /// Refuses a host for a new ACL that is empty or a malformed CIDR range (KIP-1276). The error is for the client.
-pub(crate) fn check_host(host: &str) -> Result<(), String> {
+pub fn check_host(host: &str) -> Result<(), String> {
     if host.is_empty() {
         return Err("The host is empty. Use *, an address or a CIDR range.".to_owned());
     }

@@ -5,32 +5,32 @@ mod filter;
 mod host;
 mod rules;
 mod set;
-pub(crate) mod validation;
+pub mod validation;
 
 use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::text::printable;
+use ringmain_base::text::printable;
 
-pub(crate) use authorizer::Authorizer;
-pub(crate) use filter::{AclFilter, PatternFilter};
-pub(crate) use host::check_host;
-pub(crate) use rules::Rules;
-pub(crate) use set::AclSet;
+pub use authorizer::Authorizer;
+pub use filter::{AclFilter, PatternFilter};
+pub use host::check_host;
+pub use rules::Rules;
+pub use set::AclSet;
 
 /// The name of the one cluster resource.
-pub(crate) const CLUSTER: &str = "kafka-cluster";
+pub const CLUSTER: &str = "kafka-cluster";
 
 /// As a literal name it stands for all resources of a type, and as a host for all addresses.
-pub(crate) const WILDCARD: &str = "*";
-pub(crate) const WILDCARD_PRINCIPAL: &str = "User:*";
+pub const WILDCARD: &str = "*";
+pub const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// The numbers are Kafka's codes, here and in the enums below.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum ResourceType {
+pub enum ResourceType {
     Topic = 2,
     Group = 3,
     Cluster = 4,
@@ -41,7 +41,7 @@ pub(crate) enum ResourceType {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Operation {
+pub enum Operation {
     All = 2,
     Read = 3,
     Write = 4,
@@ -60,14 +60,14 @@ pub(crate) enum Operation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum PatternType {
+pub enum PatternType {
     Literal = 3,
     Prefixed = 4,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Permission {
+pub enum Permission {
     Deny = 2,
     Allow = 3,
 }
@@ -100,7 +100,7 @@ codes_and_names!(Permission: Deny, Allow);
 
 /// Who asks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Caller<'a> {
+pub struct Caller<'a> {
     /// Such as `User:alice`.
     pub principal: &'a str,
     pub address: IpAddr,
@@ -109,7 +109,7 @@ pub(crate) struct Caller<'a> {
 /// One binding. [`AclSet`] relies on the order of the first two fields.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Acl {
+pub struct Acl {
     pub resource: ResourceType,
     pub principal: String,
     pub pattern: PatternType,
@@ -120,7 +120,7 @@ pub(crate) struct Acl {
     pub permission: Permission,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Acl {
     /// For a literal name and any host.
     pub fn on_topic(

@@ -15,7 +15,7 @@ const SLOTS: usize = 1024;
 const NAME_BYTES_MAX: usize = 256;
 
 /// Other ACLs need a new one, so no decision outlives the ACLs that it came from.
-pub(crate) struct Rules {
+pub struct Rules {
     authorizer: Arc<Authorizer>,
     acls: Arc<AclSet>,
     /// Empty until it is used.
@@ -117,7 +117,7 @@ fn slot_of(principal: &str, address: IpAddr, operation: Operation, name: &str) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::acl::{Acl, Permission};
+    use crate::acl::{Acl, Permission};
 
     #[test]
     fn a_decision_is_reused_only_for_the_same_question() {

@@ -8,7 +8,7 @@ use super::host::Network;
 use super::{
     Acl, AclFilter, Caller, PatternFilter, PatternType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL,
 };
-use crate::base::shared_map::SharedMap;
+use ringmain_base::shared_map::SharedMap;
 
 type ByHost = SharedMap<(Network, Arc<Acl>), ()>;
 type ByName = SharedMap<Arc<str>, PatternAcls>;
@@ -19,7 +19,7 @@ pub(super) struct PatternAcls(SharedMap<Arc<str>, ByHost>);
 
 /// All ACLs of the cluster, indexed for lookups.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AclSet {
+pub struct AclSet {
     /// By resource type and principal.
     all: SharedMap<Arc<Acl>, Network>,
     patterns: BTreeMap<(ResourceType, PatternType), ByName>,

@@ -5,10 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use super::{Operation, PatternType, ResourceType, WILDCARD, check_host};
 
 /// Brokers store any combination, even one that no request is ever checked against.
-pub(crate) fn check_operations(
-    resource: ResourceType,
-    operations: &[Operation],
-) -> Result<(), String> {
+pub fn check_operations(resource: ResourceType, operations: &[Operation]) -> Result<(), String> {
     use Operation::*;
     let supported: &[Operation] = match resource {
         ResourceType::Topic => &[
@@ -52,7 +49,7 @@ pub(crate) fn check_operations(
     }
 }
 
-pub(crate) fn check_name(name: &str, pattern: PatternType) -> Result<(), String> {
+pub fn check_name(name: &str, pattern: PatternType) -> Result<(), String> {
     let is_wildcard = name == WILDCARD && pattern == PatternType::Literal;
     match name.ends_with('*') && !is_wildcard {
         true => Err(format!(
@@ -63,7 +60,7 @@ pub(crate) fn check_name(name: &str, pattern: PatternType) -> Result<(), String>
 }
 
 /// A host name would never match: brokers compare addresses.
-pub(crate) fn check_new_host(host: &str) -> Result<(), String> {
+pub fn check_new_host(host: &str) -> Result<(), String> {
     check_host(host)?;
     match host == WILDCARD || host.contains('/') || host.parse::<IpAddr>().is_ok() {
         true => Ok(()),
@@ -74,7 +71,7 @@ pub(crate) fn check_new_host(host: &str) -> Result<(), String> {
 }
 
 /// Kafka compares a host as text with Java's form of the address, which does not shorten IPv6.
-pub(crate) fn java_form(host: &str) -> String {
+pub fn java_form(host: &str) -> String {
     match host.parse::<Ipv6Addr>().map(|it| it.to_canonical()) {
         Ok(IpAddr::V6(address)) => address.segments().map(|it| format!("{it:x}")).join(":"),
         Ok(address) => address.to_string(),
@@ -82,7 +79,7 @@ pub(crate) fn java_form(host: &str) -> String {
     }
 }
 
-pub(crate) fn parse_principal(text: &str) -> Result<String, &'static str> {
+pub fn parse_principal(text: &str) -> Result<String, &'static str> {
     match text.split_once(':') {
         Some((kind, _)) if kind != "User" && kind.eq_ignore_ascii_case("User") => {
             Err("the type is case-sensitive; write User:NAME")

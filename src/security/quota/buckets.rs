@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::{Quota, QuotaKind};
-use crate::config::BrokerSettings;
+use ringmain_config::BrokerSettings;
 
 const STRIPES: usize = 64;
 /// Beyond so many clients with recent usage in one stripe, further client ids of a user share a bucket, and so do
@@ -17,9 +17,9 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 /// What a response can state.
 const THROTTLE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 /// As in Kafka, a connection over its address's rate waits this long at most, and is closed if that is not enough.
-pub(crate) const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
+pub const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) struct QuotaBuckets {
+pub struct QuotaBuckets {
     /// A bucket is known by a keyed 64-bit hash of its owner, so that a lookup copies no name.
     hasher: RandomState,
     stripes: Box<[Mutex<Stripe>]>,
@@ -60,7 +60,7 @@ impl Bucket {
 
 /// One client's share in one quota.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Account {
+pub struct Account {
     key: u64,
     /// Where it counts if its stripe is full.
     overflow_key: u64,

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::text::printable;
+use ringmain_base::text::printable;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum EntityName {
+pub enum EntityName {
     Default,
     Named(String),
 }
@@ -17,7 +17,7 @@ pub(crate) enum EntityName {
 /// Its order agrees with that of [`QuotaEntity::client_parts`], by which quotas are looked up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) enum QuotaEntity {
+pub enum QuotaEntity {
     /// A canonical address, or `None` for the default.
     Ip(Option<IpAddr>),
     /// At least one of the two is set.
@@ -86,7 +86,7 @@ impl fmt::Display for QuotaEntity {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum QuotaKey {
+pub enum QuotaKey {
     ProducerByteRate,
     ConsumerByteRate,
     RequestPercentage,
@@ -125,7 +125,7 @@ impl QuotaKey {
 /// Positive and finite. It is stored as a string, because `serde_json` may read a number back one bit off.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct QuotaValue(f64);
+pub struct QuotaValue(f64);
 
 impl Eq for QuotaValue {}
 

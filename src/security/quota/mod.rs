@@ -1,6 +1,6 @@
 //! Client quotas: which one applies to whom.
 
-pub(crate) mod buckets;
+pub mod buckets;
 
 mod entity;
 
@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::base::shared_map::SharedMap;
+use ringmain_base::shared_map::SharedMap;
 
-pub(crate) use entity::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
+pub use entity::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum QuotaKind {
+pub enum QuotaKind {
     /// `producer_byte_rate`
     Produce,
     /// `consumer_byte_rate`
@@ -26,7 +26,7 @@ pub(crate) enum QuotaKind {
 
 /// The quota that applies to a request, and who shares it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Quota {
+pub struct Quota {
     /// In the unit of its key.
     pub limit: f64,
     /// Each user has its own budget.
@@ -35,14 +35,14 @@ pub(crate) struct Quota {
     pub is_per_client_id: bool,
 }
 
-pub(crate) type QuotaValues = BTreeMap<QuotaKey, QuotaValue>;
+pub type QuotaValues = BTreeMap<QuotaKey, QuotaValue>;
 
 /// `None` removes a quota.
-pub(crate) type QuotaEdits = BTreeMap<QuotaKey, Option<QuotaValue>>;
+pub type QuotaEdits = BTreeMap<QuotaKey, Option<QuotaValue>>;
 
 /// All quotas of the cluster.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct QuotaSet {
+pub struct QuotaSet {
     entities: SharedMap<Arc<QuotaEntity>, Arc<QuotaValues>>,
     memory_bytes: usize,
 }

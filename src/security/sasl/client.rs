@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use super::credential::ScramMechanism;
 use super::oauth::{self, TokenSource};
 use super::{MAX_NAME_BYTES, Mechanism, jaas, scram};
-use crate::config::security::SecuritySettings;
-use crate::security::{FetchFailure, SecurityError};
+use crate::{FetchFailure, SecurityError};
+use ringmain_config::security::SecuritySettings;
 
 /// The credentials with which a client or a node logs in. Is `Send` and `Sync`.
-pub(crate) struct SaslClient(Credentials);
+pub struct SaslClient(Credentials);
 
 enum Credentials {
     Plain(Account),
@@ -130,7 +130,7 @@ impl Account {
 }
 
 /// Is `Send`.
-pub(crate) struct ClientExchange(Option<State>);
+pub struct ClientExchange(Option<State>);
 
 /// Which response is awaited.
 enum State {

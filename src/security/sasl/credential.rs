@@ -9,7 +9,7 @@ pub(crate) use super::initial_users::parse_initial_users;
 
 /// The number is Kafka's code for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum ScramMechanism {
+pub enum ScramMechanism {
     #[serde(rename = "SCRAM-SHA-256")]
     Sha256 = 1,
     #[serde(rename = "SCRAM-SHA-512")]
@@ -79,11 +79,11 @@ impl ScramMechanism {
 }
 
 /// Kafka's limits.
-pub(crate) const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16384;
+pub const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16384;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ScramCredential {
+pub struct ScramCredential {
     pub salt: Vec<u8>,
     pub stored_key: Vec<u8>,
     pub server_key: Vec<u8>,
@@ -113,4 +113,4 @@ impl std::fmt::Debug for ScramCredential {
 }
 
 /// One user's credential for one mechanism.
-pub(crate) type UserCredential = (String, ScramMechanism, ScramCredential);
+pub type UserCredential = (String, ScramMechanism, ScramCredential);

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::credential::{ITERATIONS, ScramCredential, ScramMechanism, UserCredential};
 use super::scram::{MAX_SALT_BYTES, SALT_BYTES};
 use super::{MAX_NAME_BYTES, Mechanism};
-use crate::security::SecurityError;
+use crate::SecurityError;
 
 const FIELDS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
 const SYNTAX: &str = "write it as SCRAM-SHA-256=[name=NAME,password=PASSWORD], quote values that contain `,` or `]`, and separate entries with `;`";

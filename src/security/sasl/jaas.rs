@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::Mechanism;
-pub(super) use crate::config::jaas::KEY;
-use crate::config::jaas::{LoginEntry, parse_entry};
-use crate::config::security::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings};
-use crate::security::SecurityError;
+use crate::SecurityError;
+pub(super) use ringmain_config::jaas::KEY;
+use ringmain_config::jaas::{LoginEntry, parse_entry};
+use ringmain_config::security::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings};
 
 pub(super) fn login_module(mechanism: Mechanism) -> &'static str {
     match mechanism {

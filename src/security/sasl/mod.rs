@@ -4,7 +4,7 @@
 //! [`initial_users`] parse settings; [`credential`] is what the cluster stores.
 
 mod client;
-pub(crate) mod credential;
+pub mod credential;
 mod initial_users;
 mod jaas;
 mod oauth;
@@ -18,19 +18,19 @@ mod tests;
 use std::sync::Arc;
 
 use super::SecurityError;
-use crate::base::text::printable;
-pub(crate) use client::{ClientExchange, SaslClient};
+pub use client::{ClientExchange, SaslClient};
 use credential::{ScramCredential, ScramMechanism};
-pub(crate) use server::{SaslServer, ServerExchange};
+use ringmain_base::text::printable;
+pub use server::{SaslServer, ServerExchange};
 
 /// The longest user name, or subject of a JWT, that can log in.
 pub(crate) const MAX_NAME_BYTES: usize = 1024;
 
 /// The longest SASL token or JWT. It leaves room for a JWT that lists hundreds of groups.
-pub(crate) const MAX_TOKEN_BYTES: usize = 64 * 1024;
+pub const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mechanism {
+pub enum Mechanism {
     Plain,
     Scram(ScramMechanism),
     OAuthBearer,
@@ -81,7 +81,7 @@ pub(crate) type CredentialLookup =
 
 /// Who has logged in.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Login {
+pub struct Login {
     /// Such as `User:alice`.
     pub principal: String,
     /// When a token ends, in milliseconds since the Unix epoch.
@@ -99,7 +99,7 @@ impl Login {
 
 /// A refused log-in. Neither text holds a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LoginError {
+pub struct LoginError {
     /// For the client, in Kafka's words. It does not tell whether the user exists.
     pub message: String,
     /// For the log.
@@ -143,7 +143,7 @@ impl LoginError {
     }
 }
 
-pub(crate) enum ServerStep {
+pub enum ServerStep {
     /// Send this, and wait for the client's next token.
     Challenge(Vec<u8>),
     /// Send this last token, which may be empty.

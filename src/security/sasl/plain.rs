@@ -6,8 +6,8 @@ use ring::digest::{Digest, SHA256, digest};
 use subtle::ConstantTimeEq;
 
 use super::{Login, LoginError, MAX_NAME_BYTES, Mechanism, jaas};
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_config::security::SecuritySettings;
 
 pub(super) const INVALID_PASSWORD: &str = "Authentication failed: Invalid username or password";
 

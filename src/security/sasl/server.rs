@@ -7,13 +7,13 @@ use super::oauth::{self, Validator};
 use super::plain::{self, Users};
 use super::scram::{self, Credentials};
 use super::{CredentialLookup, Login, LoginError, MAX_TOKEN_BYTES, Mechanism, ServerStep};
-use crate::config::security::SecuritySettings;
-use crate::security::{FetchFailure, SecurityError};
+use crate::{FetchFailure, SecurityError};
+use ringmain_config::security::SecuritySettings;
 
 const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 /// The mechanisms of one listener. Is `Send` and `Sync`.
-pub(crate) struct SaslServer {
+pub struct SaslServer {
     mechanisms: Vec<Mechanism>,
     plain: Option<Arc<Users>>,
     scram: Credentials,
@@ -111,7 +111,7 @@ fn enabled_mechanisms(settings: &SecuritySettings) -> Result<Vec<Mechanism>, Sec
 }
 
 /// One log-in in progress. Is `Send`.
-pub(crate) struct ServerExchange {
+pub struct ServerExchange {
     mechanism: Mechanism,
     /// Each step takes it, and only a challenge puts one back.
     state: Option<State>,

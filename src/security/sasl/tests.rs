@@ -7,8 +7,8 @@ use tempfile::TempDir;
 use super::credential::parse_initial_users;
 use super::oauth::test_support::SigningKey;
 use super::*;
-use crate::config::security::SecuritySettings;
-use crate::config::{BrokerSettings, Entries};
+use ringmain_config::security::SecuritySettings;
+use ringmain_config::{BrokerSettings, Entries};
 
 /// Needs SCRAM's escapes.
 const SCRAM_USER: &str = "a,b=2C";

@@ -17,11 +17,11 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, Error};
 
 use super::ClientTls;
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_config::security::SecuritySettings;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Https {
+pub struct Https {
     /// The error fails each connection.
     config: Result<Arc<ClientConfig>, SecurityError>,
     /// If set, other hosts are not shown the client's certificate.
@@ -100,7 +100,7 @@ impl<In: Transport> Connector<In> for Https {
     }
 }
 
-pub(crate) struct Encrypted<T: Transport> {
+pub struct Encrypted<T: Transport> {
     stream: Box<StreamOwned<ClientConnection, TransportAdapter<T>>>,
     buffers: LazyBuffers,
 }

@@ -13,9 +13,9 @@ use super::certificate::parse;
 use super::signatures::PrivateKey;
 use super::store::{self, Content, Origin};
 use super::{der, jks, pem, pkcs12, usage};
-use crate::base::compact::SortCompact;
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::security::SecuritySettings;
 
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 const INLINE_KEY: &str = "ssl.keystore.key";

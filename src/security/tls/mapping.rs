@@ -1,6 +1,6 @@
 //! `ssl.principal.mapping.rules` (KIP-371): a list of `DEFAULT` and `RULE:PATTERN/REPLACEMENT/[L|U]`.
 
-use crate::config::java_regex::{JavaRegex, TooSlow};
+use ringmain_config::java_regex::{JavaRegex, TooSlow};
 
 pub(super) struct MappingRules(Vec<Rule>);
 

@@ -32,15 +32,15 @@ use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ClientConnection, CommonState, ServerConfig};
 
 use super::{ANONYMOUS, SecurityError};
-use crate::base::text::printable;
-use crate::config::java_regex::TooSlow;
-use crate::config::security::{LISTENER_PREFIX, SecuritySettings};
-use crate::config::table;
-pub(crate) use https::Https;
+pub use https::Https;
 use identity::{Identity, Role};
 use mapping::MappingRules;
 use protocols::Protocols;
-pub(crate) use protocols::ring_provider;
+pub use protocols::ring_provider;
+use ringmain_base::text::printable;
+use ringmain_config::java_regex::TooSlow;
+use ringmain_config::security::{LISTENER_PREFIX, SecuritySettings};
+use ringmain_config::table;
 use store::Origin;
 use trust::Trust;
 use verifier::{ClientVerifier, ServerVerifier};
@@ -51,7 +51,7 @@ const KEY_STORE: &str = "ssl.keystore.location";
 const TRUST_STORE: &str = "ssl.truststore.location";
 
 /// The server side of one listener.
-pub(crate) struct ServerTls {
+pub struct ServerTls {
     config: Arc<ServerConfig>,
     requires_certificate: bool,
     rules: MappingRules,
@@ -155,7 +155,7 @@ fn client_auth(settings: &SecuritySettings, has_sasl: bool) -> Result<ClientAuth
 }
 
 /// The side that connects: a client, or a node that dials its peers.
-pub(crate) struct ClientTls {
+pub struct ClientTls {
     config: Arc<ClientConfig>,
 }
 
@@ -206,7 +206,7 @@ fn cannot_start(error: rustls::Error) -> SecurityError {
 }
 
 /// The name that a host's certificate must have.
-pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, SecurityError> {
+pub fn server_name(host: &str) -> Result<ServerName<'static>, SecurityError> {
     // Neither the brackets nor the zone of an IPv6 address are in a certificate.
     let bare = host.trim_matches(['[', ']']);
     let bare = bare.split_once('%').map_or(bare, |(address, _)| address);

@@ -7,10 +7,10 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::store::Origin;
-use crate::base::compact::SortCompact;
-use crate::config::secrets::assigns_secret;
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_base::compact::SortCompact;
+use ringmain_config::secrets::assigns_secret;
+use ringmain_config::security::SecuritySettings;
 
 const VERSIONS: &str = "ssl.enabled.protocols";
 const SUITES: &str = "ssl.cipher.suites";
@@ -55,7 +55,7 @@ impl Protocols {
     deprecated,
     reason = "ring lacks post-quantum key exchange, but builds much faster than aws-lc-rs"
 )]
-pub(crate) fn ring_provider() -> CryptoProvider {
+pub fn ring_provider() -> CryptoProvider {
     ring::default_provider()
 }
 

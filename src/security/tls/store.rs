@@ -3,11 +3,11 @@
 use std::{fs, io};
 
 use super::pem;
-use crate::base::text::printable;
-use crate::config::load::read_bytes;
-use crate::config::secrets::assigns_secret;
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_base::text::printable;
+use ringmain_config::load::read_bytes;
+use ringmain_config::secrets::assigns_secret;
+use ringmain_config::security::SecuritySettings;
 
 pub(super) enum Content {
     Pem(String),
@@ -29,7 +29,7 @@ impl Origin {
     }
 
     pub fn warn(&self, predicate: impl AsRef<str>) {
-        tracing::warn!("{}", self.error(predicate));
+        ringmain_base::log::warn!("{}", self.error(predicate));
     }
 }
 

@@ -10,7 +10,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{Connection, ServerConnection};
 
 use super::*;
-use crate::config::BrokerSettings;
+use ringmain_config::BrokerSettings;
 
 const PASSWORD: &str = "test-password";
 const REQUIRED: (&str, &str) = (CLIENT_AUTH, "required");
@@ -20,10 +20,7 @@ const VERSIONS: &str = "ssl.enabled.protocols";
 const FIXTURE_PRINCIPAL: &str = r#"User:1.2.840.113549.1.9.1=#16056140622e63,CN=localhost,OU=\ ops\ +UID=7,O=Müller\, Söhne \+ \"Co\" \<a\=b\>\;\#1,C=DE,DC=org"#;
 
 fn fixture(name: &str) -> String {
-    format!(
-        "{}/src/security/tls/fixtures/{name}",
-        env!("CARGO_MANIFEST_DIR")
-    )
+    format!("{}/tls/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn settings(pairs: &[(&str, &str)]) -> SecuritySettings {

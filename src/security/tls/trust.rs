@@ -21,10 +21,10 @@ use super::certificate::{
 use super::identity::Role;
 use super::store::{self, Content, Origin};
 use super::{jks, pem, pkcs12, subject, usage};
-use crate::base::compact::SortCompact;
-use crate::base::text::{printable, shortened};
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::{printable, shortened};
+use ringmain_config::security::SecuritySettings;
 
 /// Further certificates that a peer sends are ignored. Java refuses more than 10.
 const INTERMEDIATES_MAX: usize = 16;

@@ -12,7 +12,7 @@ use super::certificate::{host_names, parse};
 use super::identity::Role;
 use super::signatures;
 use super::trust::{Peer, Trust};
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 /// The names of a large trust store would not fit a handshake message. Without any, a client sends what it has.
 const HINT_BYTES_MAX: usize = 16 << 10;

@@ -10,12 +10,12 @@ use super::reading::OpenFiles;
 use super::slack::{Commits, Slack, Totals};
 use super::table::Table;
 use super::{Backlog, BacklogFile, BacklogSetup};
-use crate::base::TimestampMs;
-use crate::base::compact::SortCompact;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::local::Semaphore;
-use crate::storage::inventory;
-use crate::storage::log::RESERVE_PART;
+use crate::inventory;
+use crate::log::RESERVE_PART;
+use ringmain_base::TimestampMs;
+use ringmain_base::compact::SortCompact;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::local::Semaphore;
 
 /// A file is begun only where so many reserves stay free. At two, the whole backlog is written back.
 pub(super) const FREE_RESERVES_MIN: u64 = 3;
@@ -23,7 +23,7 @@ pub(super) const FREE_RESERVES_MIN: u64 = 3;
 /// Once the core stops, an upkeep removes no more files than this. The next startup finds the others unused.
 const REMOVED_AT_STOP_MAX: usize = 4;
 
-pub(crate) struct CoreBacklog<D: Disk> {
+pub struct CoreBacklog<D: Disk> {
     pub(super) disk: D,
     node: OnceCell<Arc<Backlog>>,
     /// `None` until the commit log runs.
@@ -214,7 +214,7 @@ impl<D: Disk> CoreBacklog<D> {
             }
         }
         if let (false, Err(error)) = (self.upkeep_failed.replace(result.is_err()), result) {
-            tracing::warn!(%error, "cannot seal or remove a backlog file; trying again every second");
+            ringmain_base::log::warn!(%error, "cannot seal or remove a backlog file; trying again every second");
         }
     }
 

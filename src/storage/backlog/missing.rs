@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 
 use super::segment::marker_name;
 use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{Offset, PartitionKey};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::inventory::{self, InventoryEntry};
-use crate::storage::log::scan::{Found, Scanner};
-use crate::storage::names::{FileKind, file_name};
+use crate::inventory::{self, InventoryEntry};
+use crate::log::scan::{Found, Scanner};
+use crate::names::{FileKind, file_name};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// How the backlog files differ from the [inventory]. Both stay as they are while a log may need them.
 #[derive(Debug, Default)]
@@ -43,14 +43,14 @@ impl Mismatches {
 
 /// A backlog file that is absent or shortened, or a backlog marker that may be absent.
 #[derive(Debug)]
-pub(crate) struct MissingFile {
+pub struct MissingFile {
     pub path: PathBuf,
     /// It may account for records beyond the checkpoint, whose absence no scan can notice.
     pub is_of_crashed_run: bool,
 }
 
 /// What tells the runs that a log needs from void ones.
-pub(crate) struct LogOutline<'a> {
+pub struct LogOutline<'a> {
     pub key: PartitionKey,
     pub dir: &'a Path,
     pub markers: &'a [(Offset, MarkerId)],

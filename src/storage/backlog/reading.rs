@@ -12,8 +12,8 @@ use futures_util::future::{FutureExt, LocalBoxFuture, Shared, WeakShared};
 use super::segment::{FindRuns, Piece};
 use super::table::{RunTable, Table};
 use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
-use crate::io::disk::{Disk, DiskFile};
-use crate::storage::commit::log::LocalResult;
+use crate::commit::log::LocalResult;
+use ringmain_io::disk::{Disk, DiskFile};
 
 /// Per core. A run table takes 100 KiB with runs of 16 KiB, and 1 MiB at most with the smallest.
 pub(super) const OPEN_FILES_MAX: usize = 16;
@@ -212,7 +212,7 @@ impl<D: Disk> CoreBacklog<D> {
             open.table.replace(Some(table));
             return Ok(open);
         }
-        tracing::warn!(file = %node.path(file).display(), "the run table of a backlog file is damaged; rebuilding it");
+        ringmain_base::log::warn!(file = %node.path(file).display(), "the run table of a backlog file is damaged; rebuilding it");
         let (mut table, damage) = RunTable::scan(&*open.file, file.id).await?;
         // A shorter table would hide the lost runs from the next startup.
         let is_whole = damage.is_none() && table.groups_end == position;

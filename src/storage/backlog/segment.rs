@@ -10,10 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Backlog, BacklogFile, MarkerId, Span};
-use crate::base::Offset;
-use crate::io::disk::{DiskFile, Extent};
-use crate::io::local::begin;
-use crate::storage::commit::log::LocalResult;
+use crate::commit::log::LocalResult;
+use ringmain_base::Offset;
+use ringmain_io::disk::{DiskFile, Extent};
+use ringmain_io::local::begin;
 
 /// Small reads need so many in flight to come near a disk's sequential rate.
 const READS_AT_A_TIME: usize = 48;
@@ -25,7 +25,7 @@ pub(crate) fn marker_name(base: Offset, id: MarkerId) -> String {
     format!("{:020}.{:016x}.backlog", base.0, id.0)
 }
 
-pub(crate) fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
+pub fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
     let (base, id) = name.strip_suffix(".backlog")?.split_once('.')?;
     let base = Offset(base.parse().ok()?);
     let id = MarkerId(u64::from_str_radix(id, 16).ok()?);
@@ -33,7 +33,7 @@ pub(crate) fn parse_marker_name(name: &str) -> Option<(Offset, MarkerId)> {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Marker {
+pub enum Marker {
     #[default]
     Absent,
     /// It is being created.
@@ -55,7 +55,7 @@ impl Marker {
 
 /// What the backlog has of one segment.
 #[derive(Debug, Default)]
-pub(crate) struct SegmentBacklog {
+pub struct SegmentBacklog {
     pub marker: Cell<Marker>,
     /// Disjoint, in the order of position.
     pub spans: RefCell<Vec<Span>>,
@@ -124,7 +124,7 @@ impl SegmentBacklog {
 }
 
 /// Consecutive bytes of a segment in one file.
-pub(crate) struct Piece<F: DiskFile> {
+pub struct Piece<F: DiskFile> {
     /// `None` is the segment's own.
     pub backlog_file: Option<Rc<F>>,
     pub position: u64,
@@ -142,7 +142,7 @@ impl<F: DiskFile> Piece<F> {
 }
 
 /// A core's backlog, without the type of its disk.
-pub(crate) trait FindRuns<F: DiskFile> {
+pub trait FindRuns<F: DiskFile> {
     /// The pieces of a range, of which `spans` have a part. The spans may be released as soon as the call returns.
     fn pieces(
         self: Rc<Self>,
@@ -153,7 +153,7 @@ pub(crate) trait FindRuns<F: DiskFile> {
 }
 
 /// The result of a read from one file, or from several.
-pub(crate) enum ReadBytes<F: DiskFile> {
+pub enum ReadBytes<F: DiskFile> {
     Whole(F::Bytes),
     Joined(Vec<u8>),
 }
@@ -170,7 +170,7 @@ impl<F: DiskFile> Deref for ReadBytes<F> {
 }
 
 /// An open segment. Its reads see the runs in the backlog; those of [`file`](Self::file) see holes.
-pub(crate) struct OpenFile<F: DiskFile> {
+pub struct OpenFile<F: DiskFile> {
     own: F,
     backlog: Rc<SegmentBacklog>,
     runs: Rc<dyn FindRuns<F>>,

@@ -25,7 +25,7 @@ const THROTTLED_TICKS: u32 = 2;
 
 /// What a core's commit log has written since startup.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Commits {
+pub struct Commits {
     pub groups: u64,
     pub write_time: Duration,
 }

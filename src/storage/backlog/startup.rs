@@ -10,16 +10,16 @@ use tokio::sync::OnceCell;
 
 use super::table::{RunTable, Summary, Table};
 use super::{Backlog, BacklogFile};
-use crate::base::{PartitionKey, ShardId};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::local::join_all;
-use crate::storage::commit::ReplayError;
-use crate::storage::inventory::{self, RequiredFile};
+use crate::commit::ReplayError;
+use crate::inventory::{self, RequiredFile};
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::local::join_all;
 
 const READ_AT_A_TIME: usize = 16;
 
 /// Its futures are woken by other threads. It changes no file.
-pub(crate) struct BacklogReader {
+pub struct BacklogReader {
     backlog: Arc<Backlog>,
     files: OnceCell<Result<Vec<Listed>, Arc<ReplayError>>>,
     shares: Vec<OnceCell<Result<(), Arc<ReplayError>>>>,

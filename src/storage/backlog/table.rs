@@ -18,12 +18,12 @@ use std::ops::Range;
 use bytes::{Buf, BufMut};
 
 use super::MarkerId;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::disk::DiskFile;
-use crate::protocol::wire::Reader;
-use crate::storage::commit::format::{EntryKind, EntryPlace, GroupHeader, decode_entries};
-use crate::storage::commit::replay::Window;
-use crate::storage::framing::{frame, unframe};
+use crate::commit::format::{EntryKind, EntryPlace, GroupHeader, decode_entries};
+use crate::commit::replay::Window;
+use crate::framing::{frame, unframe};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_io::disk::DiskFile;
+use ringmain_protocol::wire::Reader;
 
 const RUNS_MAGIC: &[u8; 4] = b"RMBR";
 const SPANS_MAGIC: &[u8; 4] = b"RMBS";
@@ -38,7 +38,7 @@ const PART_BYTES_MAX: u32 = 4 << 20;
 const END_BYTES: u64 = 8 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Run {
+pub struct Run {
     /// In the segment.
     pub position: u32,
     pub len: u32,
@@ -53,7 +53,7 @@ impl Run {
 
 /// Where a file's run table is.
 #[derive(Debug)]
-pub(crate) enum Table {
+pub enum Table {
     /// Until the file is sealed.
     Memory(RunTable),
     Disk {
@@ -69,7 +69,7 @@ impl Table {
 }
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct RunTable {
+pub struct RunTable {
     /// Each in the order of position.
     runs: BTreeMap<MarkerId, Vec<Run>>,
     /// Where the last group ends.

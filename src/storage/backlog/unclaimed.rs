@@ -16,10 +16,10 @@ use std::sync::atomic::Ordering;
 
 use super::segment::parse_marker_name;
 use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Release, Span};
-use crate::base::{Offset, PartitionKey};
-use crate::io::disk::Disk;
-use crate::storage::core_folders::is_core_only;
-use crate::storage::names::is_folder_aside;
+use crate::core_folders::is_core_only;
+use crate::names::is_folder_aside;
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_io::disk::Disk;
 
 #[derive(Debug, Default)]
 pub(super) struct Unclaimed {

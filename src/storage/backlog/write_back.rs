@@ -9,13 +9,13 @@ use std::rc::Rc;
 use super::files::FREE_RESERVES_MIN;
 use super::segment::{OpenFile, SegmentBacklog, marker_name, parse_marker_name};
 use super::{Backlog, CoreBacklog, MarkerId};
-use crate::base::Offset;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::blocks::BlockPool;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::local::{Gate, Semaphore};
-use crate::storage::log::RESERVE_PART;
-use crate::storage::names::{FileKind, file_name, parse_file_name};
+use crate::log::RESERVE_PART;
+use crate::names::{FileKind, file_name, parse_file_name};
+use ringmain_base::Offset;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_io::blocks::BlockPool;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::local::{Gate, Semaphore};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
@@ -23,7 +23,7 @@ const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// A segment to be written back.
-pub(crate) struct Target<'a, D: Disk> {
+pub struct Target<'a, D: Disk> {
     pub disk: &'a D,
     pub path: &'a Path,
     pub open: &'a OpenFile<D::File>,
@@ -64,7 +64,7 @@ impl<D: Disk> Target<'_, D> {
 }
 
 /// The segments of a folder that have runs, with the sizes of their own files. `files` is the folder's listing.
-pub(crate) fn segments_with_runs(
+pub fn segments_with_runs(
     node: &Backlog,
     files: &[(String, u64)],
 ) -> Vec<(Offset, u64, SegmentBacklog)> {
@@ -87,7 +87,7 @@ pub(crate) fn segments_with_runs(
 
 /// Who completes the segments of logs that are not open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Completion {
+pub enum Completion {
     /// A command that has verified them and the free space.
     Verified,
     /// Only with ample space. They lose their offset indexes, so that they are verified if they are ever opened.

@@ -1,10 +1,10 @@
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::LogIdentity;
-use crate::storage::inventory::{self, InventoryEntry, RequiredFile};
-use crate::storage::lost::durable_folders;
-use crate::storage::partition_files::place_partition_metadata;
+use crate::LogIdentity;
+use crate::inventory::{self, InventoryEntry, RequiredFile};
+use crate::lost::durable_folders;
+use crate::partition_files::place_partition_metadata;
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::sim_executor::SimExecutor;
 
 const DATA_DIR: &str = "/data";
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::format::FileHeader;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// Files of one commit log: two are emptied while the others are written.
 pub const FILE_COUNT: usize = 4;

@@ -22,12 +22,12 @@
 
 use bytes::Bytes;
 
-use crate::base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
-use crate::base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId, crc};
-use crate::protocol::wire::{Reader, WireError};
+use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
+use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId, crc};
+use ringmain_protocol::wire::{Reader, WireError};
 
 #[allow(deprecated)]
-pub use crate::storage::compat::INLINE_OVERHEAD_BYTES;
+pub use crate::compat::INLINE_OVERHEAD_BYTES;
 
 #[cfg(test)]
 mod tests;
@@ -300,7 +300,8 @@ impl EntryPlace {
     /// How far before the batches of an inline entry its place begins: it follows the kind, and precedes their length.
     pub(crate) const BEFORE_BATCHES_BYTES: usize = ENTRY_PREFIX_BYTES - 1 + size_of::<u32>();
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+    #[doc(hidden)]
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut id = [0; 16];
         id.copy_from_slice(reader.take(16)?);
         Ok(Self {
@@ -376,7 +377,8 @@ impl<'a> GroupWriter<'a> {
     }
 
     /// Of the header and the entries so far.
-    pub(crate) fn len(&self) -> usize {
+    #[doc(hidden)]
+    pub fn len(&self) -> usize {
         self.at
     }
 

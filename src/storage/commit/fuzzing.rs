@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::LoggedEntries;
 use super::replay::remains::Remains;
-use crate::io::disk::Disk;
-use crate::storage::checkpoint::MergedCheckpoint;
+use crate::checkpoint::MergedCheckpoint;
+use ringmain_io::disk::Disk;
 
-pub use crate::storage::backlog::table::check_backlog_table;
+pub use crate::backlog::table::check_backlog_table;
 
 /// What can be salvaged from before and after the damage in the commit logs.
 pub async fn salvage<D: Disk>(

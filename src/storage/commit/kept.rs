@@ -3,8 +3,8 @@
 //!
 //! - In a partition's folder: what they held of a partition that cannot be opened. It stays until a start
 //!   opens the partition; an unreadable sector may be readable by then.
-//! - In a [spill folder](crate::storage::lost): the same, in case the partition's folder is missing or gets replaced.
-//! - In a core's folder: what its logs [carried over](crate::storage::Log::carried_over). It stays until the
+//! - In a [spill folder](crate::lost): the same, in case the partition's folder is missing or gets replaced.
+//! - In a core's folder: what its logs [carried over](crate::Log::carried_over). It stays until the
 //!   commit log of this run has it, and is read only where a start was interrupted before.
 
 use std::collections::HashSet;
@@ -14,9 +14,9 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::format::{Entry, EntryKind, GroupHeader, decode_entries, encode_group};
-use crate::base::{PartitionIndex, TopicId};
-use crate::io::disk::Disk;
-use crate::storage::partition_files::replace_file;
+use crate::partition_files::replace_file;
+use ringmain_base::{PartitionIndex, TopicId};
+use ringmain_io::disk::Disk;
 
 /// The name of their file.
 pub const KEPT_ENTRIES: &str = "commit-log-entries";

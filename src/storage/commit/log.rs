@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use super::files;
 use super::format::{Entry, EntryPlace, FileHeader, GroupWriter};
-use crate::base::Offset;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::disk::{Disk, DiskFile, Spawn};
-use crate::io::local::{Gate, Notify, OneshotSender, oneshot};
-use crate::storage::backlog::table::Run;
-use crate::storage::backlog::{BacklogFile, MarkerId};
-use crate::storage::compat::DirectTicket;
+use crate::backlog::table::Run;
+use crate::backlog::{BacklogFile, MarkerId};
+use crate::compat::DirectTicket;
 use backlog_files::BacklogFiles;
+use ringmain_base::Offset;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_io::disk::{Disk, DiskFile, Spawn};
+use ringmain_io::local::{Gate, Notify, OneshotSender, oneshot};
 use writing::LaneState;
 
 mod backlog_files;
@@ -69,19 +69,24 @@ pub trait CommitMember {
 pub(crate) enum Lane {
     /// To the commit files, which are reused once their entries are in segments.
     Commit,
-    /// To [backlog](crate::storage::backlog) files, which stay.
+    /// To [backlog](crate::backlog) files, which stay.
     Backlog,
 }
 
 /// A run in a group, and what its member needs to know once that is flushed.
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedRun {
-    pub(crate) marker: MarkerId,
-    pub(crate) run: Run,
-    pub(crate) segment_base: Offset,
-    pub(crate) end: Offset,
+    #[doc(hidden)]
+    pub marker: MarkerId,
+    #[doc(hidden)]
+    pub run: Run,
+    #[doc(hidden)]
+    pub segment_base: Offset,
+    #[doc(hidden)]
+    pub end: Offset,
     /// How often the log had been truncated.
-    pub(crate) truncations: u32,
+    #[doc(hidden)]
+    pub truncations: u32,
 }
 
 /// What a member hears when its group is flushed.
@@ -154,7 +159,8 @@ impl Group<'_> {
     }
 
     /// Where the last entry ends in the group's file.
-    pub(crate) fn end(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn end(&self) -> u64 {
         self.position + self.entries.len() as u64
     }
 

@@ -16,10 +16,10 @@ use bytes::Bytes;
 
 use super::files::file_paths;
 use super::format::{Entry, EntryKind, FileHeader, GroupHeader, HeaderFault, decode_entries};
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{PartitionIndex, ShardId, TopicId};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::checkpoint::MergedCheckpoint;
+use crate::checkpoint::MergedCheckpoint;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{PartitionIndex, ShardId, TopicId};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use shared::SharedLogs;
 
 pub(crate) mod remains;
@@ -75,7 +75,8 @@ impl LoggedEntries {
         }
     }
 
-    pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
+    #[doc(hidden)]
+    pub fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
             let key = (entry.place.topic_id, entry.place.partition);
             self.partitions.entry(key).or_default().push(entry);
@@ -157,7 +158,7 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
 
 /// The groups of one log.
 #[derive(Default)]
-pub(crate) struct OneLog {
+pub struct OneLog {
     pub entries: Vec<Entry>,
     pub torn_groups: usize,
     /// All files were made before the first group was written.

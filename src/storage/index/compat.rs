@@ -1,7 +1,7 @@
 //! Released items that the broker no longer uses.
 
 use super::SegmentIndex;
-use crate::base::{Offset, TimestampMs};
+use ringmain_base::{Offset, TimestampMs};
 
 impl SegmentIndex {
     /// The greatest known start of a batch that is above `after` and at most `at_most`, whose last

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
-use crate::base::{Offset, TimestampMs};
+use ringmain_base::{Offset, TimestampMs};
 
 /// Numbers of entries in both indexes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub struct Counts {
     pub offsets: usize,
     pub times: usize,
 }
@@ -22,7 +22,7 @@ impl Counts {
 
 /// What is known of the ends of the files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ends {
+pub enum Ends {
     Sound,
     /// The time index may have lost its last entries.
     Unconfirmed,
@@ -31,7 +31,7 @@ pub(crate) enum Ends {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct PagedIndex {
+pub struct PagedIndex {
     /// The entries behind the stored ones. Its first and greatest timestamps are the whole segment's.
     pub recent: SegmentIndex,
     /// Entries at the front of the files. They never change under one `id`.

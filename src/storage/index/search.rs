@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use super::SegmentIndex;
 use super::paged::PagedIndex;
-use crate::base::{Offset, TimestampMs};
+use ringmain_base::{Offset, TimestampMs};
 
 /// After so many pages, every second one is chosen by bisection.
 const INTERPOLATIONS: usize = 4;
 
 /// A search finds the last entry whose key is at most this.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Target {
+pub enum Target {
     Offset(Offset),
     Position(u64),
     Time(TimestampMs),

@@ -7,13 +7,13 @@ use std::path::Path;
 
 use super::segment::Segment;
 use super::{CoreStorage, Log, LogInner};
-use crate::base::{Offset, PartitionKey};
-use crate::io::disk::{Disk, OpenMode};
-use crate::storage::checkpoint::CheckpointEntry;
-use crate::storage::derived::DerivedState;
-use crate::storage::error::is_full;
-use crate::storage::inventory::{self, InventoryEntry, RequiredFile};
-use crate::storage::names::FileKind;
+use crate::checkpoint::CheckpointEntry;
+use crate::derived::DerivedState;
+use crate::error::is_full;
+use crate::inventory::{self, InventoryEntry, RequiredFile};
+use crate::names::FileKind;
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_io::disk::{Disk, OpenMode};
 
 /// Moves with the log between cores.
 #[derive(Debug, Clone, Copy, Default)]

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use super::keys::NotedKeys;
 use super::writer::run_writer;
 use super::{Condition, Log, LogInner, LogState, Route};
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile, local_task};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::{AppendError, LogError};
-use crate::storage::index::IndexedBatch;
-use crate::storage::tail::TailBatch;
+use crate::derived::DerivedState;
+use crate::error::{AppendError, LogError};
+use crate::index::IndexedBatch;
+use crate::tail::TailBatch;
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, local_task};
 
 /// So many batches are appended between two looks for evicted ones: the oldest batch has left the
 /// processor's cache long ago.
@@ -34,7 +34,7 @@ pub struct AppendBatch {
 
 /// Whether `segment.ms` may start a segment with a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AgeCheck {
+pub enum AgeCheck {
     Apply,
     Skip,
 }
@@ -51,7 +51,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// As [`append`](Self::append), for a batch that a leader has accepted: it may exceed `segment.bytes`.
-    pub(crate) fn append_any_size(
+    #[doc(hidden)]
+    pub fn append_any_size(
         &self,
         batch: AppendBatch,
         age_check: AgeCheck,
@@ -131,7 +132,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Whether a write waits for space.
-    pub(crate) fn is_out_of_space(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_out_of_space(&self) -> bool {
         self.inner.state.borrow().condition == Condition::Full
     }
 }

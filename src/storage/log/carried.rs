@@ -5,17 +5,17 @@
 //! ```text
 //!   former commit logs -> memory, pending -> file of the core -> checkpoint -> commit log of this run
 //! ```
-//! The file ([`keep_carried`](crate::storage::commit::kept::keep_carried)) is for a start that is interrupted: from the
+//! The file ([`keep_carried`](crate::commit::kept::keep_carried)) is for a start that is interrupted: from the
 //! first checkpoint on, the former commit logs count no longer.
 
 use std::io;
 
 use super::member::place;
 use super::{AppendBatch, Log};
-use crate::io::disk::Disk;
-use crate::storage::commit::CommitMember;
-use crate::storage::commit::format::{Entry, EntryKind};
-use crate::storage::derived::DerivedState;
+use crate::commit::CommitMember;
+use crate::commit::format::{Entry, EntryKind};
+use crate::derived::DerivedState;
+use ringmain_io::disk::Disk;
 
 /// What a log carries over at most, in bytes. More is written into its segment: that takes one flush whatever it is.
 pub(super) const CARRIED_BYTES_MAX: usize = 64 << 10;

@@ -38,21 +38,21 @@ use super::recovery::indexed;
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Log, LogInner};
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::local::{Begun, Gate, begin};
-use crate::protocol::compaction::{Markers, Remains};
-use crate::storage::batch_view::BatchView;
-use crate::storage::derived::DerivedState;
-use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW, encode_dropped_below};
-use crate::storage::index::SegmentIndex;
-use crate::storage::index::paged::PagedIndex;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::{
+use crate::batch_view::BatchView;
+use crate::derived::DerivedState;
+use crate::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW, encode_dropped_below};
+use crate::index::SegmentIndex;
+use crate::index::paged::PagedIndex;
+use crate::names::{FileKind, file_name};
+use crate::partition_files::{
     COMPACTION_CHECKPOINT, CompactionMark, encode_compaction_mark, replace_file,
 };
 use filter::Rewriting;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::local::{Begun, Gate, begin};
+use ringmain_protocol::compaction::{Markers, Remains};
 
 /// What one write takes, in bytes.
 const WRITE_BYTES: usize = 256 << 10;
@@ -120,7 +120,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// As [`compact`](Self::compact); tombstones and markers expire only below `removable_below`.
-    pub(crate) async fn compact_below(
+    #[doc(hidden)]
+    pub async fn compact_below(
         &self,
         rules: &CompactionRules,
         stable_end: Offset,
@@ -561,7 +562,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.save_last_append(&segment).await;
         segment.change_index(&self.core, |it| *it = PagedIndex::new(index));
         if let Err(error) = self.finish_index(&segment, replacement.end).await {
-            tracing::warn!(dir = %self.dir.display(), base = %segment.base, %error, "the indexes of a compacted segment could not be saved");
+            ringmain_base::log::warn!(dir = %self.dir.display(), base = %segment.base, %error, "the indexes of a compacted segment could not be saved");
         }
         {
             let mut state = self.state.borrow_mut();

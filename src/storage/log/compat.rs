@@ -6,9 +6,9 @@ use std::path::Path;
 use super::lifecycle::DOOMED_SUFFIX;
 use super::times::FindRecord;
 use super::{Log, TimestampedOffset};
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::Disk;
-use crate::storage::{DerivedState, ReadError};
+use crate::{DerivedState, ReadError};
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Stops the log and removes its folder: [`retire`](Self::retire), then the files.

@@ -1,4 +1,4 @@
-//! Copies an open log into a folder on another disk, for a [move](crate::storage::dir_moves).
+//! Copies an open log into a folder on another disk, for a [move](crate::dir_moves).
 //!
 //! ```text
 //!   in use    step ... step, flush |                          |
@@ -20,21 +20,23 @@ use std::rc::Rc;
 use super::lifecycle::embedded_snapshot;
 use super::segment::Segment;
 use super::{BLOCK, Condition, Log, LogParts, Mark};
-use crate::base::{FilePosition, Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::local::{Permit, join_all};
-use crate::storage::aborted::encode_aborted;
-use crate::storage::dropped::DROPPED_BELOW;
-use crate::storage::index::paged::PagedIndex;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::{
+use crate::aborted::encode_aborted;
+use crate::dropped::DROPPED_BELOW;
+use crate::index::paged::PagedIndex;
+use crate::names::{FileKind, file_name};
+use crate::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, encode_partition_metadata,
 };
-use crate::storage::truncation::{COUNT_MAX, TRUNCATION, Truncation, tag_checkpoint};
-use crate::storage::{DerivedState, PartitionCheckpoint};
+use crate::truncation::{COUNT_MAX, TRUNCATION, Truncation, tag_checkpoint};
+use crate::{DerivedState, PartitionCheckpoint};
+use ringmain_base::{FilePosition, Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::local::{Permit, join_all};
 
 /// A step reads and writes pieces of this size, all at the same time.
-const PIECE_BYTES: u64 = if cfg!(test) { BLOCK } else { 1 << 20 };
+fn piece_bytes() -> u64 {
+    ringmain_base::limits::small_in_tests(BLOCK, 1 << 20)
+}
 
 const SEGMENT_FILES: [FileKind; 4] = [
     FileKind::Log,
@@ -44,7 +46,7 @@ const SEGMENT_FILES: [FileKind; 4] = [
 ];
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CopyError {
+pub enum CopyError {
     #[error("cannot read the replica: {0}")]
     Source(io::Error),
     #[error("cannot write the copy: {0}")]
@@ -58,7 +60,7 @@ fn unreadable(error: impl std::error::Error + Send + Sync + 'static) -> CopyErro
 }
 
 /// A copy in progress. None of its futures may be dropped unless the copy is given up.
-pub(crate) struct LogCopy<D: Disk, S: DerivedState> {
+pub struct LogCopy<D: Disk, S: DerivedState> {
     log: Log<D, S>,
     disk: D,
     dir: PathBuf,
@@ -78,14 +80,14 @@ struct CopiedSegment<F: DiskFile> {
 }
 
 /// A flushed log that takes no appends and whose files do not change. Dropping this opens it again.
-pub(crate) struct FrozenLog<D: Disk, S: DerivedState> {
+pub struct FrozenLog<D: Disk, S: DerivedState> {
     log: Log<D, S>,
     thaws: bool,
     _segments: [Permit; 2],
 }
 
 /// The state of a frozen log.
-pub(crate) struct Seal<F: DiskFile> {
+pub struct Seal<F: DiskFile> {
     /// With their sizes in bytes and their ends; none is empty.
     segments: Vec<(Rc<Segment<F>>, u64, Offset)>,
     truncation: Truncation,
@@ -198,7 +200,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
                 continue;
             }
             while self.bytes_of(segment) < *size_bytes {
-                let until = (self.bytes_of(segment) + 4 * PIECE_BYTES).min(*size_bytes);
+                let until = (self.bytes_of(segment) + 4 * piece_bytes()).min(*size_bytes);
                 self.copy_range(segment, until).await?;
             }
             unfinished.push((segment, *size_bytes, *end));
@@ -250,11 +252,11 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
                 opened.map_err(Target)?
             }
         };
-        let starts = (from - from % BLOCK..until).step_by(PIECE_BYTES as usize);
+        let starts = (from - from % BLOCK..until).step_by(piece_bytes() as usize);
         let pieces = starts.map(|start| {
             let (source, file) = (&source, &file);
             async move {
-                let len = (until - start).min(PIECE_BYTES) as usize;
+                let len = (until - start).min(piece_bytes()) as usize;
                 let bytes = source.read_at(start, len).await.map_err(Source)?;
                 let bytes = bytes.get(..len);
                 let bytes = bytes.ok_or_else(|| Source(io::ErrorKind::UnexpectedEof.into()))?;
@@ -381,7 +383,8 @@ impl<D: Disk, S: DerivedState> Drop for LogCopy<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    pub(crate) fn is_being_copied(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_being_copied(&self) -> bool {
         self.inner.copies.get() > 0
     }
 
@@ -389,7 +392,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The device is full or failed, or somebody appends: the log is as it was. So it is where the future is dropped.
-    pub(crate) async fn freeze(
+    #[doc(hidden)]
+    pub async fn freeze(
         &self,
         segments: [Permit; 2],
     ) -> io::Result<(FrozenLog<D, S>, Seal<D::File>)> {

@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::CoreStorage;
-use crate::io::disk::Disk;
-use crate::io::local::Semaphore;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Semaphore;
 
 /// Many logs ask at the same time, and one flush that begins after they did answers them all.
 #[derive(Debug)]

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use super::CoreStorage;
-use crate::io::disk::Disk;
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::compaction::RECORDS_BYTES_MAX;
-use crate::protocol::compression::is_cheap_to_decode;
-use crate::protocol::contents::{BatchContents, ContentsError};
+use ringmain_io::disk::Disk;
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::compaction::RECORDS_BYTES_MAX;
+use ringmain_protocol::compression::is_cheap_to_decode;
+use ringmain_protocol::contents::{BatchContents, ContentsError};
 
 /// Bytes that the executor decompresses, and may compress again, before other tasks run.
 const INLINE_BYTES_MAX: usize = 128 << 10;

@@ -1,4 +1,4 @@
-//! A log that defers: its batches become durable as runs in the [backlog](crate::storage::backlog), and count as written
+//! A log that defers: its batches become durable as runs in the [backlog](crate::backlog), and count as written
 //! without a write to their segment.
 //!
 //! A run takes all that is pending and in no earlier run, even what the commit lane has. So it depends only on earlier
@@ -12,14 +12,14 @@ use std::sync::Arc;
 use super::member::place;
 use super::segment::Segment;
 use super::{LogIdentity, LogInner, LogState, Mark};
-use crate::base::Offset;
-use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
-use crate::storage::backlog::segment::{Marker, marker_name};
-use crate::storage::backlog::table::Run;
-use crate::storage::backlog::{BacklogFile, MarkerId, Release};
-use crate::storage::commit::log::{Lane, LoggedRun};
-use crate::storage::commit::{CommitLog, Group};
-use crate::storage::derived::DerivedState;
+use crate::backlog::segment::{Marker, marker_name};
+use crate::backlog::table::Run;
+use crate::backlog::{BacklogFile, MarkerId, Release};
+use crate::commit::log::{Lane, LoggedRun};
+use crate::commit::{CommitLog, Group};
+use crate::derived::DerivedState;
+use ringmain_base::Offset;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 
 /// Runs are deferred from this part of a segment write on, by default 8 KiB, and until they are half of that. Smaller ones
 /// would be slow to read.

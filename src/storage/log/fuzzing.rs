@@ -1,8 +1,8 @@
 //! Entry points for `tests/fuzz`.
 
 use super::keys::{Keys, keys_of};
-use crate::protocol::compaction::{Markers, RECORDS_BYTES_MAX, Remains, compact_contents};
-use crate::protocol::contents::{BatchContents, ContentsError};
+use ringmain_protocol::compaction::{Markers, RECORDS_BYTES_MAX, Remains, compact_contents};
+use ringmain_protocol::contents::{BatchContents, ContentsError};
 
 /// Both passes of compaction over a log of one batch.
 pub fn compact_by_key(batch: &[u8], markers: Markers) -> Result<Remains, ContentsError> {

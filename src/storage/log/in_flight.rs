@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::io::local::{Permit, Semaphore};
+use ringmain_io::local::{Permit, Semaphore};
 
 /// What keeps a device busy, in bytes.
 const BYTES_MAX: usize = 8 << 20;

@@ -18,14 +18,14 @@ use std::rc::Rc;
 use super::LogInner;
 use super::scan::Found;
 use super::segment::Segment;
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::Disk;
-use crate::storage::index::paged::Ends;
-use crate::storage::index::search::{Search, Target};
-use crate::storage::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
-use crate::storage::names::FileKind;
-use crate::storage::{DerivedState, ReadError};
+use crate::index::paged::Ends;
+use crate::index::search::{Search, Target};
+use crate::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
+use crate::names::FileKind;
+use crate::{DerivedState, ReadError};
 use pages::{IndexFile, PageError};
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Disk;
 
 /// A longer range without index entries is read whole, and not header by header.
 const HEADER_SCAN_BYTES_MAX: u64 = 4 << 20;

@@ -6,12 +6,12 @@ use std::hint::black_box;
 use std::rc::Rc;
 use std::sync::LazyLock;
 
-use crate::base::Offset;
-use crate::base::limits::NOTED_KEYS_BYTES_MAX;
-use crate::protocol::batch::{BatchHeader, Compression};
-use crate::protocol::compaction::RECORDS_BYTES_MAX;
-use crate::protocol::contents::{BatchContents, ContentsError, RecordContents, Records};
-use crate::storage::derived::DerivedState;
+use crate::derived::DerivedState;
+use ringmain_base::Offset;
+use ringmain_base::limits::NOTED_KEYS_BYTES_MAX;
+use ringmain_protocol::batch::{BatchHeader, Compression};
+use ringmain_protocol::compaction::RECORDS_BYTES_MAX;
+use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents, Records};
 
 /// A table that grows moves all that it has, and the core waits for that: so there are many.
 const TABLES: usize = 64;
@@ -20,7 +20,9 @@ const TABLES: usize = 64;
 pub const KEY_BYTES: usize = 64;
 
 /// Keys that are noted without a turn of other tasks. Few in tests, whose segments are small.
-pub const NOTED_AT_A_TIME: usize = if cfg!(test) { 3 } else { 1024 };
+pub fn noted_at_a_time() -> usize {
+    ringmain_base::limits::small_in_tests(3, 1024)
+}
 
 /// A batch with more records is not noted: others would wait for that.
 const NOTED_RECORDS_MAX: i32 = 10_000;
@@ -147,7 +149,7 @@ impl NotedKeys {
         let Ok(contents) = BatchContents::of_sound(batch, RECORDS_BYTES_MAX) else {
             return false;
         };
-        if (self.stretches.last()).is_none_or(|last| last.keys.len() >= NOTED_AT_A_TIME) {
+        if (self.stretches.last()).is_none_or(|last| last.keys.len() >= noted_at_a_time()) {
             self.stretches.push(Stretch {
                 keys: Vec::new(),
                 end: header.base_offset,
@@ -281,9 +283,9 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::TimestampMs;
-    use crate::protocol::batch::Attributes;
-    use crate::protocol::builder::BatchBuilder;
+    use ringmain_base::TimestampMs;
+    use ringmain_protocol::batch::Attributes;
+    use ringmain_protocol::builder::BatchBuilder;
 
     #[test]
     fn what_would_have_to_be_decompressed_or_may_be_aborted_is_not_noted() {

@@ -7,16 +7,16 @@ use std::rc::Rc;
 use super::indexes::saving::Purpose;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
-use crate::base::compact::SortCompact;
-use crate::base::{FilePosition, Offset};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::backlog::Release;
-use crate::storage::backlog::segment::marker_name;
-use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::derived::DerivedState;
-use crate::storage::error::LogError;
-use crate::storage::names::{FileKind, file_name, folder_aside};
-use crate::storage::partition_files::replace_file;
+use crate::backlog::Release;
+use crate::backlog::segment::marker_name;
+use crate::checkpoint::PartitionCheckpoint;
+use crate::derived::DerivedState;
+use crate::error::LogError;
+use crate::names::{FileKind, file_name, folder_aside};
+use crate::partition_files::replace_file;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{FilePosition, Offset};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// A snapshot of at most so many bytes is kept in the checkpoint; a larger one gets a file.
 const EMBEDDED_SNAPSHOT_BYTES_MAX: usize = 16 << 10;
@@ -44,7 +44,7 @@ const REMOVED_BYTES_AT_A_TIME: u64 = 256 << 20;
 pub(super) const DOOMED_SUFFIX: &str = "-delete";
 
 /// A segment as tests see it.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentInfo {
     pub base: Offset,
@@ -54,7 +54,7 @@ pub struct SegmentInfo {
     pub is_active: bool,
     pub has_marker: bool,
     /// Of its records; unknown while its index is damaged.
-    pub max_timestamp: Option<crate::base::TimestampMs>,
+    pub max_timestamp: Option<ringmain_base::TimestampMs>,
 }
 
 pub(super) fn embedded_snapshot(offset: Offset, snapshot: &[u8]) -> Option<(Offset, Vec<u8>)> {
@@ -82,7 +82,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Has the next checkpoint save the derived state, even if nothing is appended until then.
-    pub(crate) fn renew_snapshot(&self) {
+    #[doc(hidden)]
+    pub fn renew_snapshot(&self) {
         self.inner.state.borrow_mut().is_snapshot_stale = true;
     }
 
@@ -108,7 +109,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 checkpoint
             }
             Err(error) => {
-                tracing::warn!(dir = %inner.dir.display(), %error, "no new checkpoint");
+                ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "no new checkpoint");
                 let mut state = inner.state.borrow_mut();
                 // Deletion goes on all the same.
                 state.last_checkpoint.log_start = state.log_start;
@@ -239,7 +240,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The log's segments, oldest first.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let state = self.inner.state.borrow();
         let segments = &state.segments;
@@ -413,7 +414,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Writes what it can into the segments and stops the log. Nothing touches its folder afterwards.
-    pub(crate) async fn abandon(&self) {
+    #[doc(hidden)]
+    pub async fn abandon(&self) {
         let inner = &self.inner;
         // The log is damaged, and another replica has its records.
         let _ = self.drain().await;
@@ -423,7 +425,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 .write_back_segments(Offset::ZERO, Offset(i64::MAX))
                 .await
             {
-                tracing::warn!(dir = %inner.dir.display(), %error, "cannot write back all records of a damaged replica; their backlog files stay until the next startup");
+                ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "cannot write back all records of a damaged replica; their backlog files stay until the next startup");
             }
         }
         inner.stop().await;
@@ -446,7 +448,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Frees the memory and closes the files of a failed log, once its tasks have ended. Writes nothing.
-    pub(crate) async fn release(&self) {
+    #[doc(hidden)]
+    pub async fn release(&self) {
         self.inner.stop().await;
         for segment in self.inner.release_memory() {
             segment.doom().await;
@@ -481,7 +484,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if let Err(error) = inner.log_deletion().await {
             // On a full device the deletion makes room. After a crash, what the commit log has of the log is put
             // aside by the next start.
-            tracing::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
+            ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "the commit log does not know that a log is deleted");
         }
         inner.release_runs(&segments, Release::Deleted);
         Ok(doomed)

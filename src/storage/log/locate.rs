@@ -8,11 +8,11 @@ use super::indexes::IndexError;
 use super::scan::{Found, Scanner};
 use super::segment::Segment;
 use super::{BLOCK, LogInner};
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::storage::backlog::segment::OpenFile;
-use crate::storage::index::search::{Hit, Search, Target};
-use crate::storage::{BatchFault, DerivedState, ReadError};
+use crate::backlog::segment::OpenFile;
+use crate::index::search::{Hit, Search, Target};
+use crate::{BatchFault, DerivedState, ReadError};
+use ringmain_base::Offset;
+use ringmain_io::disk::Disk;
 
 /// Headers that a read looks at to fill up what the index left of its limit.
 const HEADERS_LOOKED_AT_MAX: usize = 64;

@@ -11,14 +11,14 @@ use std::task::Poll;
 use super::carried::FORMER_FILES;
 use super::deferring::Deferring;
 use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Route};
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::disk::{Disk, DiskFile};
-use crate::storage::backlog::BacklogFile;
-use crate::storage::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};
-use crate::storage::commit::log::{Ack, Lane, LoggedRun};
-use crate::storage::commit::{CommitMember, Group};
-use crate::storage::derived::DerivedState;
-use crate::storage::tail::TailBatch;
+use crate::backlog::BacklogFile;
+use crate::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};
+use crate::commit::log::{Ack, Lane, LoggedRun};
+use crate::commit::{CommitMember, Group};
+use crate::derived::DerivedState;
+use crate::tail::TailBatch;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::disk::{Disk, DiskFile};
 
 /// A log goes back to the inline way where less waits than this part of what made it leave it.
 const LEAVE_DIRECT_PART: usize = 2;

@@ -17,13 +17,13 @@ use super::lifecycle::embedded_snapshot;
 use super::segment::{Segment, SegmentParts};
 use super::verify::Integrity;
 use super::{Condition, CoreStorage, FlushedLog, Log, LogInner, LogSetup, Mark, OpenedLog};
-use crate::base::{FilePosition, Offset};
-use crate::io::disk::Disk;
-use crate::io::local::Permit;
-use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::derived::DerivedState;
-use crate::storage::partition_files::CompactionMark;
-use crate::storage::truncation::untag_checkpoint;
+use crate::checkpoint::PartitionCheckpoint;
+use crate::derived::DerivedState;
+use crate::partition_files::CompactionMark;
+use crate::truncation::untag_checkpoint;
+use ringmain_base::{FilePosition, Offset};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Permit;
 
 /// A log that is flushed whole and that nobody has open, on its way to another core.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! The only code that moves the offsets of an open log, and the invariants that it asserts.
 
 use super::{LogState, Mark};
-use crate::base::Offset;
-use crate::io::disk::DiskFile;
+use ringmain_base::Offset;
+use ringmain_io::disk::DiskFile;
 
 impl<F: DiskFile> LogState<F> {
     /// The log start can pass `flushed` and `written`: records may be deleted while only the commit log has them.

@@ -4,9 +4,9 @@ use std::io;
 
 use super::segment::Segment;
 use super::{BLOCK, Condition, Log, LogInner};
-use crate::io::disk::{Disk, DiskFile};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::is_full;
+use crate::derived::DerivedState;
+use crate::error::is_full;
+use ringmain_io::disk::{Disk, DiskFile};
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Has the writer free the space behind the last batch, if that is more than `kept_bytes_max`.

@@ -15,15 +15,15 @@ use super::locate::{Locator, Reach};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
-use crate::base::Offset;
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::io::disk::{Disk, DiskFile, Extent, OpenMode};
-use crate::protocol::batch::BatchHeader;
-use crate::storage::backlog::segment::OpenFile;
-use crate::storage::derived::DerivedState;
-use crate::storage::error::ReadError;
-use crate::storage::names::FileKind;
-use crate::storage::tail::{Chunk, TailBatch};
+use crate::backlog::segment::OpenFile;
+use crate::derived::DerivedState;
+use crate::error::ReadError;
+use crate::names::FileKind;
+use crate::tail::{Chunk, TailBatch};
+use ringmain_base::Offset;
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_io::disk::{Disk, DiskFile, Extent, OpenMode};
+use ringmain_protocol::batch::BatchHeader;
 
 /// Where whole, consecutive batches lie.
 #[derive(Debug, Clone)]
@@ -108,7 +108,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// As [`read`](Self::read), for consumers: starts at the first batch that has records. Compaction leaves
     /// empty batches, and some clients never advance past a response without a record. Where only empty batches
     /// are visible the last one is returned, which takes the other clients to `visible_end`.
-    pub(crate) async fn read_records(
+    #[doc(hidden)]
+    pub async fn read_records(
         &self,
         offset: Offset,
         max_bytes: u64,
@@ -126,7 +127,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The size of the batches with these offsets. `None` unless the tail cache lists them, in one segment.
-    pub(crate) fn cached_bytes(&self, offsets: Range<Offset>) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn cached_bytes(&self, offsets: Range<Offset>) -> Option<u64> {
         let tail = &self.inner.state.borrow().tail;
         let index_of = |offset| first_at_or_after(tail, offset);
         let first = tail.get(index_of(offsets.start))?;
@@ -137,7 +139,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// The header of the batch that contains `offset`, or of the next one in its segment. `None` without one that
     /// can be read and has the right CRC.
-    pub(crate) async fn checked_header(&self, offset: Offset) -> Option<BatchHeader> {
+    #[doc(hidden)]
+    pub async fn checked_header(&self, offset: Offset) -> Option<BatchHeader> {
         let inner = &self.inner;
         let segment = {
             let state = inner.state.borrow();

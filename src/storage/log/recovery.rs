@@ -43,26 +43,26 @@ use super::compaction::{IN_WORK, Replacement};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{AppendBatch, CoreStorage, FlushedLog, Log, LogConfig, LogSetup, Mark, OpenedLog};
-use crate::base::{FilePosition, Offset, PartitionKey, TimestampMs};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::backlog::MarkerId;
-use crate::storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
-use crate::storage::batch_view::{BatchFault, BatchView};
-use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::commit::format::{Entry, HeadersChecksum, Reference};
-use crate::storage::commit::kept::KEPT_ENTRIES;
-use crate::storage::derived::DerivedState;
-use crate::storage::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
-use crate::storage::error::OpenError;
-use crate::storage::index::paged::{Counts, PagedIndex};
-use crate::storage::index::{IndexedBatch, SegmentIndex};
-use crate::storage::log_manager::salvage::INCOMPLETE;
-use crate::storage::names::{FileKind, file_name, parse_file_name};
-use crate::storage::partition_files::{COMPACTION_CHECKPOINT, CompactionMark};
-use crate::storage::segment_files::SegmentFiles;
-use crate::storage::truncation::{
+use crate::backlog::MarkerId;
+use crate::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
+use crate::batch_view::{BatchFault, BatchView};
+use crate::checkpoint::PartitionCheckpoint;
+use crate::commit::format::{Entry, HeadersChecksum, Reference};
+use crate::commit::kept::KEPT_ENTRIES;
+use crate::derived::DerivedState;
+use crate::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
+use crate::error::OpenError;
+use crate::index::paged::{Counts, PagedIndex};
+use crate::index::{IndexedBatch, SegmentIndex};
+use crate::log_manager::salvage::INCOMPLETE;
+use crate::names::{FileKind, file_name, parse_file_name};
+use crate::partition_files::{COMPACTION_CHECKPOINT, CompactionMark};
+use crate::segment_files::SegmentFiles;
+use crate::truncation::{
     Fencing, PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION, Truncation, count_of, finish_pending,
 };
+use ringmain_base::{FilePosition, Offset, PartitionKey, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// What opening a log took.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -511,7 +511,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let path = self.path(offset, kind);
         let read = self.core.disk.read_file(&path).await;
         read.inspect_err(|error| {
-            tracing::warn!(file = %path.display(), %error, "a file cannot be read and is done without");
+            ringmain_base::log::warn!(file = %path.display(), %error, "a file cannot be read and is done without");
         })
         .ok()
     }
@@ -733,7 +733,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 return Err(self.corrupt(segment.base, position, fault));
             }
             if !is_blank {
-                tracing::warn!(
+                ringmain_base::log::warn!(
                     file = %self.path(segment.base, FileKind::Log).display(),
                     position, %fault, offset = %expected,
                     "cut a torn tail of {} bytes, which was never acknowledged", size_bytes - position

@@ -3,32 +3,36 @@
 use std::io;
 
 use super::{Log, LogIdentity, LogInner};
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::storage::PartitionCheckpoint;
-use crate::storage::derived::DerivedState;
-use crate::storage::dropped::{DROPPED_BELOW, encode_dropped_below};
-use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, replace_file};
-use crate::storage::truncation::{tag_checkpoint, tag_ownership};
+use crate::PartitionCheckpoint;
+use crate::derived::DerivedState;
+use crate::dropped::{DROPPED_BELOW, encode_dropped_below};
+use crate::partition_files::{LEADER_EPOCH_CHECKPOINT, replace_file};
+use crate::truncation::{tag_checkpoint, tag_ownership};
+use ringmain_base::Offset;
+use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// `committed` tells below which offset no truncation is expected. Snapshots are kept for any cut above.
-    pub(crate) fn keep_snapshots_from(&self, committed: impl Fn() -> Offset + 'static) {
+    #[doc(hidden)]
+    pub fn keep_snapshots_from(&self, committed: impl Fn() -> Offset + 'static) {
         *self.inner.committed.borrow_mut() = Box::new(committed);
     }
 
     /// Compaction may have removed batches below this offset.
-    pub(crate) fn gaps_below(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn gaps_below(&self) -> Offset {
         self.inner.state.borrow().compaction.gaps_below
     }
 
     /// Above the highest tombstone or marker that this log lacks.
-    pub(crate) fn dropped_below(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn dropped_below(&self) -> Offset {
         self.inner.state.borrow().dropped_below
     }
 
     /// Durable when it resolves. The caller keeps the log from being moved, truncated or deleted meanwhile.
-    pub(crate) async fn raise_dropped_below(&self, offset: Offset) -> io::Result<()> {
+    #[doc(hidden)]
+    pub async fn raise_dropped_below(&self, offset: Offset) -> io::Result<()> {
         let inner = &self.inner;
         let _permit = inner.small_files.acquire(1).await;
         if offset > self.dropped_below() {
@@ -46,7 +50,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// Brings the leader epochs' file up to date, if it is not. Due before anything keeps recovery from scanning
     /// batches: a checkpoint, compaction, or the removal of segments.
-    pub(crate) async fn save_epochs(&self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub async fn save_epochs(&self) -> io::Result<()> {
         let inner = &self.inner;
         let _permit = inner.small_files.acquire(1).await;
         let (from, until) = {

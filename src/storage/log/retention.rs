@@ -6,11 +6,11 @@ use std::rc::Rc;
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Log, LogInner, LogState};
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::ReadError;
-use crate::storage::index::paged::Ends;
+use crate::derived::DerivedState;
+use crate::error::ReadError;
+use crate::index::paged::Ends;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile};
 
 /// How much of a log is kept; `None` is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Retention {
 
 /// What a segment's age counts from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Age {
+pub enum Age {
     /// Its greatest timestamp.
     Records,
     /// That or its last append, whichever is earlier: a timestamp in the future keeps no local copy of tiered records.
@@ -32,7 +32,7 @@ pub(crate) enum Age {
 
 /// The records that a log need not keep, and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Expiry {
+pub struct Expiry {
     /// The log start when they were found.
     pub from: Offset,
     pub below: Offset,
@@ -60,7 +60,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// [`Log::expired_below`] with its reasons.
-    pub(crate) async fn expiry(
+    #[doc(hidden)]
+    pub async fn expiry(
         &self,
         retention: Retention,
         visible_end: Offset,
@@ -70,7 +71,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .await
     }
 
-    pub(crate) async fn expiry_by(
+    #[doc(hidden)]
+    pub async fn expiry_by(
         &self,
         age: Age,
         retention: Retention,
@@ -147,7 +149,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The lowest log start that recovery can find. A crash undoes a start that no checkpoint has yet.
-    pub(crate) fn lowest_recoverable_start(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn lowest_recoverable_start(&self) -> Offset {
         let state = self.inner.state.borrow();
         let first = state.segments.front();
         first.map_or(Offset::ZERO, |it| it.base.min(state.log_start))
@@ -244,7 +247,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         };
         let path = self.segment_path(segment);
         if let Err(error) = self.core.disk.set_modified(&path, time).await {
-            tracing::warn!(file = %path.display(), %error, "cannot set the modification time; after a restart the segment may be retained longer");
+            ringmain_base::log::warn!(file = %path.display(), %error, "cannot set the modification time; after a restart the segment may be retained longer");
         }
     }
 }

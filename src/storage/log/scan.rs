@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 
-use crate::base::Offset;
-use crate::base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
-use crate::io::disk::DiskFile;
-use crate::io::local::{Begun, Gate, begin};
-use crate::storage::backlog::segment::{OpenFile, ReadBytes};
-use crate::storage::batch_view::{BatchFault, BatchView};
+use crate::backlog::segment::{OpenFile, ReadBytes};
+use crate::batch_view::{BatchFault, BatchView};
+use ringmain_base::Offset;
+use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
+use ringmain_io::disk::DiskFile;
+use ringmain_io::local::{Begun, Gate, begin};
 
 /// What lies at a position.
 pub enum Found<'a> {
@@ -274,11 +274,11 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::base::TimestampMs;
-    use crate::io::disk::{Disk, OpenMode};
-    use crate::io::sim_disk::SimDisk;
-    use crate::io::sim_executor::SimExecutor;
-    use crate::storage::batch_view::testing::batch;
+    use crate::batch_view::testing::batch;
+    use ringmain_base::TimestampMs;
+    use ringmain_io::disk::{Disk, OpenMode};
+    use ringmain_io::sim_disk::SimDisk;
+    use ringmain_io::sim_executor::SimExecutor;
 
     /// Batches of up to three windows of whoever walks.
     #[test]

@@ -10,15 +10,15 @@ use futures_lite::future::yield_now;
 use super::CoreStorage;
 use super::keys::NotedKeys;
 use super::locate::Bookmarks;
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
-use crate::io::local::{Semaphore, oneshot};
-use crate::storage::backlog::Span;
-use crate::storage::backlog::segment::{Marker, OpenFile, SegmentBacklog};
-use crate::storage::budget::{Pinned, Slot};
-use crate::storage::index::SegmentIndex;
-use crate::storage::index::paged::PagedIndex;
-use crate::storage::names::{FileKind, file_name};
+use crate::backlog::Span;
+use crate::backlog::segment::{Marker, OpenFile, SegmentBacklog};
+use crate::budget::{Pinned, Slot};
+use crate::index::SegmentIndex;
+use crate::index::paged::PagedIndex;
+use crate::names::{FileKind, file_name};
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
+use ringmain_io::local::{Semaphore, oneshot};
 
 /// Counts an open in progress.
 struct Opening(Rc<Cell<usize>>);

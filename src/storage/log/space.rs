@@ -12,8 +12,8 @@ use std::cell::Cell;
 use std::path::Path;
 
 use super::{BLOCK, CoreStorage, LogConfig};
-use crate::io::disk::Disk;
-use crate::storage::error::LogError;
+use crate::error::LogError;
+use ringmain_io::disk::Disk;
 
 /// Of a file system, a reserve takes at most one part in so many.
 pub const RESERVE_PART: u64 = 8;
@@ -101,7 +101,7 @@ impl<D: Disk> CoreStorage<D> {
         let bytes_max = (spare_bytes + own_bytes).saturating_add(resting_bytes);
         self.reserve.unwritten_bytes_max.set(Some(bytes_max));
         if !self.reserve.is_near.replace(is_near) && is_near {
-            tracing::warn!(
+            ringmain_base::log::warn!(
                 free_bytes,
                 reserve_bytes,
                 "the disk fills up: what topics need not keep is removed at once"
@@ -109,13 +109,13 @@ impl<D: Disk> CoreStorage<D> {
         }
         if is_used != self.reserve.is_used.replace(is_used) {
             if is_used {
-                tracing::warn!(
+                ringmain_base::log::warn!(
                     free_bytes,
                     reserve_bytes,
                     "the disk is nearly full: appends are refused until there is space"
                 );
             } else {
-                tracing::info!(free_bytes, "there is space again: appends are taken");
+                ringmain_base::log::info!(free_bytes, "there is space again: appends are taken");
             }
         }
         self.capacity_changed.notify_all();
@@ -123,7 +123,8 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// Whether the last look found ample space, and a new one that found `free_bytes` would change nothing.
-    pub(crate) fn is_space_still_ample(&self, free_bytes: u64, total_bytes: u64) -> bool {
+    #[doc(hidden)]
+    pub fn is_space_still_ample(&self, free_bytes: u64, total_bytes: u64) -> bool {
         let found = spare_of(free_bytes, self.reserve.bytes_of(total_bytes)).unwrap_or(0);
         let is_current = |spare: u64| spare.abs_diff(found) <= spare / PREALLOCATED_PART;
         self.preallocation_limit().is_none()
@@ -176,13 +177,15 @@ impl<D: Disk> CoreStorage<D> {
     }
 
     /// True if that is news.
-    pub(crate) fn set_stalled(&self, is_stalled: bool) -> bool {
+    #[doc(hidden)]
+    pub fn set_stalled(&self, is_stalled: bool) -> bool {
         let was_stalled = self.is_stalled.replace(is_stalled);
         self.capacity_changed.notify_all();
         was_stalled != is_stalled
     }
 
-    pub(crate) fn is_stalled(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_stalled(&self) -> bool {
         self.is_stalled.get()
     }
 
@@ -205,7 +208,8 @@ impl<D: Disk> CoreStorage<D> {
         unwritten_bytes_max.is_some_and(|max| self.unwritten_bytes() as u64 > max)
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
         self.reserve.is_used.get()
             || self
                 .commit_log()

@@ -18,10 +18,10 @@ mod unreadable;
 use bytes::Bytes;
 
 use super::*;
-use crate::base::LeaderEpoch;
-use crate::io::disk::{DiskFile, Extent};
-use crate::storage::BatchView;
-use crate::storage::batch_view::testing::batch;
+use crate::BatchView;
+use crate::batch_view::testing::batch;
+use ringmain_base::LeaderEpoch;
+use ringmain_io::disk::{DiskFile, Extent};
 
 /// What a test knows of the batch at `base`: its bytes follow from its place.
 fn batch_at(base: Offset, records: i32, payload_bytes: usize) -> AppendBatch {
@@ -103,7 +103,7 @@ async fn check_batches<D: Disk, S: DerivedState>(
 async fn read_through<D: Disk, S: DerivedState>(log: &Log<D, S>, max_bytes: u64) -> Offset {
     let checked = check_batches(log, max_bytes, |found| {
         let records = (found.last_offset().0 - found.base_offset().0 + 1) as i32;
-        let payload = found.len() - crate::base::limits::BATCH_HEADER_BYTES;
+        let payload = found.len() - ringmain_base::limits::BATCH_HEADER_BYTES;
         batch_at(found.base_offset(), records, payload)
     });
     checked.await.unwrap()

@@ -5,15 +5,15 @@ use std::rc::Rc;
 
 use super::Log;
 use super::segment::Segment;
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::Disk;
-use crate::protocol::contents::{BatchContents, ContentsError};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::ReadError;
+use crate::derived::DerivedState;
+use crate::error::ReadError;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Disk;
+use ringmain_protocol::contents::{BatchContents, ContentsError};
 
 /// The bytes of a log from an offset on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct BytesFrom {
+pub struct BytesFrom {
     /// Of the segments that begin there or later.
     pub at_least: u64,
     /// Without the active segment. Of one that begins earlier, a share by its offsets counts.
@@ -22,13 +22,15 @@ pub(crate) struct BytesFrom {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The end of the segment that contains `offset`, unless that is the active one.
-    pub(crate) fn closed_segment_end(&self, offset: Offset) -> Option<Offset> {
+    #[doc(hidden)]
+    pub fn closed_segment_end(&self, offset: Offset) -> Option<Offset> {
         let segments = &self.inner.state.borrow().segments;
         let next = segments.partition_point(|it| it.base <= offset);
         segments.get(next).map(|it| it.base)
     }
 
-    pub(crate) fn bytes_from(&self, offset: Offset) -> BytesFrom {
+    #[doc(hidden)]
+    pub fn bytes_from(&self, offset: Offset) -> BytesFrom {
         let (mut sum, mut end) = (BytesFrom::default(), None::<Offset>);
         for segment in self.inner.state.borrow().segments.iter().rev() {
             let bytes = segment.size_bytes.get();
@@ -46,7 +48,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The greatest timestamp of the segment that contains `offset`.
-    pub(crate) async fn segment_time(&self, offset: Offset) -> Result<TimestampMs, ReadError> {
+    #[doc(hidden)]
+    pub async fn segment_time(&self, offset: Offset) -> Result<TimestampMs, ReadError> {
         self.inner
             .greatest_timestamp(&self.segment_with(offset))
             .await
@@ -54,7 +57,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     /// When the segment that contains `offset` got its first batch. If that was before the log was opened, its timestamps
     /// tell, unless they are later.
-    pub(crate) fn first_append(&self, offset: Offset) -> TimestampMs {
+    #[doc(hidden)]
+    pub fn first_append(&self, offset: Offset) -> TimestampMs {
         let segment = self.segment_with(offset);
         let index = &segment.index.borrow().recent;
         let stamped = index
@@ -69,14 +73,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Its base offset and its bytes.
-    pub(crate) fn active_segment(&self) -> (Offset, u64) {
+    #[doc(hidden)]
+    pub fn active_segment(&self) -> (Offset, u64) {
         let state = self.inner.state.borrow();
         (state.active().base, state.active().size_bytes.get())
     }
 
     /// Begins a new segment if the active one contains `offset`, and returns whether it did. It waits for no write:
     /// on a full disk, that may need the space which the caller is about to free.
-    pub(crate) async fn close_segment(&self, offset: Offset, now: TimestampMs) -> bool {
+    #[doc(hidden)]
+    pub async fn close_segment(&self, offset: Offset, now: TimestampMs) -> bool {
         let _turn = self.inner.maintenance.acquire(1).await;
         let (base, bytes) = self.active_segment();
         let is_active = bytes > 0 && (base..self.log_end_offset()).contains(&offset);
@@ -94,7 +100,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Calls `work` with the records of a batch, whose CRC must be right. A large one takes a worker thread.
-    pub(crate) async fn with_records<T: Send + 'static>(
+    #[doc(hidden)]
+    pub async fn with_records<T: Send + 'static>(
         &self,
         batch: &[u8],
         work: impl FnOnce(&BatchContents<Cow<'_, [u8]>>) -> Result<T, ContentsError> + Send + 'static,

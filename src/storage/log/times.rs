@@ -6,12 +6,12 @@ use futures_lite::future::yield_now;
 
 use super::Log;
 use super::segment::Segment;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::io::disk::Disk;
-use crate::storage::batch_view::BatchView;
-use crate::storage::derived::DerivedState;
-use crate::storage::error::ReadError;
-use crate::storage::index::paged::{Ends, PagedIndex};
+use crate::batch_view::BatchView;
+use crate::derived::DerivedState;
+use crate::error::ReadError;
+use crate::index::paged::{Ends, PagedIndex};
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::Disk;
 
 /// What a search through a file reads at a time, in bytes: it doubles from the first to the second.
 const STRETCH_BYTES_MIN: u64 = 8 << 10;
@@ -36,7 +36,8 @@ pub type FindRecord<'a> = &'a dyn Fn(
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// The first record that is not older than `timestamp`, among those from the log start up to `visible_end`.
     /// Without `find_record` the log decodes the batches, large ones on a worker thread.
-    pub(crate) async fn search_time(
+    #[doc(hidden)]
+    pub async fn search_time(
         &self,
         timestamp: TimestampMs,
         visible_end: Offset,
@@ -77,7 +78,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// The first record with the greatest timestamp (KIP-734), which may not be flushed yet. See [`search_time`](Self::search_time).
-    pub(crate) async fn search_max_timestamp(
+    #[doc(hidden)]
+    pub async fn search_max_timestamp(
         &self,
         find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {

@@ -1,4 +1,4 @@
-//! Truncates or resets an open log: it is flushed, its files are changed as [`crate::storage::truncation`]
+//! Truncates or resets an open log: it is flushed, its files are changed as [`crate::truncation`]
 //! describes, and the result of recovering them replaces its state in one step.
 //!
 //! Appends go to a new segment afterwards, so no position of a file ever holds two different batches.
@@ -15,15 +15,15 @@ use futures_lite::future::yield_now;
 use super::moving::Draining;
 use super::recovery::{self, Spans};
 use super::{Log, LogEvents, LogInner, LogSetup};
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::io::disk::Disk;
-use crate::storage::derived::DerivedState;
-use crate::storage::truncation::{PENDING_TRUNCATION, finish_pending};
+use crate::derived::DerivedState;
+use crate::truncation::{PENDING_TRUNCATION, finish_pending};
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::Disk;
 
 const UNCOMMITTED_TRUNCATION: &str = "truncation.tmp";
 
 /// What is to be left of a log.
-pub(crate) enum Cut {
+pub enum Cut {
     /// The batches below `end`. A batch with records on both sides goes whole.
     Prefix {
         end: Offset,
@@ -51,7 +51,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ///
     /// # Errors
     /// The device is full and the log is as it was, the log is damaged, or the device failed.
-    pub(crate) async fn truncate(
+    #[doc(hidden)]
+    pub async fn truncate(
         &self,
         cut: Cut,
         blank: impl FnOnce() -> S,
@@ -96,12 +97,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         on_replaced();
         let snapshot = inner.derived.borrow().encode_snapshot();
         if let Err(error) = inner.save_snapshot(self.log_end_offset(), &snapshot).await {
-            tracing::warn!(dir = %inner.dir.display(), %error, "cannot save a producer snapshot after a truncation; the next start replays more");
+            ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "cannot save a producer snapshot after a truncation; the next start replays more");
         }
         Ok(())
     }
 
-    pub(crate) fn is_truncating(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_truncating(&self) -> bool {
         self.inner.is_truncating()
     }
 

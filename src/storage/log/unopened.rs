@@ -5,12 +5,12 @@ use std::io;
 use std::path::Path;
 
 use super::scan::{Found, Scanner};
-use crate::io::disk::{Disk, OpenMode};
-use crate::protocol::batch::BatchHeader;
-use crate::storage::names::{FileKind, file_name, parse_file_name};
+use crate::names::{FileKind, file_name, parse_file_name};
+use ringmain_io::disk::{Disk, OpenMode};
+use ringmain_protocol::batch::BatchHeader;
 
 /// The headers of up to `count` batches of the last segment that has data: those before its end or its first damage.
-pub(crate) async fn last_headers<D: Disk>(
+pub async fn last_headers<D: Disk>(
     disk: &D,
     dir: &Path,
     count: usize,

@@ -4,9 +4,9 @@
 use std::rc::{Rc, Weak};
 
 use super::{Condition, CoreStorage, LogInner, LogState};
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::{Disk, DiskFile};
-use crate::storage::derived::DerivedState;
+use crate::derived::DerivedState;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile};
 
 /// A log, as the storage of its core sees it.
 pub(super) trait Upkeep {

@@ -7,11 +7,11 @@ use std::ops::Range;
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::disk::Disk;
-use crate::io::local::Gate;
-use crate::storage::error::is_unreadable;
-use crate::storage::{DerivedState, ReadError};
+use crate::error::is_unreadable;
+use crate::{DerivedState, ReadError};
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Gate;
 
 /// A scan pauses after so many bytes, and a smaller segment counts as this large.
 const STEP_BYTES: u64 = 128 << 10;
@@ -29,28 +29,34 @@ pub(super) struct Integrity {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Asks for a scan of the segment with this offset.
-    pub(crate) fn suspect(&self, offset: Offset) {
+    #[doc(hidden)]
+    pub fn suspect(&self, offset: Offset) {
         self.inner.suspect(offset);
     }
 
-    pub(crate) fn unscrubbed(&self) -> Range<Offset> {
+    #[doc(hidden)]
+    pub fn unscrubbed(&self) -> Range<Offset> {
         self.inner.state.borrow().integrity.unscrubbed.clone()
     }
 
-    pub(crate) fn set_unscrubbed(&self, offsets: Range<Offset>) {
+    #[doc(hidden)]
+    pub fn set_unscrubbed(&self, offsets: Range<Offset>) {
         self.inner.state.borrow_mut().integrity.unscrubbed = offsets;
     }
 
-    pub(crate) fn has_suspect(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_suspect(&self) -> bool {
         self.inner.state.borrow().integrity.suspect.is_some()
     }
 
-    pub(crate) fn take_suspect(&self) -> Option<Offset> {
+    #[doc(hidden)]
+    pub fn take_suspect(&self) -> Option<Offset> {
         self.inner.state.borrow_mut().integrity.suspect.take()
     }
 
     /// Whether a scan has found damage in a segment that the log still has.
-    pub(crate) fn is_damaged(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_damaged(&self) -> bool {
         let state = self.inner.state.borrow();
         state
             .integrity
@@ -59,13 +65,15 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Whether the log is closed because it could not be recovered after a truncation.
-    pub(crate) fn is_broken(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_broken(&self) -> bool {
         self.inner.state.borrow().integrity.is_broken
     }
 
     /// Scans the segment with this offset, and returns the base of the next one unless the log is damaged or closed. No
     /// batch has an epoch above `epoch_max` at the time of the call. `pace` is awaited with the bytes that were read.
-    pub(crate) async fn verify_segment(
+    #[doc(hidden)]
+    pub async fn verify_segment(
         &self,
         offset: Offset,
         epoch_max: LeaderEpoch,
@@ -92,10 +100,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             Err(ReadError::Io { file, source })
                 if source.kind() != io::ErrorKind::NotFound && !is_unreadable(&source) =>
             {
-                tracing::warn!(file = %file.display(), error = %source, "cannot verify a segment");
+                ringmain_base::log::warn!(file = %file.display(), error = %source, "cannot verify a segment");
             }
             Err(error) => {
-                tracing::error!(%error, "a replica is damaged; it serves what it can until another in-sync replica leads, and is then rebuilt");
+                ringmain_base::log::error!(%error, "a replica is damaged; it serves what it can until another in-sync replica leads, and is then rebuilt");
                 inner.state.borrow_mut().integrity.damaged = Some(segment.base);
                 inner.core.changed.mark(inner.identity.key());
             }
@@ -127,7 +135,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// For a flushed log whose files no longer match its state.
     pub(super) fn mark_broken(&self, error: &io::Error) {
-        tracing::error!(dir = %self.dir.display(), %error, "a replica cannot be recovered after its truncation; it is offline until it is rebuilt");
+        ringmain_base::log::error!(dir = %self.dir.display(), %error, "a replica cannot be recovered after its truncation; it is offline until it is rebuilt");
         {
             let mut state = self.state.borrow_mut();
             state.condition = Condition::Closed;

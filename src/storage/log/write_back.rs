@@ -6,14 +6,14 @@ use std::rc::Rc;
 use super::compaction::BackgroundTask;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
-use crate::base::Offset;
-use crate::io::disk::{Disk, DiskFile};
-use crate::io::local::Gate;
-use crate::storage::backlog::segment::{Marker, marker_name};
-use crate::storage::backlog::write_back::Target;
-use crate::storage::backlog::{Release, Span};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::is_full;
+use crate::backlog::segment::{Marker, marker_name};
+use crate::backlog::write_back::Target;
+use crate::backlog::{Release, Span};
+use crate::derived::DerivedState;
+use crate::error::is_full;
+use ringmain_base::Offset;
+use ringmain_io::disk::{Disk, DiskFile};
+use ringmain_io::local::Gate;
 
 /// What one step takes at most. A stop, a move or a deletion waits for it.
 const STEP_BYTES_MAX: u32 = 8 << 20;
@@ -23,7 +23,7 @@ const SPANS_OUT_OF_ORDER_MAX: usize = 16;
 
 /// How far a pass over a log has come: a segment's base and a position. What failed is behind it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cursor(Offset, u32);
+pub struct Cursor(Offset, u32);
 
 /// What a step does.
 struct Step<F: DiskFile> {

@@ -26,13 +26,13 @@ use futures_lite::future::zip;
 use super::member::ReferenceBuilder;
 use super::segment::Segment;
 use super::{BLOCK, Condition, LogInner, LogState, Mark, Route};
-use crate::base::Offset;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::backlog::segment::OpenFile;
-use crate::storage::commit::format::{EntryPlace, Reference};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::is_full;
-use crate::storage::tail::Chunk;
+use crate::backlog::segment::OpenFile;
+use crate::commit::format::{EntryPlace, Reference};
+use crate::derived::DerivedState;
+use crate::error::is_full;
+use crate::tail::Chunk;
+use ringmain_base::Offset;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
 const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
@@ -66,7 +66,7 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
         Ok(()) => {}
         Err(error) if is_full(&error) => {
             if is_news {
-                tracing::warn!(dir = %inner.dir.display(), %error, "no space for the log; it is written when there is");
+                ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "no space for the log; it is written when there is");
             }
             inner.durable_waiters.wake_all();
         }

@@ -4,13 +4,13 @@
 use std::io;
 use std::rc::Rc;
 
-use tracing::{debug, warn};
+use ringmain_base::log::{debug, warn};
 
 use super::{LogManager, ManagedLog, PartitionKey, Slot};
-use crate::base::{Offset, ShardId};
-use crate::io::disk::{Disk, local_task};
-use crate::storage::backlog::write_back::Completion;
-use crate::storage::lost;
+use crate::backlog::write_back::Completion;
+use crate::lost;
+use ringmain_base::{Offset, ShardId};
+use ringmain_io::disk::{Disk, local_task};
 
 /// Unclaimed runs are looked at so seldom, because that lists the data directory.
 const TICKS_PER_RELEASE: u32 = 5;

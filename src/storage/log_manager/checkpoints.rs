@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::{LogManager, ManagedLog, PartitionKey, Slot, entry, moves_of};
-use crate::base::ShardId;
-use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::io::disk::Disk;
-use crate::io::local::Semaphore;
-use crate::storage::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
+use crate::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
+use ringmain_base::ShardId;
+use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Semaphore;
 
 pub(super) struct Checkpoints {
     pub writing: Semaphore,

@@ -7,16 +7,16 @@ use std::rc::Rc;
 use uuid::Uuid;
 
 use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
-use crate::io::disk::Disk;
-use crate::storage::error::is_unreadable;
-use crate::storage::names::{folder_aside, key_aside, parse_key_aside};
-use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
-use crate::storage::truncation::known_count;
+use crate::error::is_unreadable;
+use crate::names::{folder_aside, key_aside, parse_key_aside};
+use crate::partition_files::{PARTITION_METADATA, decode_partition_metadata};
+use crate::truncation::known_count;
+use ringmain_io::disk::Disk;
 
 const SUFFIX: &str = "-damaged";
 
 /// The partition of which a folder with this name is the damaged copy.
-pub(crate) fn key_of_copy(name: &str) -> Option<PartitionKey> {
+pub fn key_of_copy(name: &str) -> Option<PartitionKey> {
     parse_key_aside(name, SUFFIX)
 }
 
@@ -93,7 +93,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Leaves a folder to the operator.
     pub async fn keep_as_stray(&self, dir: &Path) -> io::Result<()> {
         let stray = self.rename_aside(dir, "-stray").await?;
-        tracing::warn!(dir = %stray.display(), "a folder may hold records that no replica has; remove it when it is not needed");
+        ringmain_base::log::warn!(dir = %stray.display(), "a folder may hold records that no replica has; remove it when it is not needed");
         Ok(())
     }
 

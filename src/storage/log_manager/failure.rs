@@ -3,7 +3,7 @@
 use std::io;
 
 use super::{LogManager, ManagedLog, PartitionKey, Slot};
-use crate::io::disk::{Disk, local_task};
+use ringmain_io::disk::{Disk, local_task};
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// While the disk is stalled, appends are refused and nobody waits for a flush. What is pending stays so.

@@ -4,20 +4,20 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringmain_base::log::warn;
 use tokio::sync::OnceCell;
-use tracing::warn;
 
 use super::{Found, PartitionKey, Placement, salvage};
-use crate::base::{PartitionIndex, ShardId, TopicId};
-use crate::io::disk::Disk;
-use crate::storage::backlog::Backlog;
-use crate::storage::backlog::startup::BacklogReader;
-use crate::storage::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
-use crate::storage::commit::ReplayError;
-use crate::storage::commit::replay::shared::{ByShard, SharedLogs};
+use crate::backlog::Backlog;
+use crate::backlog::startup::BacklogReader;
+use crate::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
+use crate::commit::ReplayError;
+use crate::commit::replay::shared::{ByShard, SharedLogs};
+use ringmain_base::{PartitionIndex, ShardId, TopicId};
+use ringmain_io::disk::Disk;
 
 /// Shared by the shards of one startup. Its futures are woken by other threads.
-pub(crate) struct StartupReader {
+pub struct StartupReader {
     data_dir: PathBuf,
     shard_count: u16,
     placement: Placement,

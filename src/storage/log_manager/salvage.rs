@@ -7,26 +7,24 @@ use std::io;
 use std::path::Path;
 
 use super::{Found, PartitionKey};
-use crate::io::disk::Disk;
-use crate::storage::BatchView;
-use crate::storage::checkpoint::{MergedCheckpoint, PartitionCheckpoint};
-use crate::storage::commit::ReplayError;
-use crate::storage::commit::format::EntryKind;
-use crate::storage::commit::replay::remains::Remains;
-use crate::storage::error::is_unreadable;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::{
-    PARTITION_METADATA, encode_partition_metadata, replace_file,
-};
-use crate::storage::truncation::{tag_checkpoint, untag_checkpoint};
+use crate::BatchView;
+use crate::checkpoint::{MergedCheckpoint, PartitionCheckpoint};
+use crate::commit::ReplayError;
+use crate::commit::format::EntryKind;
+use crate::commit::replay::remains::Remains;
+use crate::error::is_unreadable;
+use crate::names::{FileKind, file_name};
+use crate::partition_files::{PARTITION_METADATA, encode_partition_metadata, replace_file};
+use crate::truncation::{tag_checkpoint, untag_checkpoint};
+use ringmain_io::disk::Disk;
 
 /// Empty, or the names of the missing backlog files and markers whose return removes it, one a line.
-pub(crate) const INCOMPLETE: &str = "incomplete";
+pub const INCOMPLETE: &str = "incomplete";
 /// A folder with a segment of the batches that were logged after the damage. Only an operator reads them.
 const AFTER_DAMAGE: &str = "after-damage";
 
 /// Why a replica with the file [`INCOMPLETE`] is offline.
-pub(crate) fn offline_reason(dir: &Path) -> String {
+pub fn offline_reason(dir: &Path) -> String {
     format!(
         "a commit log or backlog file was damaged, so acknowledged records may be missing. The replica is rebuilt once another one leads. \
          If there is no other copy, stop the node and restore {} from a backup, or remove the file `{INCOMPLETE}` there to \
@@ -59,7 +57,7 @@ pub(super) async fn recover<D: Disk>(
     replicas: &[(PartitionKey, String)],
     damage: &str,
 ) -> io::Result<Found> {
-    tracing::error!(
+    ringmain_base::log::error!(
         replicas = replicas.len(),
         "{damage}; the replicas that it may hold are offline until they are rebuilt"
     );

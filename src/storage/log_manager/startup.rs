@@ -10,23 +10,23 @@
 use std::io;
 use std::rc::Rc;
 
-use tracing::{error, warn};
+use ringmain_base::log::{error, warn};
 
 use super::{LogManager, ManagedLog, Offline, PartitionKey, Slot};
-use crate::base::limits::PARTITIONS_OPENED_AT_A_TIME;
-use crate::base::{Offset, ShardId};
-use crate::io::disk::Disk;
-use crate::storage::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
-use crate::storage::commit::format::{Entry, EntryKind};
-use crate::storage::commit::kept::{forget_carried, keep_carried, keep_logged, spill};
-use crate::storage::commit::log::LocalResult;
-use crate::storage::commit::{CommitLog, LoggedEntries};
-use crate::storage::error::is_full;
-use crate::storage::inventory::RequiredFile;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::replace_file;
-use crate::storage::truncation::known_count;
-use crate::storage::{inventory, lost};
+use crate::checkpoint::{self, MergedCheckpoint, PartitionCheckpoint};
+use crate::commit::format::{Entry, EntryKind};
+use crate::commit::kept::{forget_carried, keep_carried, keep_logged, spill};
+use crate::commit::log::LocalResult;
+use crate::commit::{CommitLog, LoggedEntries};
+use crate::error::is_full;
+use crate::inventory::RequiredFile;
+use crate::names::{FileKind, file_name};
+use crate::partition_files::replace_file;
+use crate::truncation::known_count;
+use crate::{inventory, lost};
+use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_base::{Offset, ShardId};
+use ringmain_io::disk::Disk;
 
 /// What a startup found on the disk.
 #[derive(Default)]

@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use super::{LogManager, ManagedLog, PartitionKey, Slot, moves_of};
-use crate::io::disk::Disk;
-use crate::storage::truncation::untag_checkpoint;
-use crate::storage::{DerivedState, Log, LogIdentity, lost};
+use crate::truncation::untag_checkpoint;
+use crate::{DerivedState, Log, LogIdentity, lost};
+use ringmain_io::disk::Disk;
 
 /// What orders the entries of a log that is gone.
 #[derive(Clone, Copy)]
-pub(crate) struct FormerLog {
+pub struct FormerLog {
     truncations: u32,
     moves: u16,
 }

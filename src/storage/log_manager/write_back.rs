@@ -11,13 +11,13 @@ use std::io;
 use std::rc::Rc;
 
 use super::{LogManager, ManagedLog};
-use crate::base::TimestampMs;
-use crate::io::disk::{Disk, local_task};
-use crate::io::local::join_all;
-use crate::storage::backlog::{Backlog, Commits};
-use crate::storage::commit::CommitLog;
-use crate::storage::error::is_full;
-use crate::storage::log::Cursor;
+use crate::backlog::{Backlog, Commits};
+use crate::commit::CommitLog;
+use crate::error::is_full;
+use crate::log::Cursor;
+use ringmain_base::TimestampMs;
+use ringmain_io::disk::{Disk, local_task};
+use ringmain_io::local::join_all;
 
 /// Logs that are written back at the same time.
 const LOGS_AT_A_TIME: usize = 2;
@@ -115,7 +115,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let result = self.write_back_due().await;
         let own = &self.write_back;
         if let (false, Err(error)) = (own.has_failed.replace(result.is_err()), result) {
-            tracing::warn!(%error, "cannot write records back from the backlog; they stay there, and it is tried again every second");
+            ringmain_base::log::warn!(%error, "cannot write records back from the backlog; they stay there, and it is tried again every second");
         }
         own.runs.set(false);
     }

@@ -31,14 +31,14 @@ use super::host::this_host;
 use super::report::Report;
 use super::results::{Generator, LoadResult, Node, RUN_KEY, Run};
 use super::{TargetArgs, consume, end_to_end, produce};
-use crate::base::TimestampMs;
-use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
-use crate::client::TopicInfo;
 use crate::command::options::parse_address;
 use crate::command::{Failure, bad_command_line};
 use evidence::{Kind, NodeSetup, Setup};
 use loads::Bench;
 use progress::Progress;
+use ringmain_base::TimestampMs;
+use ringmain_base::units::{parse_bytes, parse_seconds, show_bytes};
+use ringmain_client::TopicInfo;
 use scratch_topic::{ROOM_BYTES_ASSUMED, ScratchTopic};
 use single_runs::SingleRuns;
 use survey::Survey;
@@ -77,7 +77,8 @@ Examples:
 )]
 pub struct AllArgs {
     #[command(flatten)]
-    pub(crate) target: TargetArgs,
+    #[doc(hidden)]
+    pub target: TargetArgs,
     /// Directory on a broker's disk; repeat it for several disks [default: the data directories of the
     /// brokers on this host].
     #[arg(long, value_name = "DIR")]

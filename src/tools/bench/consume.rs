@@ -15,11 +15,11 @@ use super::produce::{seconds, share_disjointly};
 use super::receiver::Receiver;
 use super::report::Report;
 use super::target::Target;
-use crate::base::time::nanoseconds;
-use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
-use crate::client::topics::{EARLIEST, LATEST};
 use crate::command::Failure;
-use crate::io::bench_disk::new_histogram;
+use ringmain_base::time::nanoseconds;
+use ringmain_base::units::{parse_bytes, parse_seconds, show_bytes};
+use ringmain_client::topics::{EARLIEST, LATEST};
+use ringmain_io::bench_disk::new_histogram;
 
 /// Empty responses of a lane in a row before we believe that nothing comes any more.
 const EMPTY_RESPONSES_MAX: u32 = 60;
@@ -32,7 +32,8 @@ Examples:
   ringmain bench consume --bytes 10GiB --connections 2 --fetch-bytes 4MiB")]
 pub struct ConsumeArgs {
     #[command(flatten)]
-    pub(crate) target: TargetArgs,
+    #[doc(hidden)]
+    pub target: TargetArgs,
     /// Maximum size of a fetch response, across all partitions.
     #[arg(long, value_name = "BYTES", default_value = "1MiB", value_parser = parse_bytes)]
     fetch_bytes: u64,

@@ -13,21 +13,21 @@ use super::meter::Meter;
 use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, disk_report, save};
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
-use crate::client::error::io_reason;
-use crate::cluster::directory_check::check_directory;
-use crate::cluster::quorum::is_single_node;
 use crate::command::{Failure, one_line, tell};
-use crate::config::{BrokerConfig, Overrides};
-use crate::io::bench_disk::sweep::{Sweep, SweepPlan};
-use crate::io::bench_disk::{
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::units::{parse_bytes, parse_seconds, show_bytes};
+use ringmain_client::error::io_reason;
+use ringmain_cluster::directory_check::check_directory;
+use ringmain_cluster::quorum::is_single_node;
+use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_io::bench_disk::sweep::{Sweep, SweepPlan};
+use ringmain_io::bench_disk::{
     DEPTH_MAX, DiskFigures, DiskPlan, FILE_BYTES_MIN, FLUSHED_WRITE_BYTES, PIECE_BYTES_MAX, Pieces,
     Scratch, WHOLE_FILE, open_unnamed,
 };
-use crate::io::blocks::allow_advised_huge_pages;
-use crate::io::disk::Space;
-use crate::io::mounts;
+use ringmain_io::blocks::allow_advised_huge_pages;
+use ringmain_io::disk::Space;
+use ringmain_io::mounts;
 
 /// Of the scratch file, in bytes, unless the disk has too little space.
 pub(super) const FILE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -102,7 +102,8 @@ pub struct DiskArgs {
     #[arg(long)]
     save: bool,
     #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    #[doc(hidden)]
+    pub output: OutputArgs,
 }
 
 fn parse_block_bytes(text: &str) -> Result<usize, String> {

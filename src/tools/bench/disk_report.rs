@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::limit::DiskLimit;
 use super::report::Report;
-use crate::base::text::counted;
-use crate::base::units::show_bytes;
-use crate::io::bench_disk::sweep::{Sweep, Trial};
-use crate::io::bench_disk::{Access, DiskFigures, Pieces, Transfer, WHOLE_FILE};
+use ringmain_base::text::counted;
+use ringmain_base::units::show_bytes;
+use ringmain_io::bench_disk::sweep::{Sweep, Trial};
+use ringmain_io::bench_disk::{Access, DiskFigures, Pieces, Transfer, WHOLE_FILE};
 
 pub(super) fn report(
     dir: &Path,

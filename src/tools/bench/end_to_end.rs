@@ -18,10 +18,10 @@ use super::receiver::Receiver;
 use super::report::Report;
 use super::sender::{Sender, Timing};
 use super::target::Target;
-use crate::base::time::nanoseconds;
-use crate::client::TopicInfo;
-use crate::client::topics::LATEST;
 use crate::command::Failure;
+use ringmain_base::time::nanoseconds;
+use ringmain_client::TopicInfo;
+use ringmain_client::topics::LATEST;
 
 /// Most bytes of a response to a consumer.
 const FETCH_BYTES: i32 = 8 << 20;
@@ -61,7 +61,8 @@ Examples:
 )]
 pub struct EndToEndArgs {
     #[command(flatten)]
-    pub(crate) produce: ProduceArgs,
+    #[doc(hidden)]
+    pub produce: ProduceArgs,
     /// Number of consumers, each with its own connection, thread and share of the partitions.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
     consumers: u16,

@@ -12,9 +12,9 @@ use rustix::event::PollFlags;
 
 use super::fetching::{Cursor, Fetched, put_fetch_request, read_fetch_response};
 use super::router::{Connection, RESPONSE_WAIT_MAX};
-use crate::base::compact::CollectCompact;
-use crate::client::{Client, ClientError};
-use crate::protocol::frame::patch_length;
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::{Client, ClientError};
+use ringmain_protocol::frame::patch_length;
 
 /// What a response may be beyond the bytes asked for: its headers, and a first batch that is
 /// larger than what was asked for, which brokers send whole (KIP-74).

@@ -6,10 +6,10 @@ use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
 use super::request::put_header;
-use crate::client::error::{error_name, is_retriable};
-use crate::client::fetched::read_fetch_answer;
-use crate::protocol::batch::LOG_OVERHEAD_BYTES;
-use crate::protocol::wire::{Reader, WireError, Writer};
+use ringmain_client::error::{error_name, is_retriable};
+use ringmain_client::fetched::read_fetch_answer;
+use ringmain_protocol::batch::LOG_OVERHEAD_BYTES;
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 const FLEXIBLE_FROM: i16 = 12;
 

@@ -52,7 +52,7 @@ pub fn percentile_text(histogram: &Histogram<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::bench_disk::new_histogram;
+    use ringmain_io::bench_disk::new_histogram;
 
     #[test]
     fn the_text_is_what_hdrhistogram_s_plotter_reads() {

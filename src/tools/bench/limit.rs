@@ -3,9 +3,9 @@
 
 use serde::Serialize;
 
-use crate::io::bench_disk::Transfer;
-use crate::io::bench_disk::sweep::{Sweep, WINDOWS};
-use crate::io::link::Link;
+use ringmain_io::bench_disk::Transfer;
+use ringmain_io::bench_disk::sweep::{Sweep, WINDOWS};
+use ringmain_io::link::Link;
 
 /// Beyond this share of a limit, the limit was measured too low.
 pub(super) const SHARE_MAX: f64 = 1.05;
@@ -155,8 +155,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::io::bench_disk::Access;
-    use crate::io::bench_disk::sweep::{Shape, Trial};
+    use ringmain_io::bench_disk::Access;
+    use ringmain_io::bench_disk::sweep::{Shape, Trial};
 
     #[test]
     fn only_a_share_above_105_percent_carries_a_warning() {

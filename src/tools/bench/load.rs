@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use super::meter::{Meter, Usage};
 use super::resources::Bottleneck;
 use crate::command::progress;
-use crate::io::executor::thread_cpu_time;
+use ringmain_io::executor::thread_cpu_time;
 
 /// How often the main thread looks at the clock and draws.
 const TICK: Duration = Duration::from_millis(50);

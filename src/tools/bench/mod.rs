@@ -11,34 +11,34 @@
 //! Deliberately absent: the ordinary client's batching. The generator sends the same bytes again
 //! and again, so that a broker is measured and not the client.
 
-pub(crate) mod all;
-pub(crate) mod compare;
-pub(crate) mod consume;
-pub(crate) mod disk;
+pub mod all;
+pub mod compare;
+pub mod consume;
+pub mod disk;
 mod disk_report;
-pub(crate) mod end_to_end;
+pub mod end_to_end;
 mod fetcher;
 mod fetching;
 mod flights;
 mod histogram;
-pub(crate) mod host;
+pub mod host;
 mod limit;
 mod load;
 mod meter;
-pub(crate) mod net;
+pub mod net;
 mod net_traffic;
-pub(crate) mod page;
+pub mod page;
 mod pipeline;
-pub(crate) mod produce;
+pub mod produce;
 mod receiver;
-pub(crate) mod report;
+pub mod report;
 mod request;
 mod resources;
 mod results;
 mod router;
 mod save;
-pub(crate) mod scale;
-pub(crate) mod scratch;
+pub mod scale;
+pub mod scratch;
 mod sender;
 mod skew;
 mod target;
@@ -52,15 +52,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::base::units::parse_seconds;
-use crate::client::{ClientError, Cluster, broker_settings};
 use crate::command::client_config::CommandConfigArgs;
-use crate::config::io::IO_BACKEND;
 use page::PageArgs;
+use ringmain_base::units::parse_seconds;
+use ringmain_client::{ClientError, Cluster, broker_settings};
+use ringmain_config::io::IO_BACKEND;
 
 /// Options of both halves of the load generator.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct TargetArgs {
+pub struct TargetArgs {
     /// Broker address [default: 127.0.0.1:9092].
     #[arg(
         long,
@@ -122,7 +122,7 @@ impl TargetArgs {
 
 /// Where the figures go.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct OutputArgs {
+pub struct OutputArgs {
     /// Print one JSON object instead of a table.
     #[arg(long)]
     pub json: bool,

@@ -14,11 +14,11 @@ use super::net_traffic::{self, CONNECTIONS_MAX, Found, panicked};
 use super::produce::seconds;
 use super::report::Report;
 use super::{OutputArgs, save};
-use crate::base::compact::SortCompact;
-use crate::base::units::{parse_bytes, parse_seconds};
 use crate::command::options::parse_address;
 use crate::command::{Failure, tell};
-use crate::io::link::{self, Link};
+use ringmain_base::compact::SortCompact;
+use ringmain_base::units::{parse_bytes, parse_seconds};
+use ringmain_io::link::{self, Link};
 
 /// One connection rarely fills a fast link, and clouds cap each.
 const CONNECTIONS_DEFAULT: u16 = 4;
@@ -70,7 +70,8 @@ pub struct NetArgs {
     #[arg(long, value_name = "DIR", requires = "save")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) output: OutputArgs,
+    #[doc(hidden)]
+    pub output: OutputArgs,
 }
 
 /// Numbers of the cores that this process may use, in order; never empty.
@@ -282,7 +283,7 @@ fn on_core<T: Send>(
 }
 
 fn failed(address: &str, error: &io::Error) -> Failure {
-    let reason = crate::client::error::io_reason(error);
+    let reason = ringmain_client::error::io_reason(error);
     Failure::run(format!(
         "TCP to {address} failed: {reason}; does `ringmain bench net --serve` run there?"
     ))

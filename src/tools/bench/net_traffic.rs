@@ -15,8 +15,8 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
 use super::meter::{Meter, Usage};
-use crate::base::time::nanoseconds;
-use crate::io::bench_disk::new_histogram;
+use ringmain_base::time::nanoseconds;
+use ringmain_io::bench_disk::new_histogram;
 
 const PING_BYTES: usize = 1024;
 

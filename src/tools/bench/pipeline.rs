@@ -11,7 +11,7 @@ use super::request::{
 };
 use super::router::Connection;
 use super::workload::Workload;
-use crate::client::{Client, ClientError};
+use ringmain_client::{Client, ClientError};
 
 /// The largest response to Produce that we take, in bytes.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

@@ -15,12 +15,12 @@ use super::sender::{Pace, Sender, Timing};
 use super::skew::Turns;
 use super::target::Target;
 use super::workload::{Records, Request, Workload};
-use crate::base::compact::CollectCompact;
-use crate::base::units::{parse_bytes, parse_seconds, show_bytes};
-use crate::client::topics::LATEST;
-use crate::client::{Cluster, TopicInfo};
 use crate::command::Failure;
 use crate::command::options::{CompressionArg, parse_acks};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::units::{parse_bytes, parse_seconds, show_bytes};
+use ringmain_client::topics::LATEST;
+use ringmain_client::{Cluster, TopicInfo};
 
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
@@ -34,7 +34,8 @@ Examples:
   ringmain bench produce --acks 0 --compression lz4 --json")]
 pub struct ProduceArgs {
     #[command(flatten)]
-    pub(crate) target: TargetArgs,
+    #[doc(hidden)]
+    pub target: TargetArgs,
     /// Number of partitions, if the topic has to be created.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i32).range(1..))]
     pub(super) partitions: i32,

@@ -9,7 +9,7 @@ use super::fetching::Cursor;
 use super::load::Load;
 use super::router::{Connection, Event, Router};
 use super::target::Target;
-use crate::client::{ClientError, TopicInfo};
+use ringmain_client::{ClientError, TopicInfo};
 
 #[derive(Debug)]
 pub(super) struct Receiver {

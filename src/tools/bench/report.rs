@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 use super::histogram::{QUANTILES, percentile_text};
 use super::meter::Usage;
 use super::resources::Bottleneck;
-use crate::base::text::printable;
-use crate::base::units::show_bytes;
-use crate::client::error::io_reason;
+use ringmain_base::text::printable;
+use ringmain_base::units::show_bytes;
+use ringmain_client::error::io_reason;
 
 /// A table's rows and a JSON object with the same figures.
 #[derive(Debug)]

@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
 
-use crate::client::error::is_retriable;
-use crate::client::produced::{ProducedPartition, read_produce_answer_with_throttle};
-use crate::client::{ClientError, ConnectOptions};
-use crate::protocol::frame::patch_length;
-use crate::protocol::wire::{Reader, WireError, Writer};
+use ringmain_client::error::is_retriable;
+use ringmain_client::produced::{ProducedPartition, read_produce_answer_with_throttle};
+use ringmain_client::{ClientError, ConnectOptions};
+use ringmain_protocol::frame::patch_length;
+use ringmain_protocol::wire::{Reader, WireError, Writer};
 
 /// The versions of Produce that name topics by name.
 pub const PRODUCE_VERSIONS: (i16, i16) = (3, 12);

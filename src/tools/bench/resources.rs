@@ -9,7 +9,7 @@ use procfs_core::{DiskStats, FromRead};
 use serde::Serialize;
 
 use super::meter::TICKS_PER_SECOND;
-use crate::base::compact::CollectCompact;
+use ringmain_base::compact::CollectCompact;
 
 /// From here on a resource counts as full: the kernel's clock ticks are coarse, and a thread that is
 /// never idle still waits for a lock or an interrupt now and then.

@@ -33,7 +33,7 @@ pub(super) struct Run {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Host {
+pub struct Host {
     pub name: String,
     pub cpu_model: String,
     pub cores: usize,
@@ -212,7 +212,7 @@ pub(super) struct Share {
 /// What a load is bound by.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Bound {
+pub enum Bound {
     Disk,
     /// Never loopback.
     Link,
@@ -233,7 +233,7 @@ pub(crate) enum Bound {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     pub bound: Bound,
     /// A few words for a table: `disk`, `core 3 of node 1`.
     pub label: String,

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::target::Target;
-use crate::base::compact::CollectCompact;
-use crate::client::connector::Connector;
-use crate::client::retry::BACKOFF;
-use crate::client::{Client, ClientError, TopicInfo};
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::connector::Connector;
+use ringmain_client::retry::BACKOFF;
+use ringmain_client::{Client, ClientError, TopicInfo};
 
 /// A connection with outstanding requests counts as lost after this much silence, not counting
 /// the time for which it is throttled.

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::limit::{DiskLimit, NetworkLimit, NetworkSource};
-use crate::admin::stats::limits::{Limit, Resource, Source};
-use crate::base::TimestampMs;
-use crate::cluster::identity::read_identity;
 use crate::command::{Failure, tell};
+use ringmain_base::TimestampMs;
+use ringmain_cluster::identity::read_identity;
+use ringmain_node::admin::stats::limits::{Limit, Resource, Source};
 
 /// Call it before measuring, so that a wrong directory fails at once.
 pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {

@@ -21,11 +21,11 @@ use serde_json::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::client::error::io_reason;
 use crate::command::Failure;
 use crate::command::interrupt::die_of;
-use crate::config::format_cores;
-use crate::io::features;
+use ringmain_client::error::io_reason;
+use ringmain_config::format_cores;
+use ringmain_io::features;
 
 const DIR_PREFIX: &str = "ringmain-scratch.";
 /// That of a deleted partition: in a data directory, its broker's next start removes what a kill left behind.
@@ -47,7 +47,7 @@ const RESERVED: [&str; 10] = [
 ];
 
 /// `ringmain serve` as a child that stops when the thread that spawns it ends.
-pub(crate) fn serve_command() -> io::Result<Command> {
+pub fn serve_command() -> io::Result<Command> {
     let mut command = own_command("serve")?;
     command.args(["--stop-with-parent", &std::process::id().to_string()]);
     Ok(command)
@@ -63,7 +63,7 @@ fn own_command(name: &str) -> io::Result<Command> {
 /// A single node on free loopback ports, with its data in a new directory. It lives no longer than the thread that
 /// started it. From the first start on, a signal cleans up and ends the process, so the caller handles none.
 #[derive(Debug)]
-pub(crate) struct ScratchBroker {
+pub struct ScratchBroker {
     // Dropped in this order.
     process: Process,
     dir: ScratchDir,
@@ -197,7 +197,7 @@ fn live() -> MutexGuard<'static, Live> {
         children: BTreeMap::new(),
         dirs: Vec::new(),
     });
-    crate::base::sync::lock(&LIVE)
+    ringmain_base::sync::lock(&LIVE)
 }
 
 fn clean_up_on_signal() -> Result<(), Failure> {

@@ -17,9 +17,9 @@ use super::request::{ProduceAnswer, batch_error};
 use super::router::Router;
 use super::skew::Turns;
 use super::workload::Workload;
-use crate::base::time::nanoseconds;
-use crate::client::ClientError;
-use crate::io::bench_disk::new_histogram;
+use ringmain_base::time::nanoseconds;
+use ringmain_client::ClientError;
+use ringmain_io::bench_disk::new_histogram;
 
 /// A request due sooner than this is waited for by polling: a sleeping thread wakes about 60 us
 /// late, which would count as latency.

@@ -11,12 +11,12 @@ use kafka_protocol::messages::ApiKey;
 
 use super::TargetArgs;
 use super::produce::seconds;
-use crate::client::cluster::by_leader;
-use crate::client::connector::Connector;
-use crate::client::retry::Retry;
-use crate::client::topics::all_of;
-use crate::client::{ClientError, Cluster, NewTopic, TopicInfo};
 use crate::command::{Failure, is_watched, tell};
+use ringmain_client::cluster::by_leader;
+use ringmain_client::connector::Connector;
+use ringmain_client::retry::Retry;
+use ringmain_client::topics::all_of;
+use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
 
 /// Shared by all workers of a run.
 #[derive(Debug)]

@@ -12,13 +12,13 @@ use super::fetching::{Cursor, put_fetch_request, read_fetch_response};
 use super::meter::{listening_inodes, parse_stat};
 use super::request::{ProduceRequest, ProduceShape, read_produce_response};
 use super::workload::Records;
-use crate::base::TimestampMs;
-use crate::base::units::{parse_bytes, show_bytes};
-use crate::client::{PartitionInfo, TopicInfo};
-use crate::protocol::batch::Compression;
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::{fetch, produce};
+use ringmain_base::TimestampMs;
+use ringmain_base::units::{parse_bytes, show_bytes};
+use ringmain_client::{PartitionInfo, TopicInfo};
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::{fetch, produce};
 
 fn batch(records: i32) -> Bytes {
     let mut builder = BatchBuilder::new(TimestampMs(1));

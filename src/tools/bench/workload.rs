@@ -8,12 +8,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
 use super::skew::Turns;
-use crate::base::TimestampMs;
-use crate::base::units::show_bytes;
-use crate::client::TopicInfo;
-use crate::client::partitioner::partition_of_key;
-use crate::protocol::batch::Compression;
-use crate::protocol::builder::BatchBuilder;
+use ringmain_base::TimestampMs;
+use ringmain_base::units::show_bytes;
+use ringmain_client::TopicInfo;
+use ringmain_client::partitioner::partition_of_key;
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::builder::BatchBuilder;
 
 /// A keyed load has different requests of about this size together, and at most so many of them.
 const KEYED_BYTES: usize = 16 << 20;

@@ -9,12 +9,12 @@ use ureq::RequestBuilder;
 
 use super::Failure;
 use super::options::ConnectArgs;
-use crate::client::connector::Connector;
-use crate::security::tls::Https;
+use ringmain_client::connector::Connector;
+use ringmain_security::tls::Https;
 
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
-pub(crate) struct AdminClient {
+pub struct AdminClient {
     /// As it was given.
     pub address: String,
     /// Scheme, host and port.

@@ -5,14 +5,14 @@ use std::path::Path;
 
 use clap::{Args, ValueHint};
 
-use crate::client::ConnectOptions;
-use crate::client::connector::Connector;
-use crate::config::client::ClientProperties;
+use ringmain_client::ConnectOptions;
+use ringmain_client::connector::Connector;
+use ringmain_config::client::ClientProperties;
 
 const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct CommandConfigArgs {
+pub struct CommandConfigArgs {
     /// Client properties for TLS and SASL, by the names of Kafka or librdkafka: security.protocol, ssl.*,
     /// sasl.*, and also client.id and bootstrap.servers
     #[arg(

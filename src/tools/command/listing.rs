@@ -2,7 +2,7 @@
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 
-use crate::base::text::printable;
+use ringmain_base::text::printable;
 
 /// An aligned table without lines: easy to read, and to cut with awk.
 #[derive(Debug)]

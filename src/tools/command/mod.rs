@@ -5,19 +5,19 @@
 
 mod admin_client;
 pub(crate) mod client_config;
-pub(crate) mod interrupt;
+pub mod interrupt;
 mod listing;
-pub(crate) mod options;
-pub(crate) mod progress;
+pub mod options;
+pub mod progress;
 
 use clap::error::ErrorKind;
 
-use crate::client::ClientError;
-use crate::config::ConfigError;
-pub(crate) use admin_client::AdminClient;
-pub(crate) use listing::{Column, Listing};
-pub(crate) use options::ConnectArgs;
-pub(crate) use progress::{is_watched, tell, watch};
+pub use admin_client::AdminClient;
+pub use listing::{Column, Listing};
+pub use options::ConnectArgs;
+pub use progress::{is_watched, tell, watch};
+use ringmain_client::ClientError;
+use ringmain_config::ConfigError;
 
 /// Why a command ends otherwise than well.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl From<ClientError> for Failure {
 }
 
 /// One line of what clap says in several; help and version are printed as they are.
-pub(crate) fn bad_command_line(error: clap::Error) -> Failure {
+pub fn bad_command_line(error: clap::Error) -> Failure {
     let asks_for_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
     if !error.use_stderr() || asks_for_help {
         error.exit();
@@ -85,7 +85,7 @@ pub(crate) fn bad_command_line(error: clap::Error) -> Failure {
 }
 
 /// All that is wrong with the configuration.
-pub(crate) fn one_line(error: ConfigError) -> Failure {
+pub fn one_line(error: ConfigError) -> Failure {
     let problems: Vec<String> = error.problems.iter().map(ToString::to_string).collect();
     Failure::usage(problems.join("; "))
 }

@@ -8,13 +8,13 @@ use clap::{Args, ValueEnum};
 
 use super::Failure;
 use super::client_config::CommandConfigArgs;
-use crate::base::compact::SortCompact;
-use crate::base::units::parse_seconds;
-use crate::client::connection::host_of;
-use crate::client::connector::Connector;
-use crate::client::{Cluster, ConnectOptions, TopicInfo};
-use crate::config::units::{plain_broker_value, plain_topic_value};
-use crate::protocol::batch::Compression;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::units::parse_seconds;
+use ringmain_client::connection::host_of;
+use ringmain_client::connector::Connector;
+use ringmain_client::{Cluster, ConnectOptions, TopicInfo};
+use ringmain_config::units::{plain_broker_value, plain_topic_value};
+use ringmain_protocol::batch::Compression;
 
 /// Which cluster, and how patiently.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub struct ConnectArgs {
     )]
     bootstrap: Option<String>,
     #[command(flatten)]
-    pub(crate) config: CommandConfigArgs,
+    pub config: CommandConfigArgs,
     /// Timeout for requests to the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_timeout)]
     pub timeout: Duration,
@@ -37,7 +37,7 @@ pub struct ConnectArgs {
 
 impl ConnectArgs {
     /// For a command that has these options in a form of its own.
-    pub(crate) fn new(config: CommandConfigArgs, timeout: Duration) -> Self {
+    pub fn new(config: CommandConfigArgs, timeout: Duration) -> Self {
         Self {
             bootstrap: None,
             config,
@@ -50,7 +50,7 @@ impl ConnectArgs {
         Ok(Cluster::connect_with(bootstrap, &self.connector())?)
     }
 
-    pub(crate) fn connector(&self) -> Connector {
+    pub fn connector(&self) -> Connector {
         self.config.connector(ConnectOptions {
             timeout: self.timeout,
             ..ConnectOptions::default()
@@ -63,7 +63,7 @@ impl ConnectArgs {
     }
 }
 
-pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_seconds(text)
         .ok()
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
@@ -122,14 +122,14 @@ pub fn parse_pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// [`parse_pair`] for a topic's setting, whose value may have a unit.
-pub(crate) fn parse_topic_setting(text: &str) -> Result<(String, String), String> {
+pub fn parse_topic_setting(text: &str) -> Result<(String, String), String> {
     let (name, value) = parse_pair(text)?;
     let value = plain_topic_value(&name, &value).map_err(|it| it.reason)?;
     Ok((name, value))
 }
 
 /// [`parse_pair`] for a broker's setting, whose value may have a unit.
-pub(crate) fn parse_broker_setting(text: &str) -> Result<(String, String), String> {
+pub fn parse_broker_setting(text: &str) -> Result<(String, String), String> {
     let (name, value) = parse_pair(text)?;
     let value = plain_broker_value(&name, &value).map_err(|it| it.reason)?;
     Ok((name, value))

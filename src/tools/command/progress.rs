@@ -7,7 +7,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{Failure, interrupt};
-use crate::base::text::printable;
+use ringmain_base::text::printable;
 
 /// Whether a person is looking at standard error: only then progress and hints are shown.
 pub fn is_watched() -> bool {
@@ -20,7 +20,7 @@ pub fn tell(text: &str) {
 }
 
 /// A bar with an indicatif template. It is hidden unless standard error is a terminal.
-pub(crate) fn bar(length: u64, template: &str) -> ProgressBar {
+pub fn bar(length: u64, template: &str) -> ProgressBar {
     ProgressBar::new(length).with_style(style(template))
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn style(template: &str) -> ProgressStyle {
 
 /// Follows a copy that goes on without the command, as `detached` says on Ctrl-C. `poll` updates the bar, and returns
 /// the result or the pause before its next call.
-pub(crate) fn watch<T>(
+pub fn watch<T>(
     detached: &'static str,
     mut poll: impl FnMut(&ProgressBar) -> Result<ControlFlow<T, Duration>, Failure>,
 ) -> Result<T, Failure> {
@@ -48,7 +48,7 @@ pub(crate) fn watch<T>(
 }
 
 /// The loop of [`watch`], for a command that reports in lines and leaves Ctrl-C alone.
-pub(crate) fn poll_until_done<T>(
+pub fn poll_until_done<T>(
     mut poll: impl FnMut() -> Result<ControlFlow<T, Duration>, Failure>,
 ) -> Result<T, Failure> {
     loop {

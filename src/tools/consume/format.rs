@@ -4,11 +4,11 @@ use std::io::Write;
 
 use jiff::tz::TimeZone;
 
-use crate::base::text::needs_escape;
-use crate::cli::output::append_json;
-use crate::cli::record_json::PrintedRecord;
-use crate::cli::when::show_time;
-use crate::protocol::contents::RecordContents;
+use crate::output::append_json;
+use crate::record_json::PrintedRecord;
+use crate::when::show_time;
+use ringmain_base::text::needs_escape;
+use ringmain_protocol::contents::RecordContents;
 
 /// How a null key or value is shown.
 const NULL: &[u8] = b"null";
@@ -244,10 +244,10 @@ impl Printer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Offset, TimestampMs};
-    use crate::protocol::batch::Compression;
-    use crate::protocol::builder::BatchBuilder;
-    use crate::protocol::contents::BatchContents;
+    use ringmain_base::{Offset, TimestampMs};
+    use ringmain_protocol::batch::Compression;
+    use ringmain_protocol::builder::BatchBuilder;
+    use ringmain_protocol::contents::BatchContents;
 
     fn printed(format: &str, is_terminal: bool) -> String {
         let mut builder = BatchBuilder::new(TimestampMs(1000));

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use super::printing::Printing;
 use super::{ConsumeArgs, led_topics, stretches_of};
-use crate::base::compact::CollectCompact;
-use crate::cli::Failure;
-use crate::client::consumer::{Consumer, Stretch};
-use crate::client::groups::GroupOffsets;
-use crate::client::member::Membership;
-use crate::client::{Cluster, TopicInfo};
+use crate::command::Failure;
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::consumer::{Consumer, Stretch};
+use ringmain_client::groups::GroupOffsets;
+use ringmain_client::member::Membership;
+use ringmain_client::{Cluster, TopicInfo};
 
 const COMMIT_EVERY: Duration = Duration::from_secs(5);
 /// How often to look whether the group has changed while no partition is ours.

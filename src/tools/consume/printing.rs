@@ -9,14 +9,14 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::format::{Printer, RecordFormat};
-use crate::cli::output::Output;
-use crate::client::TopicInfo;
-use crate::client::consumer::{Consumer, Event, FetchedBatch, Next, Stretch};
-use crate::client::fetched::whole_batches;
-use crate::client::share_member::Delivery;
 use crate::command::interrupt::{die_of, on_signal};
 use crate::command::{Failure, is_watched, tell};
-use crate::protocol::contents::{BatchContents, ContentsError};
+use crate::output::Output;
+use ringmain_client::TopicInfo;
+use ringmain_client::consumer::{Consumer, Event, FetchedBatch, Next, Stretch};
+use ringmain_client::fetched::whole_batches;
+use ringmain_client::share_member::Delivery;
+use ringmain_protocol::contents::{BatchContents, ContentsError};
 
 /// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);

@@ -8,11 +8,11 @@ use kafka_protocol::ResponseError::NonEmptyGroup;
 
 use super::printing::Printing;
 use super::{ConsumeArgs, stretches_of};
-use crate::client::groups::GroupOffsets;
-use crate::client::retry::Retry;
-use crate::client::share_member::ShareMember;
-use crate::client::{ClientError, Cluster, TopicInfo};
 use crate::command::{Failure, tell};
+use ringmain_client::groups::GroupOffsets;
+use ringmain_client::retry::Retry;
+use ringmain_client::share_member::ShareMember;
+use ringmain_client::{ClientError, Cluster, TopicInfo};
 
 /// Records that are locked at a time. A slow reader of the output has the lock duration for them.
 const RECORDS_PER_FETCH_MAX: u64 = 500;

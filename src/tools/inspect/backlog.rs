@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use futures_lite::future::block_on;
 
-use crate::base::{Offset, ShardId};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::io::reading_disk::{ReadingDisk, ReadingFile};
-use crate::storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
-use crate::storage::backlog::startup::BacklogReader;
-use crate::storage::backlog::write_back::segments_with_runs;
-use crate::storage::backlog::{BACKLOG_DIR, Backlog, CoreBacklog};
-use crate::storage::checkpoint;
-use crate::storage::commit::ReplayError;
-use crate::storage::log::scan::Scanner;
-use crate::storage::names::{FileKind, parse_file_name};
+use ringmain_base::{Offset, ShardId};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::reading_disk::{ReadingDisk, ReadingFile};
+use ringmain_storage::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
+use ringmain_storage::backlog::startup::BacklogReader;
+use ringmain_storage::backlog::write_back::segments_with_runs;
+use ringmain_storage::backlog::{BACKLOG_DIR, Backlog, CoreBacklog};
+use ringmain_storage::checkpoint;
+use ringmain_storage::commit::ReplayError;
+use ringmain_storage::log::scan::Scanner;
+use ringmain_storage::names::{FileKind, parse_file_name};
 
 /// The backlog of one data directory.
 #[derive(Clone)]

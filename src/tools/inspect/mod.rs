@@ -6,5 +6,5 @@
 pub(crate) mod backlog;
 mod holder;
 mod segment;
-pub(crate) mod verify;
+pub mod verify;
 pub(crate) mod write_back;

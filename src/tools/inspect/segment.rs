@@ -5,12 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::backlog::SegmentView;
-use crate::base::{Offset, TimestampMs};
-use crate::storage::index::{
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_storage::index::{
     OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry, decode_offsets, decode_times,
 };
-use crate::storage::log::scan::Found;
-use crate::storage::{BatchFault, BatchView};
+use ringmain_storage::log::scan::Found;
+use ringmain_storage::{BatchFault, BatchView};
 
 /// Something that a person should know of a file.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]

@@ -22,22 +22,22 @@ use indicatif::ProgressBar;
 use super::backlog::{BacklogView, markers};
 use super::holder::holder;
 use super::segment::Finding;
-use crate::base::compact::SortCompact;
-use crate::base::{PartitionIndex, ShardId, TopicId};
-use crate::cluster::identity::{is_one_of_several, read_identity};
-use crate::cluster::store::read_image;
-use crate::cluster::{MetadataImage, shard_of};
 use crate::command::Failure;
-use crate::io::reading_disk::ReadingDisk;
-use crate::storage::checkpoint::{self, core_dir};
-use crate::storage::commit::files::file_paths;
-use crate::storage::commit::{ReplayError, replay};
-use crate::storage::core_folders;
-use crate::storage::names::{FileKind, parse_file_name, parse_partition_folder};
-use crate::storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 use node_dirs::NodeDirs;
 use promise::Promise;
 pub(crate) use report::Findings;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{PartitionIndex, ShardId, TopicId};
+use ringmain_cluster::identity::{is_one_of_several, read_identity};
+use ringmain_cluster::store::read_image;
+use ringmain_cluster::{MetadataImage, shard_of};
+use ringmain_io::reading_disk::ReadingDisk;
+use ringmain_storage::checkpoint::{self, core_dir};
+use ringmain_storage::commit::files::file_paths;
+use ringmain_storage::commit::{ReplayError, replay};
+use ringmain_storage::core_folders;
+use ringmain_storage::names::{FileKind, parse_file_name, parse_partition_folder};
+use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
 /// What a directory is.
 enum Kind {
@@ -49,7 +49,7 @@ enum Kind {
 }
 
 /// `given` is not empty. `progress` makes the bar that counts the bytes read.
-pub(crate) fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Findings, Failure> {
+pub fn run(given: &[PathBuf], progress: fn() -> ProgressBar) -> Result<Findings, Failure> {
     let mut dirs: Vec<(&PathBuf, Kind, Option<PathBuf>)> = Vec::new();
     for dir in given {
         let kind = kind(dir)?;

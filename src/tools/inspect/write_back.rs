@@ -19,27 +19,27 @@ use serde::Serialize;
 use super::backlog::markers;
 use super::holder::holder;
 use super::verify;
-use crate::base::ShardId;
-use crate::base::text::counted;
-use crate::base::units::show_bytes;
-use crate::cluster::identity::{
+use crate::command::Failure;
+use ringmain_base::ShardId;
+use ringmain_base::text::counted;
+use ringmain_base::units::show_bytes;
+use ringmain_cluster::identity::{
     is_one_of_several, lock_checked, lock_for_node, lower_format_without_backlog, read_identity,
 };
-use crate::command::Failure;
-use crate::io::disk::Space;
-use crate::io::executor::{self, ExecutorSettings};
-use crate::io::real_disk::RealDisk;
-use crate::storage::backlog::startup::BacklogReader;
-use crate::storage::backlog::write_back::Completion;
-use crate::storage::backlog::{BACKLOG_DIR, CoreBacklog};
+use ringmain_io::disk::Space;
+use ringmain_io::executor::{self, ExecutorSettings};
+use ringmain_io::real_disk::RealDisk;
+use ringmain_storage::backlog::startup::BacklogReader;
+use ringmain_storage::backlog::write_back::Completion;
+use ringmain_storage::backlog::{BACKLOG_DIR, CoreBacklog};
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Written {
+pub struct Written {
     pub written_bytes: u64,
     pub removed_files: u64,
 }
 
-pub(crate) fn run(dir: &Path, progress: fn() -> ProgressBar) -> Result<Written, Failure> {
+pub fn run(dir: &Path, progress: fn() -> ProgressBar) -> Result<Written, Failure> {
     let lock = lock(dir)?;
     let failed = |error: io::Error| {
         Failure::run(format!(

@@ -9,23 +9,23 @@ use futures_lite::future::block_on;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use crate::base::text::{counted, grouped};
-use crate::base::{Offset, ShardId, TimestampMs};
-use crate::cli::output::{Output, append_json, print_json, print_line, print_lines};
-use crate::cli::record_json::PrintedRecord;
-use crate::cli::when::show_time;
 use crate::command::{Column, Failure, Listing, tell};
 use crate::inspect::backlog::{BacklogView, SegmentView, markers};
-use crate::partition::producers::read_snapshot;
-use crate::protocol::batch::{BatchHeader, Compression};
-use crate::protocol::contents::{BatchContents, RecordContents};
-use crate::storage::aborted::decode_aborted;
-use crate::storage::backlog::BACKLOG_DIR;
-use crate::storage::batch_view::BatchFault;
-use crate::storage::checkpoint::core_dir;
-use crate::storage::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
-use crate::storage::log::scan::Found;
-use crate::storage::names::{FileKind, parse_file_name};
+use crate::output::{Output, append_json, print_json, print_line, print_lines};
+use crate::record_json::PrintedRecord;
+use crate::when::show_time;
+use ringmain_base::text::{counted, grouped};
+use ringmain_base::{Offset, ShardId, TimestampMs};
+use ringmain_engine::partition::producers::read_snapshot;
+use ringmain_protocol::batch::{BatchHeader, Compression};
+use ringmain_protocol::contents::{BatchContents, RecordContents};
+use ringmain_storage::aborted::decode_aborted;
+use ringmain_storage::backlog::BACKLOG_DIR;
+use ringmain_storage::batch_view::BatchFault;
+use ringmain_storage::checkpoint::core_dir;
+use ringmain_storage::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
+use ringmain_storage::log::scan::Found;
+use ringmain_storage::names::{FileKind, parse_file_name};
 
 /// Print a segment (.log), index (.index, .timeindex), aborted transaction index (.txnindex) or
 /// producer snapshot (.snapshot).

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::lines::{Decoding, Lines, ReadError};
-use crate::base::TimestampMs;
-use crate::cli::record_json::{NO_INTEGER, ReadRecord};
-use crate::client::producer::{OutgoingRecord, Producer, SendError};
 use crate::command::{is_watched, tell};
+use crate::record_json::{NO_INTEGER, ReadRecord};
+use ringmain_base::TimestampMs;
+use ringmain_client::producer::{OutgoingRecord, Producer, SendError};
 
 /// The last millisecond of the year 9999: beyond it differences of times could overflow.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::DevArgs;
-use crate::cluster::directory_check::check_directory;
-use crate::cluster::store::files::{RealFiles, publish_file};
-use crate::command::{Failure, one_line};
-use crate::config::{BrokerConfig, Overrides};
-use crate::tune::sizing::cores_of;
+use crate::tuning::sizing::cores_of;
+use ringmain_cluster::directory_check::check_directory;
+use ringmain_cluster::store::files::{RealFiles, publish_file};
+use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_tools::command::{Failure, one_line};
 
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 19092;

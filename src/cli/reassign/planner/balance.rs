@@ -4,7 +4,7 @@
 //! loads, so the sweeps end.
 
 use super::placement::{Measure, Placement, Role};
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 /// By how much of the mean load a destination must stay below that: for some move, or bytes are not balanced at all,
 /// and for each. The difference keeps partitions that grow a little from starting another rebalance.

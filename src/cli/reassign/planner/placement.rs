@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Layout, Partition, Plan};
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::client::reassignments::Reassignment;
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_client::reassignments::Reassignment;
 
 /// A partition is small below this size, or below the mean size divided by [`SMALL_DIVISOR`].
 const LARGE_BYTES_MIN: u64 = 64 << 10;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::choice::summary;
-use crate::config::cores::core_list;
+use ringmain_config::cores::core_list;
 
 const SAMPLE: Duration = Duration::from_millis(500);
 /// Of one core's time, before the first run.

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::goal::{Better, Figure};
-use crate::base::compact::SortCompact;
+use ringmain_base::compact::SortCompact;
 
 /// A smaller change is not worth a setting, however steady it is.
 const CHANGE_MIN: f64 = 0.03;

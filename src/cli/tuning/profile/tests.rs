@@ -9,7 +9,7 @@ use super::choice::{Difference, Effect};
 use super::goal::{Candidate, Figure, Goal};
 use super::text::Profile;
 use super::trials::{self, ROUNDS};
-use crate::config::{BrokerConfig, Overrides};
+use ringmain_config::{BrokerConfig, Overrides};
 
 fn figures(goal: Goal) -> Vec<Figure> {
     goal.loads(2)

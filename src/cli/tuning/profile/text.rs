@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::choice::{Difference, Effect};
 use super::goal::Goal;
 use super::trials::{Outcome, ROUNDS, Trial};
-use crate::base::text::printable;
-use crate::command::{Column, Listing};
-use crate::config::cores::core_list;
+use ringmain_base::text::printable;
+use ringmain_config::cores::core_list;
+use ringmain_tools::command::{Column, Listing};
 
 #[derive(Debug, Serialize)]
 pub struct Profile {

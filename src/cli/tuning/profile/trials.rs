@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::choice::{Difference, Effect, gain};
 use super::goal::{Candidate, Figure};
-use crate::command::Failure;
+use ringmain_tools::command::Failure;
 
 /// Each variant runs once in each.
 pub const ROUNDS: usize = 5;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::fake::{FakeMachine, plan};
-use crate::command::Failure;
-use crate::tune::apply::{FORMER, advised, apply, former, refusal, undo};
-use crate::tune::check::check;
-use crate::tune::machine::Machine;
+use crate::tuning::apply::{FORMER, advised, apply, former, refusal, undo};
+use crate::tuning::check::check;
+use crate::tuning::machine::Machine;
+use ringmain_tools::command::Failure;
 
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const SWAPPINESS: &str = "/proc/sys/vm/swappiness";
@@ -103,14 +103,14 @@ fn the_files_in_tuning_are_what_a_server_with_the_defaults_of_linux_is_advised()
         }
     }
     assert_eq!(
-        settings(include_str!("../../../tuning/sysctl.conf")),
+        settings(include_str!("../../../../tuning/sysctl.conf")),
         sysctls
     );
     assert_eq!(
-        settings(include_str!("../../../tuning/tmpfiles.conf")),
+        settings(include_str!("../../../../tuning/tmpfiles.conf")),
         others
     );
-    for rule in settings(include_str!("../../../tuning/disks.rules")) {
+    for rule in settings(include_str!("../../../../tuning/disks.rules")) {
         let (_, value) = rule
             .rsplit_once("ATTR{queue/scheduler}=")
             .expect("a scheduler");

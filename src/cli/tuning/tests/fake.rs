@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use crate::config::{BrokerConfig, Overrides};
-use crate::tune::check::{Directory, Plan};
-use crate::tune::machine::{DataDir, Machine};
-use crate::tune::sizing::Host;
+use crate::tuning::check::{Directory, Plan};
+use crate::tuning::machine::{DataDir, Machine};
+use crate::tuning::sizing::Host;
+use ringmain_config::{BrokerConfig, Overrides};
 
 /// A broker on two cores whose data lies on mount 29.
 pub fn plan() -> Plan {

@@ -1,11 +1,11 @@
 //! Sibling threads, NUMA nodes and interrupts on a server with two sockets and two NVMe disks.
 
 use super::fake::{FakeMachine, directory, plan};
-use crate::config::CoreSelection;
-use crate::tune::apply::{advised, apply};
-use crate::tune::check::{Plan, check};
-use crate::tune::finding::Level;
-use crate::tune::{Report, directories};
+use crate::tuning::apply::{advised, apply};
+use crate::tuning::check::{Plan, check};
+use crate::tuning::finding::Level;
+use crate::tuning::{Report, directories};
+use ringmain_config::CoreSelection;
 
 /// `/a` is on node 0 and `/b` on node 1; `/b2` is on the disk of `/b`.
 fn plan_for(cores: &str, paths: &[&str]) -> Plan {

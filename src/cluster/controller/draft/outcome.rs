@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{Drafts, Election, PartitionDraft, ReplicaChange};
-use crate::base::{NodeId, PartitionIndex};
-use crate::cluster::image::{MetadataImage, NO_LEADER, PartitionImage};
+use crate::image::{MetadataImage, NO_LEADER, PartitionImage};
+use ringmain_base::{NodeId, PartitionIndex};
 
 #[derive(Debug)]
-pub(crate) struct PartitionOutcome {
+pub struct PartitionOutcome {
     pub topic: Arc<str>,
     pub partition: PartitionIndex,
     pub before: PartitionImage,

@@ -1,8 +1,8 @@
 //! How a partition changes for replicas that are damaged or on a full disk.
 
 use super::{PartitionDraft, ReplicaChange};
-use crate::base::NodeId;
-use crate::cluster::image::{NO_LEADER, ReplicaStates};
+use crate::image::{NO_LEADER, ReplicaStates};
+use ringmain_base::NodeId;
 
 impl PartitionDraft {
     /// Leaves leadership to the in-sync replicas that have space, if there are any. The ISR keeps its minimum: below it

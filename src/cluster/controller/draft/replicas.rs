@@ -2,8 +2,8 @@
 //! in sync.
 
 use super::{PartitionDraft, ReplicaChange};
-use crate::base::NodeId;
-use crate::cluster::image::{NO_LEADER, Reassignment};
+use crate::image::{NO_LEADER, Reassignment};
+use ringmain_base::NodeId;
 
 impl PartitionDraft {
     /// The replicas from before any running reassignment.

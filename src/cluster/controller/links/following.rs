@@ -3,27 +3,25 @@
 use std::collections::BTreeSet;
 
 use super::LinkDraft;
-use crate::base::{TimestampMs, TopicId};
-use crate::cluster::controller::assign::Placer;
-use crate::cluster::controller::topics::{cluster_full, create_topics};
-use crate::cluster::controller::{
-    ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply, security,
-};
-use crate::cluster::entries::MetadataEntry;
-use crate::cluster::image::{MetadataImage, Overrides, TopicImage};
-use crate::cluster::links::{Link, Mirror, Phase};
-use crate::cluster::records::MetadataRecord;
-use crate::security::image::SecurityChange;
+use crate::controller::assign::Placer;
+use crate::controller::topics::{cluster_full, create_topics};
+use crate::controller::{ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply, security};
+use crate::entries::MetadataEntry;
+use crate::image::{MetadataImage, Overrides, TopicImage};
+use crate::links::{Link, Mirror, Phase};
+use crate::records::MetadataRecord;
+use ringmain_base::{TimestampMs, TopicId};
+use ringmain_security::image::SecurityChange;
 
 #[derive(Debug, Clone)]
-pub(crate) struct SourceTopics {
+pub struct SourceTopics {
     pub cluster_id: String,
     pub topics: Vec<SourceTopic>,
     pub now: TimestampMs,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct SourceTopic {
+pub struct SourceTopic {
     pub name: String,
     pub id: TopicId,
     pub partitions: usize,
@@ -34,7 +32,7 @@ pub(crate) struct SourceTopic {
 
 /// What a link does about one topic of its source.
 #[derive(Debug)]
-pub(crate) enum Treatment<'a> {
+pub enum Treatment<'a> {
     Create(Phase),
     Follow(&'a TopicImage),
     /// Its mirror is promoted or sealed, or is of a former topic of that name and so stopped.
@@ -43,7 +41,7 @@ pub(crate) enum Treatment<'a> {
 }
 
 /// Replication, flushing, throttling, tiering and placement are this cluster's own business.
-pub(crate) fn is_local_setting(name: &str) -> bool {
+pub fn is_local_setting(name: &str) -> bool {
     const PREFIXES: [&str; 5] = ["flush.", "local.", "remote.", "ringmain.", "unclean."];
     PREFIXES.iter().any(|it| name.starts_with(it))
         || name == "min.insync.replicas"
@@ -51,7 +49,7 @@ pub(crate) fn is_local_setting(name: &str) -> bool {
 }
 
 /// The phase in which new mirrors of a link begin. `None` if it makes no more.
-pub(crate) fn first_phase(image: &MetadataImage, name: &str, link: &Link) -> Option<Phase> {
+pub fn first_phase(image: &MetadataImage, name: &str, link: &Link) -> Option<Phase> {
     if !link.is_closing {
         return Some(Phase::Copying);
     }
@@ -59,7 +57,7 @@ pub(crate) fn first_phase(image: &MetadataImage, name: &str, link: &Link) -> Opt
     phases.find(|it| matches!(it, Phase::Draining { .. }))
 }
 
-pub(crate) fn treatment<'a>(
+pub fn treatment<'a>(
     image: &'a MetadataImage,
     (name, link): (&str, &Link),
     first_phase: Option<Phase>,
@@ -103,18 +101,13 @@ pub(crate) fn treatment<'a>(
 }
 
 /// As at the source if there are brokers enough, and no fewer than other topics get here.
-pub(crate) fn replication_factor(
-    image: &MetadataImage,
-    link: &Link,
-    source: usize,
-    default: i16,
-) -> i16 {
+pub fn replication_factor(image: &MetadataImage, link: &Link, source: usize, default: i16) -> i16 {
     let possible = i16::try_from(source.min(image.uncordoned_broker_count()));
     (link.spec.replication_factor).unwrap_or(possible.unwrap_or(default).max(default))
 }
 
 /// A mirror's own settings once it has followed `source`.
-pub(crate) fn followed_settings(local: &TopicImage, source: &SourceTopic) -> Overrides {
+pub fn followed_settings(local: &TopicImage, source: &SourceTopic) -> Overrides {
     let mut overrides = local.overrides.clone();
     overrides.retain(|name, _| is_local_setting(name));
     overrides.extend(source.settings.clone());

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, KEY, address, new_controller};
 use super::*;
-use crate::cluster::controller::registration::RegistrationReply;
-use crate::cluster::reports::IsrChange;
+use crate::controller::registration::RegistrationReply;
+use crate::reports::IsrChange;
 
 #[test]
 fn two_brokers_that_expire_at_once_are_not_elected_for_each_other() {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::*;
-use crate::base::{LeaderEpoch, Offset};
-use crate::cluster::controller::active::{Controller, ControllerSettings};
-use crate::cluster::controller::registration::{BrokerIdentity, RegistrationRequest};
-use crate::cluster::controller::sessions::Heartbeat;
-use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange, LogEnd, ReplicaReport};
-use crate::config::Endpoint;
-use crate::config::cluster::InternalTopics;
-use crate::storage::log_manager::PartitionKey;
+use crate::controller::active::{Controller, ControllerSettings};
+use crate::controller::registration::{BrokerIdentity, RegistrationRequest};
+use crate::controller::sessions::Heartbeat;
+use crate::reports::{BrokerEpoch, Incarnation, IsrChange, LogEnd, ReplicaReport};
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_config::Endpoint;
+use ringmain_config::cluster::InternalTopics;
+use ringmain_storage::log_manager::PartitionKey;
 
 pub const KEY: PartitionKey = PartitionKey {
     topic_id: TopicId(Uuid::from_u128(1)),

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, KEY, new_controller};
 use super::*;
-use crate::cluster::reports::ReplicaReport;
+use crate::reports::ReplicaReport;
 
 impl Cluster {
     fn report(&mut self, node: i32, edit: impl FnOnce(&mut ReplicaReport)) {

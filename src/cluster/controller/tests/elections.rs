@@ -2,8 +2,8 @@
 
 use super::cluster::{Cluster, KEY};
 use super::*;
-use crate::cluster::controller::elect_leaders::{self, ElectionResult, ElectionType};
-use crate::cluster::controller::registration::RegistrationRequest;
+use crate::controller::elect_leaders::{self, ElectionResult, ElectionType};
+use crate::controller::registration::RegistrationRequest;
 
 #[test]
 fn a_cleanly_stopped_replica_is_elected_at_once_and_before_a_crashed_one() {

@@ -1,9 +1,9 @@
 use super::*;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::controller::links::following::{SourceTopic, SourceTopics};
-use crate::cluster::controller::links::{self, LinkCommand, LinkReply};
-use crate::cluster::entries::{decode_entries, encode_entries};
-use crate::cluster::links::{PROMOTED_EPOCH, Phase, Seal, Stop};
+use crate::controller::links::following::{SourceTopic, SourceTopics};
+use crate::controller::links::{self, LinkCommand, LinkReply};
+use crate::entries::{decode_entries, encode_entries};
+use crate::links::{PROMOTED_EPOCH, Phase, Seal, Stop};
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 
 /// Link `l` has the mirror `m` of two partitions.
 struct Linked(MetadataImage, ControllerContext);

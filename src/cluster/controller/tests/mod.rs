@@ -1,8 +1,8 @@
 use super::super::image::PartitionImage;
 use super::ControllerErrorKind as Kind;
 use super::*;
-use crate::base::NodeId;
-use crate::cluster::entries::{decode_entries, encode_entries};
+use crate::entries::{decode_entries, encode_entries};
+use ringmain_base::NodeId;
 use uuid::Uuid;
 
 mod brokers;
@@ -141,7 +141,10 @@ fn assert_refused<T: std::fmt::Debug>(
 }
 
 fn assert_rewritten_alike(fixture: &str) {
-    let path = format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!(
+        "{}/../../tests/fixtures/{fixture}",
+        env!("CARGO_MANIFEST_DIR")
+    );
     let stored = std::fs::read_to_string(path).unwrap();
     let written = encode_entries(&decode_entries(&stored).unwrap());
     let parse = |json: &[u8]| serde_json::from_slice::<serde_json::Value>(json).unwrap();

@@ -2,8 +2,8 @@
 
 use super::cluster::{Cluster, KEY};
 use super::*;
-use crate::cluster::controller::reassign::{self, ReassignError, Reassignments};
-use crate::cluster::controller::unregister;
+use crate::controller::reassign::{self, ReassignError, Reassignments};
+use crate::controller::unregister;
 
 impl Cluster {
     fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), ReassignError> {

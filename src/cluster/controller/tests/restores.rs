@@ -2,9 +2,9 @@
 
 use super::cluster::{Cluster, KEY, new_controller};
 use super::*;
-use crate::base::{LeaderEpoch, Offset};
-use crate::cluster::controller::recovery::{self, Risk};
-use crate::cluster::reports::{BrokerEpoch, LogEnd};
+use crate::controller::recovery::{self, Risk};
+use crate::reports::{BrokerEpoch, LogEnd};
+use ringmain_base::{LeaderEpoch, Offset};
 
 fn start_restored(cluster: &mut Cluster, node: i32, offset: i64) {
     let end = LogEnd {

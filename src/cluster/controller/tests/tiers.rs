@@ -1,13 +1,13 @@
 use super::super::tiers::{TierCommit, TierRequest, TierUpdate, decide};
 use super::context;
-use crate::base::{LeaderEpoch, NodeId, Offset, TopicId};
-use crate::cluster::entries::{MetadataEntry, decode_entries, encode_entries};
-use crate::cluster::reports::LogEnd;
-use crate::cluster::{MetadataImage, MetadataRecord, PartitionImage};
-use crate::config::Entries;
-use crate::config::tier::ENABLE;
-use crate::storage::log_manager::PartitionKey;
+use crate::entries::{MetadataEntry, decode_entries, encode_entries};
+use crate::reports::LogEnd;
 use crate::tier::keys::Stamp;
+use crate::{MetadataImage, MetadataRecord, PartitionImage};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TopicId};
+use ringmain_config::Entries;
+use ringmain_config::tier::ENABLE;
+use ringmain_storage::log_manager::PartitionKey;
 
 const KEY: PartitionKey = PartitionKey {
     topic_id: TopicId(uuid::Uuid::from_u128(7)),

@@ -48,7 +48,7 @@ fn topics_are_created_with_what_was_asked_or_the_defaults() {
         leader: NodeId(1),
         replicas: nodes(&[1]),
         isr: nodes(&[1]),
-        leader_epoch: crate::base::LeaderEpoch(0),
+        leader_epoch: ringmain_base::LeaderEpoch(0),
         partition_epoch: 0,
     };
     let overrides: Overrides = [("retention.ms".to_owned(), "2".to_owned())].into();

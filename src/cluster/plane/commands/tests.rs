@@ -1,8 +1,8 @@
 use super::*;
-use crate::base::TopicId;
-use crate::cluster::controller::NewTopic;
-use crate::cluster::store::BATCH_BYTES_MAX;
-use crate::cluster::{BrokerImage, Command, Defaults, MetadataRecord, Reply};
+use crate::controller::NewTopic;
+use crate::store::BATCH_BYTES_MAX;
+use crate::{BrokerImage, Command, Defaults, MetadataRecord, Reply};
+use ringmain_base::TopicId;
 
 type Pending = flume::Receiver<Result<Reply, ControllerError>>;
 

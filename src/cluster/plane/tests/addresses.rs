@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::cluster::ControllerListener;
+use ringmain_config::cluster::ControllerListener;
 
 impl Network {
     /// Restarts node `id` at `ports[id - 1]`, with all of `ports` as its list.

@@ -1,6 +1,6 @@
 use super::*;
-use crate::base::versions::VersionRange;
-use crate::cluster::entries::MetadataEntry;
+use crate::entries::MetadataEntry;
+use ringmain_base::versions::VersionRange;
 
 impl Network {
     fn start_release(&mut self, id: i32, min: u16, max: u16) {

@@ -1,10 +1,10 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::TopicId;
-use crate::cluster::controller::{NewTopic, TopicSelector};
-use crate::cluster::{Command, Reply};
+use crate::controller::{NewTopic, TopicSelector};
+use crate::{Command, Reply};
 use network::{Network, address};
+use ringmain_base::TopicId;
 
 mod addresses;
 mod levels;

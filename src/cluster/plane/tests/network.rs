@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::super::*;
-use crate::base::TopicId;
-use crate::cluster::quorum::QuorumSettings;
-use crate::cluster::store::SnapshotPolicy;
-use crate::cluster::store::sim::SimFiles;
-use crate::cluster::{Command, Defaults, Reply};
-use crate::config::cluster::ControllerListener;
-use crate::config::{BrokerConfig, BrokerSettings};
+use crate::quorum::QuorumSettings;
+use crate::store::SnapshotPolicy;
+use crate::store::sim::SimFiles;
+use crate::{Command, Defaults, Reply};
+use ringmain_base::TopicId;
+use ringmain_config::cluster::ControllerListener;
+use ringmain_config::{BrokerConfig, BrokerSettings};
 
 const STEP: Duration = Duration::from_millis(10);
 

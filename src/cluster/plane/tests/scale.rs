@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::network::Work;
 use super::*;
-use crate::cluster::PartitionImage;
-use crate::cluster::controller::PARTITIONS_PER_REQUEST_MAX;
-use crate::storage::log_manager::PartitionKey;
+use crate::PartitionImage;
+use crate::controller::PARTITIONS_PER_REQUEST_MAX;
+use ringmain_storage::log_manager::PartitionKey;
 
 const VOTERS: i32 = 5;
 const PARTITIONS_PER_TOPIC: usize = 100;

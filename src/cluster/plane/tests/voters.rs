@@ -1,6 +1,6 @@
 use super::*;
-use crate::cluster::quorum::{QuorumDescription, QuorumRequest};
-use crate::cluster::store::sim::Faults;
+use crate::quorum::{QuorumDescription, QuorumRequest};
+use crate::store::sim::Faults;
 
 type Answer = Result<QuorumDescription, ControllerError>;
 

@@ -92,7 +92,7 @@ fn a_copy_of_a_running_node_is_refused_whatever_it_lists() {
         copy.create_dir_all(&data.join("metadata")).unwrap();
         for path in [data.join("ringmain.json"), file::path_in(data)] {
             let bytes = source.read(&path).unwrap();
-            crate::cluster::store::files::publish_file(&copy, &path, &bytes).unwrap();
+            crate::store::files::publish_file(&copy, &path, &bytes).unwrap();
         }
         let mut settings = network.nodes[original].settings.clone();
         settings.cluster.controller_listener = Some(ControllerListener {

@@ -1,11 +1,11 @@
 //! Restores from copies of different ages, and recovery from one survivor.
 
 use super::*;
-use crate::cluster::controller::recovery;
-use crate::cluster::image::Registration;
-use crate::cluster::reports::{BrokerEpoch, Incarnation};
-use crate::cluster::store::RealFiles;
-use crate::cluster::store::files::publish_file;
+use crate::controller::recovery;
+use crate::image::Registration;
+use crate::reports::{BrokerEpoch, Incarnation};
+use crate::store::RealFiles;
+use crate::store::files::publish_file;
 
 const DIVERGED: &str = "history differs from the quorum's";
 const LEFT_OUT: &str = "without this node's latest metadata";
@@ -102,7 +102,7 @@ impl Network {
 }
 
 fn survivor_in(files: &SimFiles) -> Survivor {
-    let identity = crate::cluster::identity::read_identity_on(files, Path::new(DATA));
+    let identity = crate::identity::read_identity_on(files, Path::new(DATA));
     Survivor::read(files, Path::new(DATA), &identity.unwrap().unwrap().0).unwrap()
 }
 
@@ -326,7 +326,7 @@ fn messages_are_exchanged_with_releases_that_send_no_position() {
 /// Its snapshot has a history and a recovery.
 #[test]
 fn the_recovered_fixture_is_read() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/recovered");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/recovered");
     let path = file::path_in(&path);
     let contents = file::Contents::decode(&path, &RealFiles.read(&path).unwrap()).unwrap();
     let state = contents.log.state;

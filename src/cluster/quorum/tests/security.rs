@@ -1,13 +1,13 @@
 //! ACLs, credentials and quotas in `quorum.log`.
 
 use super::*;
-use crate::cluster::store::RealFiles;
-use crate::security::image::SecurityChange;
-use crate::security::sasl::credential::{ScramCredential, ScramMechanism};
+use crate::store::RealFiles;
+use ringmain_security::image::SecurityChange;
+use ringmain_security::sasl::credential::{ScramCredential, ScramMechanism};
 
 /// Its snapshot and its log entries together have every kind of change.
 fn fixture() -> MetadataImage {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/security");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/security");
     directory::read_image(&RealFiles, &path, "GzWGl1QRSreag_3MD_MqmA").unwrap()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::REQUESTS_MAX;
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// For each increase after the first congestion. A probe that fails can cost a whole part.
 const SUCCESSES_PER_INCREASE: usize = 8;

@@ -16,19 +16,19 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE};
 use reqwest::{RequestBuilder, Url};
+use ringmain_base::log::{info, warn};
 use tokio::task::spawn_blocking;
-use tracing::{info, warn};
 
 use super::s3::{MESSAGE_BYTES_MAX, code_and_message, with_causes};
 use super::transport::http_client;
-use crate::base::TimestampMs;
-use crate::base::sync::lock;
-use crate::base::text::{printable, shortened_to};
-use crate::config::encoding;
-use crate::config::secrets::HIDDEN;
-use crate::config::tier::{Credentials, S3Config};
-use crate::observability::rate_limit::RateLimit;
 use formats::Issued;
+use ringmain_base::TimestampMs;
+use ringmain_base::sync::lock;
+use ringmain_base::text::{printable, shortened_to};
+use ringmain_config::encoding;
+use ringmain_config::secrets::HIDDEN;
+use ringmain_config::tier::{Credentials, S3Config};
+use ringmain_observability::rate_limit::RateLimit;
 
 /// Between two reads of a file, and after a failure.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);

@@ -9,8 +9,8 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 
 use super::credentials::Provider;
 use super::transport::Transport;
-use crate::base::text::{printable, shortened_to};
-use crate::config::tier::S3Config;
+use ringmain_base::text::{printable, shortened_to};
+use ringmain_config::tier::S3Config;
 
 /// Of a request that fails with a 5xx status, a 429 or a broken connection. Callers try again later in any case.
 const RETRIES_MAX: usize = 3;

@@ -13,11 +13,11 @@ use futures_lite::future::block_on;
 
 use super::Bucket;
 use super::upload::PART_BYTES;
-use crate::config::layers::{BrokerSettings, Entries};
-use crate::config::tier::{URL, location};
 use crate::tier::inspect::{Listing, newest_manifest};
 use crate::tier::store::{Store, StoreError, Upload};
 use crate::tier::tests::{STAMP, open, place, read};
+use ringmain_config::layers::{BrokerSettings, Entries};
+use ringmain_config::tier::{URL, location};
 
 const KEYS: &str = "access.key.id=the-id secret.access.key=hunter2";
 /// In place of a status: the mock sends nothing.

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::REQUESTS_MAX;
 use super::concurrency::{Limiter, Signal};
-use crate::base::sync::lock;
-use crate::config::tier::S3Config;
+use ringmain_base::sync::lock;
+use ringmain_config::tier::S3Config;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// A request's body shows its progress in steps of this size. One that is no larger never waits behind uploads.
@@ -219,7 +219,7 @@ impl Watchdog {
 /// The library's own would follow a redirect to any address, and send plain HTTP with a role's credentials to a proxy.
 pub(super) fn http_client(config: &S3Config, url: &str) -> Result<reqwest::Client, String> {
     // It fails only if a provider is installed already.
-    let _ = crate::security::tls::ring_provider().install_default();
+    let _ = ringmain_security::tls::ring_provider().install_default();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("ringmain/", env!("CARGO_PKG_VERSION")))
         .redirect(redirect::Policy::none())

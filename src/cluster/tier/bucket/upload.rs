@@ -9,15 +9,15 @@ use tokio::task::JoinSet;
 
 use super::multipart::Multipart;
 use super::{Bucket, Client, Outcome, unavailable};
-use crate::io::ring::across_threads;
 use crate::tier::store::{StoreError, Upload};
+use ringmain_io::ring::across_threads;
 
 /// S3 takes up to 10,000 parts, of at least 5 MiB but for the last. Some stores need them all of one size.
 pub(super) const PART_BYTES: usize = 8 << 20;
 /// Of one upload.
 const PARTS_IN_FLIGHT_MAX: usize = 4;
 
-pub(crate) struct BucketUpload {
+pub struct BucketUpload {
     /// `None` ends the object.
     pieces: flume::Sender<Option<Bytes>>,
     outcome: Outcome<()>,

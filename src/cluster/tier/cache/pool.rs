@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures_lite::future::or;
 
 use super::Lookup;
-use crate::io::local::{Notify, Semaphore};
-use crate::io::runtime::Runtime;
-use crate::storage::log_manager::PartitionKey;
 use crate::tier::keys::Stamp;
 use crate::tier::store::StoreError;
+use ringmain_io::local::{Notify, Semaphore};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Nothing unread is evicted sooner after its load, so more readers than the memory can serve take turns.
 const TURN: Duration = Duration::from_secs(2);

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::pool::IDLE_MAX;
-use crate::base::Offset;
-use crate::storage::log_manager::PartitionKey;
 use crate::tier::keys::Stamp;
 use crate::tier::manifest::Cursor;
+use ringmain_base::Offset;
+use ringmain_storage::log_manager::PartitionKey;
 
 const READ_AHEAD_DIVISOR: u64 = 5;
 /// Reads count for about this long, so a steady reader has two seconds of read-ahead.

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use super::pool::{Id, Item, State};
 use super::readers::Reader;
 use super::{Cache, Demand, Host, Load, range_id, weighed};
-use crate::base::Offset;
-use crate::io::runtime::Runtime;
 use crate::tier::keys::Place;
 use crate::tier::manifest::{BatchRange, Batches, Cursor, Manifest, Meta, Object};
 use crate::tier::store::StoreError;
+use ringmain_base::Offset;
+use ringmain_io::runtime::Runtime;
 
 /// Of one reader, however small they are.
 const RANGES_AHEAD_MAX: usize = 16;
@@ -21,7 +21,7 @@ const RANGES_AHEAD_MAX: usize = 16;
 const MISSES_MIN: usize = 8;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RemoteRead {
+pub struct RemoteRead {
     pub offset: Offset,
     pub visible_end: Offset,
     /// Read-ahead ends here.
@@ -32,7 +32,7 @@ pub(crate) struct RemoteRead {
     pub load_bytes: usize,
 }
 
-pub(crate) enum Found {
+pub enum Found {
     /// Whole batches up to `end`; none if the limits allow none.
     Batches {
         bytes: Bytes,

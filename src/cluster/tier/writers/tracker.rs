@@ -16,10 +16,10 @@ use super::{Access, Heartbeat, Heartbeats, Writer, timeout_of};
 const UNEXPLAINED_MAX: Duration = Duration::from_secs(60);
 
 /// The last durable sequence of each process of a data directory, by incarnation.
-pub(crate) type Sequences = BTreeMap<u64, u64>;
+pub type Sequences = BTreeMap<u64, u64>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Tracker {
+pub struct Tracker {
     /// Those that are or were registered.
     members: BTreeSet<Writer>,
     /// When each heartbeat was first seen, and as what.
@@ -27,7 +27,7 @@ pub(crate) struct Tracker {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     pub access: Access,
     /// To be reported.
     pub other_writer: Option<Writer>,
@@ -105,7 +105,7 @@ impl Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
+    use ringmain_base::NodeId;
 
     fn writer(directory_id: &str, incarnation: u64) -> Writer {
         Writer {

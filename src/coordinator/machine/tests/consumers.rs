@@ -6,10 +6,10 @@ use proptest::prelude::*;
 
 use super::offsets::to_commit;
 use super::*;
-use crate::base::TopicId;
-use crate::coordinator::consumer::{Partitions, Topic, Topics};
-use crate::coordinator::embedded::{NamedPartitions, decode_assignment, encode_assignment};
-use crate::coordinator::messages::{ConsumerBeat, ConsumerHeartbeat, GroupKind};
+use crate::consumer::{Partitions, Topic, Topics};
+use crate::embedded::{NamedPartitions, decode_assignment, encode_assignment};
+use crate::messages::{ConsumerBeat, ConsumerHeartbeat, GroupKind};
+use ringmain_base::TopicId;
 
 mod costs;
 
@@ -463,7 +463,7 @@ fn topics_by_name_and_by_pattern_are_followed() {
 
 #[test]
 fn a_pattern_yields_each_member_only_what_it_may_describe() {
-    use crate::coordinator::consumer::TopicRights;
+    use crate::consumer::TopicRights;
     let mut scene = scene(&[("open", 2), ("secret", 2)]);
     let nothing = Partitions::default();
     let is_granted = std::rc::Rc::new(std::cell::Cell::new(true));
@@ -497,7 +497,7 @@ fn a_pattern_yields_each_member_only_what_it_may_describe() {
 
 #[test]
 fn a_stored_pattern_outside_of_the_dialect_keeps_its_topics() {
-    use crate::coordinator::consumer::records::Matches;
+    use crate::consumer::records::Matches;
     let mut scene = scene(&[("logs", 1), ("other", 1)]);
     scene.told(joining_one("a", &[]));
     let pattern = Text::from("(?x) logs");
@@ -741,7 +741,7 @@ fn a_successor_with_fewer_rights_inherits_nothing_that_it_may_not_describe() {
     let mut scene = scene(&[("secret", 1)]);
     scene.machine.set_configs(Rc::new(Interval(1000)));
     for (id, is_trusted) in [("trusted", true), ("plain", false)] {
-        let rights = Some(crate::coordinator::consumer::TopicRights {
+        let rights = Some(crate::consumer::TopicRights {
             holder: id.into(),
             may_describe: Rc::new(move |_| is_trusted),
         });
@@ -766,7 +766,7 @@ fn after_a_load_a_member_loses_nothing_for_the_rights_of_another() {
     let told = |scene: &mut Scene, mut request: ConsumerHeartbeat| {
         let holder = request.membership.member.clone();
         let is_trusted = &*holder == "trusted";
-        let rights = Some(crate::coordinator::consumer::TopicRights {
+        let rights = Some(crate::consumer::TopicRights {
             holder,
             may_describe: Rc::new(move |_| is_trusted),
         });

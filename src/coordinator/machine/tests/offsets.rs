@@ -1,5 +1,5 @@
 use super::*;
-use crate::coordinator::messages::FetchedTopic;
+use crate::messages::FetchedTopic;
 
 pub fn to_commit(topic: &str, partition: i32, offset: i64, metadata: &str) -> OffsetToCommit {
     OffsetToCommit {

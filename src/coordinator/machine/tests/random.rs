@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::coordinator::messages::Verification;
+use crate::messages::Verification;
 
 /// What happens next; members are picked from those that the group has, or had.
 #[derive(Debug, Clone)]

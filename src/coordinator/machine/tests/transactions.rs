@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::offsets::{committed, delete, fetch, ok, to_commit};
 use super::*;
-use crate::coordinator::messages::{Transaction, Verification};
+use crate::messages::{Transaction, Verification};
 
 pub fn producer(id: i64) -> ProducerSession {
     ProducerSession::first(ProducerId(id))

@@ -2,12 +2,10 @@
 //! the same.
 
 use super::*;
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicPartition};
-use crate::coordinator::transaction::messages::{
-    AddPartitions, EndTransaction, Ending, InitProducer,
-};
-use crate::coordinator::transaction::{Request, TransactionError as Error};
-use crate::protocol::marker::TransactionResult::{self, Abort, Commit};
+use crate::transaction::messages::{AddPartitions, EndTransaction, Ending, InitProducer};
+use crate::transaction::{Request, TransactionError as Error};
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TopicPartition};
+use ringmain_protocol::marker::TransactionResult::{self, Abort, Commit};
 
 mod clocks;
 

@@ -19,9 +19,9 @@ use kafka_protocol::messages::{
 
 use super::{CLUSTER_DENIED, Call, Rule, message};
 use crate::broker::{features, log_dirs, quorum, reassignments, replicas};
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{Alter, Describe};
-use crate::security::acl::ResourceType::Cluster;
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{Alter, Describe};
+use ringmain_security::acl::ResourceType::Cluster;
 
 /// A response with the refusal in its top-level code and message.
 macro_rules! denied {

@@ -12,10 +12,10 @@ use crate::broker::configs::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP,
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
 use crate::broker::repeated;
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{self, AlterConfigs, DescribeConfigs};
-use crate::security::acl::ResourceType::{Cluster, Group, Topic};
-use crate::security::audit::shorten;
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{self, AlterConfigs, DescribeConfigs};
+use ringmain_security::acl::ResourceType::{Cluster, Group, Topic};
+use ringmain_security::audit::shorten;
 
 /// So that no key is cut off an event of the audit log.
 const KEYS_PER_EVENT: usize = 16;

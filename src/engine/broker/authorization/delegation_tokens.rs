@@ -8,9 +8,9 @@ use kafka_protocol::messages::{
 
 use super::{Call, Rule};
 use crate::broker::errors::{ResponseError, text};
-use crate::security::ANONYMOUS;
-use crate::security::acl::Operation::CreateTokens;
-use crate::security::acl::ResourceType::User;
+use ringmain_security::ANONYMOUS;
+use ringmain_security::acl::Operation::CreateTokens;
+use ringmain_security::acl::ResourceType::User;
 
 const DISABLED: ResponseError = ResponseError::DelegationTokenAuthDisabled;
 

@@ -10,10 +10,10 @@ use kafka_protocol::messages::{
 
 use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct, message};
 use crate::broker::{consumers, groups};
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{ClusterAction, Delete, Describe};
-use crate::security::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
-use crate::security::audit::shorten;
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{ClusterAction, Delete, Describe};
+use ringmain_security::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use ringmain_security::audit::shorten;
 
 impl Rule for FindCoordinatorRequest {
     async fn serve(mut self, call: Call<'_>) -> Self::Response {

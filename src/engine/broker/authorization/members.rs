@@ -10,8 +10,8 @@ use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, message};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
 use crate::broker::{consumers, members};
-use crate::security::acl::Operation::{Describe, Read};
-use crate::security::acl::ResourceType::{Group, Topic};
+use ringmain_security::acl::Operation::{Describe, Read};
+use ringmain_security::acl::ResourceType::{Group, Topic};
 
 pub fn refuse_join(
     context: &RequestContext,

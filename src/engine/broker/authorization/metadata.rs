@@ -8,9 +8,9 @@ use kafka_protocol::messages::{
 use super::{Call, Rule, TOPIC_DENIED};
 use crate::broker::context::RequestContext;
 use crate::broker::metadata::{self, OPERATIONS_OMITTED};
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::Describe;
-use crate::security::acl::ResourceType::{Cluster, Topic};
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::Describe;
+use ringmain_security::acl::ResourceType::{Cluster, Topic};
 
 impl Rule for MetadataRequest {
     async fn serve(self, call: Call<'_>) -> Self::Response {

@@ -28,7 +28,7 @@ use super::context::RequestContext;
 use super::errors::ResponseError;
 use super::{Broker, repeated};
 use crate::net::ConnectionContext;
-use crate::protocol::frame::RequestHeader;
+use ringmain_protocol::frame::RequestHeader;
 
 const TOPIC_DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 const GROUP_DENIED: ResponseError = ResponseError::GroupAuthorizationFailed;

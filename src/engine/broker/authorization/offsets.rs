@@ -25,15 +25,15 @@ use kafka_protocol::messages::{
 use uuid::Uuid;
 
 use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct};
-use crate::base::Offset;
 use crate::broker::errors::ResponseError;
 use crate::broker::topic_ids::TopicIds;
 use crate::broker::{committed, transactional_offsets};
-use crate::cluster::MetadataImage;
-use crate::protocol::transcode::set_added_field;
-use crate::security::acl::Operation::{Delete, Describe, Read, Write};
-use crate::security::acl::ResourceType::{Group, Topic, TransactionalId};
-use crate::security::audit::shorten;
+use ringmain_base::Offset;
+use ringmain_cluster::MetadataImage;
+use ringmain_protocol::transcode::set_added_field;
+use ringmain_security::acl::Operation::{Delete, Describe, Read, Write};
+use ringmain_security::acl::ResourceType::{Group, Topic, TransactionalId};
+use ringmain_security::audit::shorten;
 
 const UNKNOWN_ID: ResponseError = ResponseError::UnknownTopicId;
 

@@ -15,18 +15,18 @@ use kafka_protocol::messages::{
 };
 
 use super::{Call, Rule, TOPIC_DENIED, message};
-use crate::base::Offset;
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
 use crate::broker::{offsets, producer_ids};
-use crate::cluster::TopicImage;
-use crate::cluster::controller::validate_topic_name;
-use crate::protocol::batch::is_transactional;
-use crate::protocol::fetch::FetchRequest;
-use crate::protocol::produce::{ProduceRequest, TopicRef};
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
-use crate::security::acl::ResourceType::{Cluster, Topic, TransactionalId};
+use ringmain_base::Offset;
+use ringmain_cluster::TopicImage;
+use ringmain_cluster::controller::validate_topic_name;
+use ringmain_protocol::batch::is_transactional;
+use ringmain_protocol::fetch::FetchRequest;
+use ringmain_protocol::produce::{ProduceRequest, TopicRef};
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
+use ringmain_security::acl::ResourceType::{Cluster, Topic, TransactionalId};
 
 /// Transactional batches need a transactional id, also without an authorizer.
 pub fn may_produce_transaction(context: &RequestContext, request: &ProduceRequest) -> bool {

@@ -11,9 +11,9 @@ use super::{Call, Rule, TOPIC_DENIED};
 use crate::broker::errors::text;
 use crate::broker::groups::GROUP_OPERATIONS;
 use crate::broker::share::{Refusal, check_served, members, offsets};
-use crate::security::acl::Operation::{self, Delete, Describe, Read};
-use crate::security::acl::ResourceType::{Group, Topic};
-use crate::security::audit::shorten;
+use ringmain_security::acl::Operation::{self, Delete, Describe, Read};
+use ringmain_security::acl::ResourceType::{Group, Topic};
+use ringmain_security::audit::shorten;
 
 fn admit(call: Call<'_>, operation: Operation, group: &str) -> Result<(), Refusal> {
     check_served(call.broker)?;

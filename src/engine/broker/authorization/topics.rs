@@ -12,16 +12,16 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::{Call, Rule, TOPIC_DENIED, distinct, message};
-use crate::base::TopicId;
-use crate::base::compact::CollectCompact;
 use crate::broker::context::RequestContext;
 use crate::broker::errors::{ResponseError, text};
 use crate::broker::{mutation_quota, reassignments};
-use crate::cluster::MetadataImage;
-use crate::protocol::METADATA_TOPIC;
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
-use crate::security::acl::ResourceType::{Cluster, Topic};
+use ringmain_base::TopicId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_cluster::MetadataImage;
+use ringmain_protocol::METADATA_TOPIC;
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use ringmain_security::acl::ResourceType::{Cluster, Topic};
 
 /// The config source of a topic's own value.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;

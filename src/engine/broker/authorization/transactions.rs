@@ -11,16 +11,16 @@ use kafka_protocol::messages::{
 };
 
 use super::{CLUSTER_DENIED, Call, Rule, TOPIC_DENIED};
-use crate::base::{ProducerEpoch, ProducerId, TopicPartition};
 use crate::broker::errors::ResponseError;
 use crate::broker::metadata::is_internal;
 use crate::broker::transactions::{self, ADD_MANY_FROM};
 use crate::broker::{markers, producer_ids};
-use crate::security::acl::CLUSTER;
-use crate::security::acl::Operation::{
+use ringmain_base::{ProducerEpoch, ProducerId, TopicPartition};
+use ringmain_security::acl::CLUSTER;
+use ringmain_security::acl::Operation::{
     Alter, ClusterAction, Describe, IdempotentWrite, Read, Write,
 };
-use crate::security::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
+use ringmain_security::acl::ResourceType::{Cluster, Group, Topic, TransactionalId};
 
 impl Rule for InitProducerIdRequest {
     async fn serve(self, call: Call<'_>) -> Self::Response {

@@ -4,14 +4,14 @@
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use super::{BROKER, Wish, alter_broker, refused};
-use crate::base::NodeId;
 use crate::broker::Broker;
-use crate::cluster::ConfigResource;
-use crate::cluster::controller::{ConfigChange, ConfigEdit};
-use crate::config::Entries;
-use crate::config::alter::BrokerScope;
-use crate::config::cluster::CORDONED;
-use crate::config::describe::{DescribedSetting, describe_broker};
+use ringmain_base::NodeId;
+use ringmain_cluster::ConfigResource;
+use ringmain_cluster::controller::{ConfigChange, ConfigEdit};
+use ringmain_config::Entries;
+use ringmain_config::alter::BrokerScope;
+use ringmain_config::cluster::CORDONED;
+use ringmain_config::describe::{DescribedSetting, describe_broker};
 
 /// `None` unless only this setting of a registered broker is asked for.
 pub(super) fn describe(

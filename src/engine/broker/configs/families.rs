@@ -6,8 +6,8 @@ use kafka_protocol::messages::describe_configs_response::DescribeConfigsResource
 use super::{BROKER, described_setting};
 use crate::broker::Broker;
 use crate::broker::errors::text;
-use crate::config::alter::BrokerScope;
-use crate::config::describe::describe_families;
+use ringmain_config::alter::BrokerScope;
+use ringmain_config::describe::describe_families;
 
 /// Empty unless the resource is this broker or the cluster's default.
 pub(super) fn describe(

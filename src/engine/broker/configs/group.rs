@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{Refusal, Wish, invalid_request, refused};
-use crate::base::limits::GROUP_TEXT_BYTES_MAX;
-use crate::cluster::controller::ConfigEdit;
-use crate::config::{BrokerConfig, group_overrides};
+use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
+use ringmain_cluster::controller::ConfigEdit;
+use ringmain_config::{BrokerConfig, group_overrides};
 
 /// The config source of a group's own value.
 const DYNAMIC_GROUP_CONFIG: i8 = 8;

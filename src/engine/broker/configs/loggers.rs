@@ -9,12 +9,12 @@ use kafka_protocol::messages::describe_configs_response::{
 use tracing::level_filters::LevelFilter;
 
 use super::{Refusal, invalid_request};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::base::text::shortened;
 use crate::broker::errors::{ResponseError, alter_code, text};
-use crate::config::alter::{Change, Operation, checked_operations};
-use crate::observability::logging::levels::{self, LEVELS, Loggers, ROOT};
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::shortened;
+use ringmain_config::alter::{Change, Operation, checked_operations};
+use ringmain_observability::logging::levels::{self, LEVELS, Loggers, ROOT};
 
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
 

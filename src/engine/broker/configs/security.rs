@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::{BROKER, Refusal, Wish, alter_broker};
-use crate::base::NodeId;
 use crate::broker::Broker;
 use crate::broker::errors::ResponseError;
-use crate::cluster::image::{MetadataImage, Registration};
-use crate::config::alter::BrokerScope;
-use crate::config::{BrokerSettings, Endpoint, Entries};
-use crate::io::workers::{self, Lane};
-use crate::security::trial::ListenerAddresses;
+use ringmain_base::NodeId;
+use ringmain_cluster::image::{MetadataImage, Registration};
+use ringmain_config::alter::BrokerScope;
+use ringmain_config::{BrokerSettings, Endpoint, Entries};
+use ringmain_io::workers::{self, Lane};
+use ringmain_security::trial::ListenerAddresses;
 
 /// This broker's settings after the change, if that concerns TLS or SASL and is otherwise valid.
 pub(super) fn proposed_settings(

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
 use super::{BrokerOutcome, Request, answer};
-use crate::base::limits::SMALL_FRAME_BYTES_MAX;
 use crate::broker::Broker;
 use crate::broker::authorization::Call;
 use crate::broker::context::RequestContext;
 use crate::net::{ConnectionContext, Outcome, Reply, ReplyCharge};
-use crate::protocol::frame::RequestHeader;
+use ringmain_base::limits::SMALL_FRAME_BYTES_MAX;
+use ringmain_protocol::frame::RequestHeader;
 
 pub(super) struct Postponed {
     pub broker: Rc<Broker>,

@@ -7,9 +7,9 @@ use futures_lite::future::or;
 use futures_util::FutureExt;
 
 use super::{Fetch, Part};
-use crate::base::time::monotonic_now;
 use crate::partition::consumers::subscriptions::Subscriber;
 use crate::shard::reads::{GrantedRead, Wanted};
+use ringmain_base::time::monotonic_now;
 
 impl Fetch {
     /// Until no partition is [awaited](Part::awaited_since) any more, or `remote.fetch.max.wait.ms` after the last miss.

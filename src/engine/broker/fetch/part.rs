@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::base::NodeId;
 use crate::broker::errors::ResponseError;
 use crate::broker::fetch_session::Session;
 use crate::partition::consumers::subscriptions::Slot;
@@ -10,6 +9,7 @@ use crate::partition::consumers::watch_set::{Position, Status};
 use crate::partition::state::Isolation;
 use crate::shard::messages::ReadItem;
 use crate::shard::reads::CountedRead;
+use ringmain_base::NodeId;
 
 /// What was read, or a code.
 pub(super) type Found = Result<CountedRead, ResponseError>;

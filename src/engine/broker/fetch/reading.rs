@@ -5,11 +5,11 @@ use futures_lite::future::or;
 use super::{Fetch, Part};
 use crate::broker::errors::{ResponseError, partition_code};
 use crate::broker::fetch_session::SessionError;
-use crate::io::disk::Extent;
 use crate::net::unsent::RecordMemory;
 use crate::partition::PartitionError;
 use crate::partition::consumers::limits::{Candidate, FIRST_BATCH_BYTES, Rounds, is_worth_reading};
 use crate::shard::reads::{GrantedRead, Read, Wanted};
+use ringmain_io::disk::Extent;
 
 /// The call and the reply for one partition.
 const PARTITION_OVERHEAD_BYTES: usize = 256;

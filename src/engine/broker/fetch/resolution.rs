@@ -4,17 +4,17 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::base::{NodeId, TopicId};
 use crate::broker::authorization::records::{FetchCheck, Fetcher};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
 use crate::broker::fetch_session::{FetchPartition, Session};
 use crate::broker::key_of;
-use crate::cluster::MetadataImage;
-use crate::cluster::image::recent::RecentChanges;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::state::Isolation;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::recent::RecentChanges;
 
 /// How old the offsets of a partition may be for which responses have had no room.
 const OFFSETS_AGE_MAX: Duration = Duration::from_secs(1);

@@ -2,26 +2,26 @@
 
 use super::part::Found;
 use super::{Fetch, Part};
-use crate::base::{Offset, TimestampMs};
 use crate::broker::dispatch::BrokerOutcome;
 use crate::broker::errors::{ResponseError, session_code};
 use crate::broker::fetch_session::{
     FetchOutcome, FetchPartition, Session, SessionError, TOPIC_ID_VERSION_MIN,
 };
 use crate::broker::redirects::Redirects;
-use crate::io::disk::Extent;
 use crate::net::{Outcome, Reply, ReplyCharge};
-use crate::observability::request_log::Refused;
-use crate::observability::request_trace::RequestTrace;
 use crate::partition::consumers::watch_set::Status;
 use crate::partition::state::Isolation;
-use crate::protocol::fetch::{
-    FetchPartitionResponse, FetchResponse, FetchTopicResponse, Piece, TopicRef, encode_with_hints,
-};
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
 use crate::shard::messages::SharedExtent;
 use crate::shard::reads::CountedRead;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Extent;
+use ringmain_observability::request_log::Refused;
+use ringmain_observability::request_trace::RequestTrace;
+use ringmain_protocol::fetch::{
+    FetchPartitionResponse, FetchResponse, FetchTopicResponse, Piece, TopicRef, encode_with_hints,
+};
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::leader_hints::{FETCH_HINTS_FROM, LeaderHints};
 
 type Topics = Vec<FetchTopicResponse<Vec<SharedExtent>>>;
 

@@ -4,7 +4,7 @@
 use super::{
     FetchOutcome, FetchPartition, FetchRequestView, FetchSessionCache, OpenFetch, SessionError,
 };
-use crate::base::TimestampMs;
+use ringmain_base::TimestampMs;
 
 /// A request that was accepted: fetch `partitions` in this order, then call
 /// [`finish`](FetchSessionCache::finish).

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use super::fetch::{PENDING_WAIT, Partitions, check_partition, failure, wait_of};
 use super::watching::Watching;
-use crate::base::time::monotonic_now;
 use crate::broker::context::RequestContext;
 use crate::broker::errors::{ResponseError, share_code};
 use crate::broker::{Broker, fetch};
-use crate::coordinator::Text;
 use crate::net::ReplyCharge;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::share::sessions::Session;
 use crate::partition::share::window::Demand;
-use crate::protocol::share::{FetchLimits, Status};
 use crate::replica_manager::share::members::Acquire;
+use ringmain_base::time::monotonic_now;
+use ringmain_coordinator::Text;
+use ringmain_protocol::share::{FetchLimits, Status};
 
 /// Members ask for 50 MiB and take a few hundred records. Reserving all of that would leave other fetches little.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

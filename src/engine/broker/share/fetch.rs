@@ -11,29 +11,29 @@ use std::time::Duration;
 
 use super::acquiring::Fetch;
 use super::{Refusal, check_member_id, check_served, invalid};
-use crate::base::limits::GROUP_TEXT_BYTES_MAX;
-use crate::base::time::monotonic_now;
 use crate::broker::context::RequestContext;
 use crate::broker::dispatch::{BrokerOutcome, BrokerStarted};
 use crate::broker::errors::{ResponseError, share_code, share_session_code};
 use crate::broker::redirects::Redirects;
 use crate::broker::{Broker, key_of};
-use crate::coordinator::Text;
-use crate::io::disk::Extent;
-use crate::io::executor;
 use crate::net::{Outcome, Reply, ReplyCharge, Started};
 use crate::partition::share::sessions::{Session, SessionRequest};
-use crate::protocol::fetch::TopicRef;
-use crate::protocol::frame::RequestHeader;
-use crate::protocol::share::{
+use crate::replica_manager::share::members::Acknowledge;
+use crate::replica_manager::share::{ShareError, ShareHost};
+use crate::shard::messages::PartitionKey;
+use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
+use ringmain_base::time::monotonic_now;
+use ringmain_coordinator::Text;
+use ringmain_io::disk::Extent;
+use ringmain_io::executor;
+use ringmain_protocol::fetch::TopicRef;
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::share::{
     CLOSES_SESSION, FetchLimits, OPENS_SESSION, PartitionResponse, ShareRequest, ShareResponse,
     Status, acknowledgements,
 };
-use crate::replica_manager::share::members::Acknowledge;
-use crate::replica_manager::share::{ShareError, ShareHost};
-use crate::security::acl::Operation::Read;
-use crate::security::acl::ResourceType::{Group, Topic};
-use crate::shard::messages::PartitionKey;
+use ringmain_security::acl::Operation::Read;
+use ringmain_security::acl::ResourceType::{Group, Topic};
 
 /// How long a fetch waits at least for records that exist, while their state is being loaded or confirmed.
 pub(super) const PENDING_WAIT: Duration = Duration::from_secs(1);

@@ -12,12 +12,12 @@ use crate::broker::Broker;
 use crate::broker::authorization::Call;
 use crate::broker::errors::text;
 use crate::broker::members::{client_host, owned};
-use crate::cluster::MetadataImage;
-use crate::coordinator::consumer::Partitions;
-use crate::coordinator::share::messages::{Heartbeat, JOINS, LEAVES};
-use crate::coordinator::share::records::Member;
-use crate::coordinator::{GroupError, Text};
 use crate::replica_manager::share::ShareHost;
+use ringmain_cluster::MetadataImage;
+use ringmain_coordinator::consumer::Partitions;
+use ringmain_coordinator::share::messages::{Heartbeat, JOINS, LEAVES};
+use ringmain_coordinator::share::records::Member;
+use ringmain_coordinator::{GroupError, Text};
 
 pub(in crate::broker) async fn heartbeat(
     call: Call<'_>,

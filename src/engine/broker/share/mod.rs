@@ -8,9 +8,9 @@ mod watching;
 
 use super::Broker;
 use super::errors::{ResponseError, group_code};
-use crate::cluster::{FeatureChange, FeatureUpdate};
-use crate::coordinator::{GroupError, Text};
-use crate::protocol::versions::SHARE_VERSION;
+use ringmain_cluster::{FeatureChange, FeatureUpdate};
+use ringmain_coordinator::{GroupError, Text};
+use ringmain_protocol::versions::SHARE_VERSION;
 
 /// Kafka's limit, in UTF-16 units.
 const MEMBER_ID_UNITS_MAX: usize = 36;

@@ -18,15 +18,15 @@ use kafka_protocol::messages::{
 };
 
 use super::{Refusal, refusal, store_feature};
-use crate::base::{NodeId, Offset};
 use crate::broker::errors::{ResponseError, text};
 use crate::broker::members::owned;
 use crate::broker::{Broker, key_of};
-use crate::coordinator::GroupError;
-use crate::coordinator::share::messages::Position;
-use crate::protocol::transcode::set_added_field;
 use crate::shard::messages::PartitionKey;
 use crate::shard::watermarks::ask_leaders;
+use ringmain_base::{NodeId, Offset};
+use ringmain_coordinator::GroupError;
+use ringmain_coordinator::share::messages::Position;
+use ringmain_protocol::transcode::set_added_field;
 
 const DENIED: (ResponseError, &str) = (
     ResponseError::TopicAuthorizationFailed,

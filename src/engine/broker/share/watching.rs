@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::base::sync::lock;
-use crate::coordinator::Text;
-use crate::io::executor::{self, TimedOut};
 use crate::partition::consumers::share_member::MemberWatch;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::share::sessions::Session;
 use crate::shard::Shard;
 use crate::shard::share::calls::PassOn;
+use ringmain_base::sync::lock;
+use ringmain_coordinator::Text;
+use ringmain_io::executor::{self, TimedOut};
 
 pub(super) struct Watching<'a> {
     shard: &'a Rc<Shard>,

@@ -8,14 +8,14 @@
 use std::collections::VecDeque;
 use std::io;
 
-use crate::base::limits::{
+use crate::net::unsent::{Bounded, ReplyCharge};
+use ringmain_base::limits::{
     DISK_BLOCK_BYTES, FILE_READ_BYTES, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_SPARING,
     READS_PER_REPLY_MAX,
 };
-use crate::io::disk::{DiskFile, Extent};
-use crate::io::executor::{self, Task};
-use crate::io::pace::ReadThrottle;
-use crate::net::unsent::{Bounded, ReplyCharge};
+use ringmain_io::disk::{DiskFile, Extent};
+use ringmain_io::executor::{self, Task};
+use ringmain_io::pace::ReadThrottle;
 
 /// Buffers are written out when they hold this much, while the rest of the window is being read.
 const TAKEN_BYTES_MAX: usize = FILE_READ_BYTES / 4 * 3;

@@ -4,15 +4,15 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use super::*;
-use crate::base::limits::{FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_MAX, READS_PER_REPLY_MAX};
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::executor::tests::{on_an_executor, wait_until};
-use crate::io::executor::{spawn_local, yield_now};
-use crate::io::pipe::Pipe;
-use crate::io::real_disk::{RealDisk, RealFile, RealShared};
-use crate::io::ring;
-use crate::io::socket::{BoundListener, probe_address};
 use crate::net::unsent::CoreUnsent;
+use ringmain_base::limits::{FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_MAX, READS_PER_REPLY_MAX};
+use ringmain_io::disk::{Disk, OpenMode};
+use ringmain_io::executor::testing::{on_an_executor, wait_until};
+use ringmain_io::executor::{spawn_local, yield_now};
+use ringmain_io::pipe::Pipe;
+use ringmain_io::real_disk::{RealDisk, RealFile, RealShared};
+use ringmain_io::ring;
+use ringmain_io::socket::{BoundListener, probe_address};
 
 const FILE_BYTES: u64 = 4 << 20;
 const KIB: u64 = 1 << 10;

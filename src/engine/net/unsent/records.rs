@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::CoreUnsent;
-use crate::base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE};
-use crate::io::executor;
-use crate::io::local::{Notify, Semaphore};
+use ringmain_base::limits::{FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE};
+use ringmain_io::executor;
+use ringmain_io::local::{Notify, Semaphore};
 
 /// A fetch that has got no memory by then has no records. Clients give up after 30 s by default.
 const WAIT_MAX: Duration = Duration::from_secs(20);

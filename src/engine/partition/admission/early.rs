@@ -8,14 +8,14 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use super::{FirstBatch, REFUSAL_KEPT_MS};
-use crate::base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
-use crate::base::{PartitionIndex, TimestampMs};
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::produce::TopicRef;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
+use ringmain_base::{PartitionIndex, TimestampMs};
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::produce::TopicRef;
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Default)]
-pub(crate) struct EarlyBatches {
+pub struct EarlyBatches {
     /// The first sequence number refused, and when, by a hash of topic, partition and producer: names may be long.
     refused: RefCell<HashMap<u64, (i32, TimestampMs)>>,
     hasher: RandomState,

@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 
 use super::{REFUSAL_KEPT_MS, is_retriable};
-use crate::base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
-use crate::base::{ProducerSession, TimestampMs};
 use crate::partition::producers::verification::precedes;
 use crate::partition::{PartitionError, ProduceError};
-use crate::protocol::batch::BatchHeader;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
+use ringmain_base::{ProducerSession, TimestampMs};
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Refusals that find it full are not remembered.
 #[derive(Default)]

@@ -1,11 +1,11 @@
 use super::early::EarlyBatches;
 use super::truncated::TruncatedBatches;
 use super::*;
-use crate::base::{Offset, TopicId};
 use crate::partition::producers::{AppendedBatch, ProducerStates};
-use crate::protocol::batch::Compression;
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::produce::TopicRef;
+use ringmain_base::{Offset, TopicId};
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::produce::TopicRef;
 
 const KEY: PartitionKey = PartitionKey {
     topic_id: TopicId::ZERO,

@@ -10,8 +10,8 @@
 use std::collections::HashMap;
 
 use super::{FirstBatch, REFUSAL_KEPT_MS};
-use crate::base::{Offset, ProducerSession, TimestampMs};
 use crate::partition::producers::{ProducerStates, RememberedBatch};
+use ringmain_base::{Offset, ProducerSession, TimestampMs};
 
 /// Of one replica.
 #[derive(Debug, Clone, Default)]

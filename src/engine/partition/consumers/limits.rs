@@ -7,7 +7,7 @@
 //! The exception is a first partition without records. Its owner leaves its grant unused, and the rounds begin again with
 //! the next partition that has got nothing.
 
-use crate::base::ShardId;
+use ringmain_base::ShardId;
 
 /// The first batch may exceed its partition's limit (KIP-74). This much is kept free for it: Kafka's default
 /// `max.message.bytes`. A larger one can displace what was read behind it.

@@ -5,5 +5,5 @@
 
 pub(crate) mod limits;
 pub(crate) mod share_member;
-pub(crate) mod subscriptions;
-pub(crate) mod watch_set;
+pub mod subscriptions;
+pub mod watch_set;

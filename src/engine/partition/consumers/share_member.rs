@@ -9,11 +9,11 @@ use std::net::IpAddr;
 
 use super::subscriptions::{Notifier, Slot, Subscriber};
 use super::watch_set::WatchSet;
-use crate::security::acl::Caller;
+use ringmain_security::acl::Caller;
 
 /// A slot is an index into the session's partitions.
 #[derive(Debug)]
-pub(crate) struct MemberWatch {
+pub struct MemberWatch {
     set: WatchSet,
     partition_count: usize,
     /// The image version, principal and address for which all partitions were last authorized.

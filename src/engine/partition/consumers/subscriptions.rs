@@ -12,14 +12,14 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Poll, Waker};
 
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 /// A subscriber's number for one of its partitions.
 pub(crate) type Slot = usize;
 
 /// Clones are the same subscriber. One task at a time may wait on it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Subscriber(Arc<Mutex<Changes>>);
+pub struct Subscriber(Arc<Mutex<Changes>>);
 
 #[derive(Debug, Default)]
 struct Changes {
@@ -32,13 +32,13 @@ struct Changes {
 
 /// Dropping it unsubscribes.
 #[derive(Debug)]
-pub(crate) struct Subscription {
+pub struct Subscription {
     _target: Arc<(Subscriber, Slot)>,
 }
 
 /// The owner's end of a [`Subscription`].
 #[derive(Debug, Clone)]
-pub(crate) struct Notifier(Weak<(Subscriber, Slot)>);
+pub struct Notifier(Weak<(Subscriber, Slot)>);
 
 impl Subscriber {
     pub fn subscribe(&self, slot: Slot) -> (Subscription, Notifier) {

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use super::subscriptions::{Notifier, Slot, Subscriber, Subscription};
-use crate::base::{LeaderEpoch, Offset};
 use crate::partition::ReadInfo;
 use crate::partition::state::Isolation;
+use ringmain_base::{LeaderEpoch, Offset};
 
 /// What a consumer asks of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Position {
+pub struct Position {
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
     pub isolation: Isolation,
@@ -20,7 +20,7 @@ pub(crate) struct Position {
 
 /// What a read would find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Status {
+pub enum Status {
     /// No records, and exactly these offsets.
     Quiet(ReadInfo),
     /// Records, as of the last read. The offsets may have risen since.
@@ -30,7 +30,7 @@ pub(crate) enum Status {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct WatchSet {
+pub struct WatchSet {
     subscriber: Subscriber,
     entries: Vec<Entry>,
     due: BTreeSet<Slot>,

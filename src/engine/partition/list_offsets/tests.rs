@@ -1,7 +1,7 @@
 use super::*;
 
-use crate::base::NodeId;
 use crate::partition::state::{Assignment, LogRange};
+use ringmain_base::NodeId;
 
 const NODE: NodeId = NodeId(1);
 

@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{Refusal, next_batch};
-use crate::base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
-use crate::protocol::batch::Attributes;
-use crate::storage::BatchView;
+use ringmain_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_protocol::batch::Attributes;
+use ringmain_storage::BatchView;
 
 const CRC_AT: usize = 17;
 
 /// What identifies a batch whose CRC is right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fingerprint {
+pub struct Fingerprint {
     pub base_offset: Offset,
     pub last_offset: Offset,
     max_timestamp: TimestampMs,
@@ -25,7 +25,7 @@ pub(crate) struct Fingerprint {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Likeness {
+pub enum Likeness {
     Same,
     /// Both may be what compaction has left of one batch.
     Compacted,
@@ -76,7 +76,7 @@ impl Fingerprint {
 
 /// Batches that were found on both sides, and those that compaction has changed or removed on one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Tally {
+pub struct Tally {
     pub batches: u64,
     pub records: u64,
     pub bytes: u64,
@@ -94,7 +94,7 @@ impl Tally {
 
 /// Compares what both sides have returned for a read at `from`, below `until`. Returns where to read next, or the
 /// first difference.
-pub(crate) fn compare(
+pub fn compare(
     (ours, theirs): (&[u8], &[u8]),
     (from, until): (Offset, Offset),
     is_compacted: bool,

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::base::Offset;
+use ringmain_base::Offset;
 
 /// The protocol cannot fence the source's producers, so their silence stands in for that.
-pub(crate) const STILL_TIME: Duration = Duration::from_secs(5);
+pub const STILL_TIME: Duration = Duration::from_secs(5);
 
 /// Of one partition, at about the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ends {
+pub struct Ends {
     pub source_high_watermark: Offset,
     pub source_last_stable: Offset,
     pub high_watermark: Offset,
@@ -17,7 +17,7 @@ pub(crate) struct Ends {
 
 /// What a drain waits for. The numbers are positions in the list of partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wait {
+pub enum Wait {
     Writes(usize),
     Transaction(usize),
     Copy(usize),
@@ -25,7 +25,7 @@ pub(crate) enum Wait {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Drain {
+pub struct Drain {
     source_ends: Vec<Offset>,
     /// When they last changed, and the first one that did.
     changed: (Duration, Option<usize>),

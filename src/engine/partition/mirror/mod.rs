@@ -4,20 +4,20 @@
 //! that either side's leader or the connection changed. Where the source has deleted or compacted that batch, only
 //! offsets can be compared.
 
-pub(crate) mod comparison;
-pub(crate) mod drain;
-pub(crate) mod replica;
+pub mod comparison;
+pub mod drain;
+pub mod replica;
 #[cfg(test)]
 mod tests;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::base::limits::MIRROR_GAP_OFFSETS_MAX;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::links::{FirstCopy, Stop};
-use crate::protocol::batch::{self, Attributes, Compression, LOG_OVERHEAD_BYTES, MAGIC};
-use crate::storage::BatchView;
 use comparison::{Fingerprint, Likeness};
+use ringmain_base::limits::MIRROR_GAP_OFFSETS_MAX;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_cluster::links::{FirstCopy, Stop};
+use ringmain_protocol::batch::{self, Attributes, Compression, LOG_OVERHEAD_BYTES, MAGIC};
+use ringmain_storage::BatchView;
 
 const MAGIC_AT: usize = 16;
 /// Control batches are decoded on the partition's core. A marker has 78 bytes.
@@ -27,7 +27,7 @@ const CATCH_UP_MS_MIN: i64 = 10_000;
 
 /// Where a leader's log ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MirrorPosition {
+pub struct MirrorPosition {
     pub leader_epoch: LeaderEpoch,
     pub log_start: Offset,
     pub end: Offset,
@@ -39,18 +39,18 @@ pub(crate) struct MirrorPosition {
 
 /// What the metadata says about the partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct MirrorRules {
+pub struct MirrorRules {
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
     pub may_skip: bool,
     pub first_copy: FirstCopy,
-    /// See [`crate::cluster::links::Mirror::since_ms`].
+    /// See [`ringmain_cluster::links::Mirror::since_ms`].
     pub since_ms: i64,
 }
 
 /// The source's response to a `read_uncommitted` fetch. Nothing in it is trusted.
 #[derive(Debug)]
-pub(crate) struct SourceRead {
+pub struct SourceRead {
     /// When the fetch was sent. After a pause of this process, the response is as old.
     pub asked: TimestampMs,
     pub log_start: Offset,
@@ -60,7 +60,7 @@ pub(crate) struct SourceRead {
 
 /// What the leader is to do, if it still leads in this epoch and ends at `from`.
 #[derive(Debug, Clone)]
-pub(crate) struct MirrorAppend {
+pub struct MirrorAppend {
     pub leader_epoch: LeaderEpoch,
     pub from: Offset,
     /// Whole, checked and ascending, with `leader_epoch`. There may be gaps before and between them.
@@ -73,7 +73,7 @@ pub(crate) struct MirrorAppend {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     #[error(transparent)]
     Stop(#[from] Stop),
     /// The source may send something else later.
@@ -94,7 +94,7 @@ enum Next {
 
 /// One leader's progress in one partition. It assumes that each append succeeds; make a new one if one fails.
 #[derive(Debug, Clone)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     position: MirrorPosition,
     next: Next,
     /// All that the source had at this time is copied, or the copy began then.
@@ -388,7 +388,7 @@ pub(crate) fn next_batch(bytes: &[u8], due: Offset) -> Result<Option<BatchView<'
 }
 
 /// `None` unless the batch at the front, which may be cut off, has a message format that no log here can hold.
-pub(crate) fn explain_old_format(bytes: &[u8]) -> Option<String> {
+pub fn explain_old_format(bytes: &[u8]) -> Option<String> {
     let magic = bytes.get(MAGIC_AT).filter(|it| **it < MAGIC as u8)?;
     Some(format!(
         "message format {magic}, from before Kafka 0.11, which a link cannot copy; delete those records at the source (in a compacted topic, write their keys again and wait for compaction), or exclude the topic and copy it with a client"

@@ -2,11 +2,6 @@
 //!
 //! **Invariant:** the link writes only below [`PROMOTED_EPOCH`], and clients only from there on.
 
-use crate::base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
-use crate::base::{Offset, ProducerSession, TimestampMs};
-use crate::cluster::controller::producer_ids::is_unique;
-use crate::cluster::links::{PROMOTED_EPOCH, Seal};
-use crate::io::disk::Disk;
 use crate::partition::PartitionError;
 use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
@@ -14,19 +9,24 @@ use crate::partition::producers::RememberedBatch;
 use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
 use crate::partition::replica::commit::{CommitTarget, CommitWait};
 use crate::partition::replica::{Partition, bytes_of};
-use crate::protocol::batch;
-use crate::protocol::marker::{EndMarker, TransactionResult};
-use crate::protocol::records::ValidBatch;
-use crate::storage::{AgeCheck, BatchView};
+use ringmain_base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
+use ringmain_base::{Offset, ProducerSession, TimestampMs};
+use ringmain_cluster::controller::producer_ids::is_unique;
+use ringmain_cluster::links::{PROMOTED_EPOCH, Seal};
+use ringmain_io::disk::Disk;
+use ringmain_protocol::batch;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_protocol::records::ValidBatch;
+use ringmain_storage::{AgeCheck, BatchView};
 
 /// Of the markers that a link writes itself.
-pub(crate) const LINK_COORDINATOR_EPOCH: i32 = -1;
+pub const LINK_COORDINATOR_EPOCH: i32 = -1;
 /// The most offsets that one batch can span.
 const FILLER_OFFSETS_MAX: i64 = 1 << 31;
 
 /// Why a mirror has not taken all batches of its source.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum MirrorError {
+pub enum MirrorError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error(
@@ -76,7 +76,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// An append checks that it still holds.
-    pub(crate) async fn mirror_position(&self) -> Result<MirrorPosition, PartitionError> {
+    #[doc(hidden)]
+    pub async fn mirror_position(&self) -> Result<MirrorPosition, PartitionError> {
         self.check_mirror_leader(false)?;
         let (leader_epoch, log_start, end) =
             (self.leader_epoch(), self.log_start(), self.log_end());
@@ -106,7 +107,8 @@ impl<D: Disk> Partition<D> {
 
     /// Appends in memory, whatever the topic's limits for producers are, and returns the number of records. After an
     /// error a prefix may be appended.
-    pub(crate) fn append_mirrored(
+    #[doc(hidden)]
+    pub fn append_mirrored(
         &self,
         append: MirrorAppend,
         now: TimestampMs,
@@ -231,10 +233,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Aborts the open transactions of a sealed mirror. The seal holds once the wait has succeeded.
-    pub(crate) fn seal_mirror(
-        &self,
-        now: TimestampMs,
-    ) -> Result<(Seal, CommitWait), PartitionError> {
+    #[doc(hidden)]
+    pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), PartitionError> {
         self.check_mirror_leader(true)?;
         let end = self.log_end();
         let open = match flaw!(SealWithoutAborts) {

@@ -3,8 +3,8 @@ use std::time::Duration;
 use super::comparison::{Tally, compare};
 use super::drain::{Drain, Ends, Wait};
 use super::*;
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::compaction::{Markers, Remains, compact, gap_filler};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::compaction::{Markers, Remains, compact, gap_filler};
 
 const NOW: TimestampMs = TimestampMs(1_000_000);
 const EPOCH: LeaderEpoch = LeaderEpoch(2);

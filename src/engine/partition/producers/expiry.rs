@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::{Producer, ProducerStates};
-use crate::base::{Offset, ProducerId, TimestampMs};
+use ringmain_base::{Offset, ProducerId, TimestampMs};
 
 /// A core's limit on producer state.
 #[derive(Debug, Clone, Copy)]
@@ -189,9 +189,9 @@ impl ProducerStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ProducerSession;
     use crate::partition::AppendedBatch;
-    use crate::protocol::marker::{EndMarker, TransactionResult};
+    use ringmain_base::ProducerSession;
+    use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
     /// Producer `id` writes one record at offset `id`.
     fn batch(id: i64, timestamp_ms: i64, is_transactional: bool) -> AppendedBatch {

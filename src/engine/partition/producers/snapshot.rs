@@ -21,16 +21,16 @@
 //! Kafka wrote restores one batch a producer.
 //!
 //! Behind the entries, where Kafka does not look, we have the log's aborted transactions, as
-//! [`crate::storage::aborted`] writes them: a snapshot and the batches behind it tell all of them.
+//! [`ringmain_storage::aborted`] writes them: a snapshot and the batches behind it tell all of them.
 //!
 //! Producers stand in the order of their ids; readers do not depend on it.
 
 use bytes::{Buf, BufMut};
 
 use super::{NO_SEQUENCE, ProducerStates, RememberedBatch};
-use crate::base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use crate::partition::error::CorruptCheckpoint;
-use crate::storage::aborted::{AbortedTransaction, decode_aborted, encode_aborted};
+use ringmain_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_storage::aborted::{AbortedTransaction, decode_aborted, encode_aborted};
 
 const VERSION: i16 = 1;
 const ENTRIES_START: usize = 6;

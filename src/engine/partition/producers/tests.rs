@@ -2,7 +2,7 @@ use super::*;
 
 use proptest::prelude::*;
 
-use crate::protocol::marker::TransactionResult;
+use ringmain_protocol::marker::TransactionResult;
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 const DAY_MS: i64 = 86_400_000;

@@ -9,9 +9,9 @@
 
 use std::collections::HashMap;
 
-use crate::base::limits::PRODUCERS_PER_PARTITION_MAX;
-use crate::base::{ProducerId, ProducerSession, TimestampMs};
 use crate::partition::error::PartitionError;
+use ringmain_base::limits::PRODUCERS_PER_PARTITION_MAX;
+use ringmain_base::{ProducerId, ProducerSession, TimestampMs};
 
 use super::{NO_SEQUENCE, ProducerStates, sequence_after};
 
@@ -172,9 +172,9 @@ impl ProducerStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Offset, ProducerEpoch};
     use crate::partition::producers::{AppendedBatch, Verdict};
-    use crate::protocol::marker::{EndMarker, TransactionResult};
+    use ringmain_base::{Offset, ProducerEpoch};
+    use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
     const NOW: TimestampMs = TimestampMs(1_000);
 

@@ -3,17 +3,18 @@
 use std::cell::RefCell;
 
 use super::{Partition, Produced};
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::Disk;
 use crate::partition::admission::{Admission, FirstBatch};
 use crate::partition::{PartitionError, ProduceError};
-use crate::protocol::ingest::Ingested;
-use crate::protocol::marker::EndMarker;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Disk;
+use ringmain_protocol::ingest::Ingested;
+use ringmain_protocol::marker::EndMarker;
 
 impl<D: Disk> Partition<D> {
     /// Appends a batch unless its producer is new and not admitted. `make_room` runs first for a new producer, and may
     /// borrow `admission`. Pass an error to [`Admission::refuse`].
-    pub(crate) fn append_admitted(
+    #[doc(hidden)]
+    pub fn append_admitted(
         &self,
         ingested: Ingested,
         admission: &RefCell<Admission>,
@@ -38,7 +39,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// [`Partition::end_transaction`], which keeps the state of a new producer only if there is room for it.
-    pub(crate) fn append_marker(
+    #[doc(hidden)]
+    pub fn append_marker(
         &self,
         marker: &EndMarker,
         admission: &RefCell<Admission>,
@@ -67,7 +69,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether a producer may have sent earlier batches to another leader.
-    pub(crate) fn may_have_failed_over(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_have_failed_over(&self) -> bool {
         !self.is_sole_replica() && self.leader_epoch().0 > 0
     }
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::Partition;
 use super::role::Role;
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::disk::Disk;
 use crate::partition::{Busy, PartitionError, ProduceError};
-use crate::storage::error::LogError;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::disk::Disk;
+use ringmain_storage::error::LogError;
 
 /// What a request waits for. It holds on whichever core the replica is.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct CommitWait {
+pub struct CommitWait {
     pub target: CommitTarget,
     /// In another epoch, other records may have taken these offsets.
     pub leader_epoch: LeaderEpoch,
@@ -20,7 +20,7 @@ pub(crate) struct CommitWait {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum CommitTarget {
+pub enum CommitTarget {
     /// Records below the offset are committed.
     Records(Offset),
     /// The same, and fsynced even where `flush.messages` relaxes that. Followers do so for markers and internal topics.
@@ -31,7 +31,7 @@ pub(crate) enum CommitTarget {
 
 /// The change may still be committed after any of these but `Busy`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CommitError {
+pub enum CommitError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error(transparent)]
@@ -80,11 +80,8 @@ pub(super) fn log_error(error: LogError) -> PartitionError {
 
 impl<D: Disk> Partition<D> {
     /// A wait in the current epoch. Call it with no await after the append.
-    pub(crate) fn commit_wait(
-        &self,
-        target: CommitTarget,
-        deadline: Option<Duration>,
-    ) -> CommitWait {
+    #[doc(hidden)]
+    pub fn commit_wait(&self, target: CommitTarget, deadline: Option<Duration>) -> CommitWait {
         CommitWait {
             target,
             leader_epoch: self.leader_epoch(),
@@ -92,7 +89,8 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    pub(crate) async fn wait_for(&self, wait: CommitWait) -> Result<(), CommitError> {
+    #[doc(hidden)]
+    pub async fn wait_for(&self, wait: CommitWait) -> Result<(), CommitError> {
         let (CommitTarget::Records(end)
         | CommitTarget::SyncedRecords(end)
         | CommitTarget::LogStart(end)) = wait.target;
@@ -130,7 +128,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Resolves when this replica alone has flushed what it appended below `end` in `leader_epoch` (`acks=1`).
-    pub(crate) async fn wait_durable(
+    #[doc(hidden)]
+    pub async fn wait_durable(
         &self,
         end: Offset,
         leader_epoch: LeaderEpoch,

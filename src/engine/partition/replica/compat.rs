@@ -4,11 +4,11 @@ use bytes::BytesMut;
 
 use super::commit::{CommitError, CommitTarget};
 use super::{Partition, Produced};
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::Disk;
 use crate::partition::PartitionError;
-use crate::storage::PartitionCheckpoint;
-use crate::storage::commit::format::Entry;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Disk;
+use ringmain_storage::PartitionCheckpoint;
+use ringmain_storage::commit::format::Entry;
 
 impl<D: Disk> Partition<D> {
     /// Validates a batch and puts it at the end of the log, in memory. Nothing is durable yet: see
@@ -57,7 +57,7 @@ impl<D: Disk> Partition<D> {
         self.log.checkpoint().await
     }
 
-    /// See [`Log::carried_over`](crate::storage::Log::carried_over).
+    /// See [`Log::carried_over`](ringmain_storage::Log::carried_over).
     ///
     /// # Errors
     /// They are not in memory.
@@ -66,7 +66,7 @@ impl<D: Disk> Partition<D> {
         self.log.carried_over()
     }
 
-    /// See [`Log::log_carried_over`](crate::storage::Log::log_carried_over).
+    /// See [`Log::log_carried_over`](ringmain_storage::Log::log_carried_over).
     ///
     /// # Errors
     /// The device failed or is full.

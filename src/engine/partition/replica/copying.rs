@@ -8,16 +8,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Partition, SharedFile, read_error};
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::io::disk::{Disk, Extent};
 use crate::partition::PartitionError;
 use crate::partition::replayed::TransactionChange;
-use crate::protocol::compaction::gap_filler;
-use crate::storage::{AgeCheck, AppendBatch, BatchView};
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::{Disk, Extent};
+use ringmain_protocol::compaction::gap_filler;
+use ringmain_storage::{AgeCheck, AppendBatch, BatchView};
 
 /// What a follower must know of the log that batches were read from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CopySource {
+pub struct CopySource {
     /// See [`Partition::dropped_below`].
     pub dropped_below: Offset,
     /// Offsets may be missing below this one.
@@ -28,7 +28,8 @@ pub(crate) struct CopySource {
 
 impl<D: Disk> Partition<D> {
     /// Whole stored batches from the one that contains `from`, unflushed ones too. At least one below the LEO.
-    pub(crate) async fn read_for_copy(
+    #[doc(hidden)]
+    pub async fn read_for_copy(
         &self,
         from: Offset,
         bytes_max: usize,
@@ -123,7 +124,8 @@ impl<D: Disk> Partition<D> {
 
     /// Above the highest tombstone or marker that this log lacks. A replica that ends below it may have records
     /// whose deletion it would never copy.
-    pub(crate) fn dropped_below(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn dropped_below(&self) -> Offset {
         self.log.dropped_below().min(self.log_end())
     }
 

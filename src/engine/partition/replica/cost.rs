@@ -1,7 +1,7 @@
 //! What a partition costs its core.
 
 use super::Partition;
-use crate::io::disk::Disk;
+use ringmain_io::disk::Disk;
 
 /// Calls and bytes of records, written and read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -7,15 +7,15 @@
 use std::fmt;
 use std::path::Path;
 
-use tracing::error;
+use ringmain_base::log::error;
 
 use super::Partition;
-use crate::base::{LeaderEpoch, Offset};
-use crate::cluster::reports::LogEnd;
-use crate::io::disk::Disk;
 use crate::partition::replication::LogSummary;
 use crate::partition::samples::{BatchSample, COMPACTED_SAMPLES_MAX, SAMPLES_MAX, sampled_offsets};
-use crate::storage::log::unopened::last_headers;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_cluster::reports::LogEnd;
+use ringmain_io::disk::Disk;
+use ringmain_storage::log::unopened::last_headers;
 
 /// Why a log cannot be of the cluster's history.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,8 @@ impl fmt::Display for Divergence {
 
 impl<D: Disk> Partition<D> {
     /// Kept in memory only: the next start finds it again.
-    pub(crate) fn is_diverged(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_diverged(&self) -> bool {
         self.replication.state.borrow().is_diverged
     }
 

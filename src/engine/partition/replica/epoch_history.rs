@@ -4,18 +4,19 @@
 use std::io;
 
 use super::{Partition, bytes_of};
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::disk::Disk;
 use crate::partition::LeaderEpochs;
-use crate::storage::high_watermarks::SavedOffset;
-use crate::storage::partition_files::{LEADER_EPOCH_CHECKPOINT, place_file};
-use crate::storage::{BatchView, DerivedState};
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::disk::Disk;
+use ringmain_storage::high_watermarks::SavedOffset;
+use ringmain_storage::partition_files::{LEADER_EPOCH_CHECKPOINT, place_file};
+use ringmain_storage::{BatchView, DerivedState};
 
 const READ_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> Partition<D> {
     /// The epoch of `offset - 1`, for an offset from the log start to the LEO; else unknown.
-    pub(crate) fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
+    #[doc(hidden)]
+    pub fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
         let epoch = self.replayed.borrow().epochs.epoch_at(offset.plus(-1));
         epoch
             .filter(|_| (self.log_start()..=self.log_end()).contains(&offset))

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::Partition;
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::observability::request_trace::now_ns;
+use ringmain_base::Offset;
+use ringmain_io::disk::Disk;
+use ringmain_observability::request_trace::now_ns;
 
 /// 0 until the batch is durable.
 pub(crate) type FlushTime = Rc<Cell<u64>>;

@@ -1,18 +1,18 @@
 //! The follower's side of replication: where its log is, and what it does with its leader's responses.
 
 use bytes::Bytes;
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::Partition;
 use super::copying::CopySource;
 use super::divergence::Divergence;
 use super::role::Role;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::reports::LogEnd;
-use crate::io::disk::Disk;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Need, Position, Watermarks};
 use crate::partition::tier::replica::Restart;
-use crate::protocol::batch::BatchHeader;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_cluster::reports::LogEnd;
+use ringmain_io::disk::Disk;
+use ringmain_protocol::batch::BatchHeader;
 
 /// What a follower knows in one leader epoch.
 #[derive(Debug, Clone)]
@@ -73,7 +73,7 @@ impl Following {
 
 /// Why a response brought the follower no further. It fetches again after a pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum FetchError {
+pub enum FetchError {
     /// Usual around elections and moves.
     Stale,
     Failed(String),
@@ -85,7 +85,8 @@ fn failed(error: impl ToString) -> FetchError {
 
 impl<D: Disk> Partition<D> {
     /// What to tell the leader. `None` unless this replica follows, and while its log is being changed.
-    pub(crate) fn position(&self) -> Option<Position> {
+    #[doc(hidden)]
+    pub fn position(&self) -> Option<Position> {
         let replication = self.replication.state.borrow();
         let Role::Follower(following) = &replication.role else {
             return None;
@@ -124,7 +125,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Acts on the leader's response. Appended batches are not flushed yet when it resolves. Must not be cancelled.
-    pub(crate) async fn apply_fetched(
+    #[doc(hidden)]
+    pub async fn apply_fetched(
         &self,
         response: FetchResponse,
         batches: Bytes,

@@ -2,10 +2,10 @@
 
 use super::role::Role;
 use super::{CountedRead, Partition, ReadInfo, SharedFile};
-use crate::base::{LeaderEpoch, NodeId, Offset};
-use crate::io::disk::Disk;
 use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
+use ringmain_io::disk::Disk;
 
 impl<D: Disk> Partition<D> {
     /// Whether a leader sends each new high watermark at once, and not with the next records or tick.
@@ -45,7 +45,8 @@ impl<D: Disk> Partition<D> {
 
     /// [`Partition::read`] on a follower, up to its own high watermark. `is_debugging` is for a tool that compares
     /// replicas, which also reads from one that is out of sync or cut off.
-    pub(crate) async fn read_on_follower(
+    #[doc(hidden)]
+    pub async fn read_on_follower(
         &self,
         offset: Offset,
         leader_epoch: LeaderEpoch,

@@ -5,19 +5,19 @@ use bytes::BytesMut;
 use super::commit::log_error;
 use super::role::Role;
 use super::{Partition, Produced, saturated};
-use crate::base::{Offset, ProducerId, TimestampMs};
-use crate::config::{CompressionType, TimestampType, TopicConfig};
-use crate::io::disk::Disk;
 use crate::partition::error::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::partition::producers::{AppendedBatch, Verdict};
 use crate::partition::replication::MarkerStamp;
 use crate::partition::{Busy, ProduceError};
-use crate::protocol::batch::{self, BatchHeader, Compression};
-use crate::protocol::ingest::{Ingest, Ingested};
-use crate::protocol::marker::EndMarker;
-use crate::protocol::records::{RecordsError, ValidBatch, ValidationRules};
-use crate::storage::{AgeCheck, AppendBatch, AppendError};
+use ringmain_base::{Offset, ProducerId, TimestampMs};
+use ringmain_config::{CompressionType, TimestampType, TopicConfig};
+use ringmain_io::disk::Disk;
+use ringmain_protocol::batch::{self, BatchHeader, Compression};
+use ringmain_protocol::ingest::{Ingest, Ingested};
+use ringmain_protocol::marker::EndMarker;
+use ringmain_protocol::records::{RecordsError, ValidBatch, ValidationRules};
+use ringmain_storage::{AgeCheck, AppendBatch, AppendError};
 
 /// Who built a batch.
 #[derive(Clone, Copy)]
@@ -34,7 +34,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// How to validate and convert a produced batch, which any thread can do.
-    pub(crate) fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
+    #[doc(hidden)]
+    pub fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
         let rules = ValidationRules {
             produce_version,
@@ -152,7 +153,8 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// All are retriable, with a new stamp.
-    pub(crate) fn admit_marker(&self, stamp: MarkerStamp) -> Result<(), PartitionError> {
+    #[doc(hidden)]
+    pub fn admit_marker(&self, stamp: MarkerStamp) -> Result<(), PartitionError> {
         self.check_leadership(stamp.leader_epoch)?;
         if let Role::Leader(leadership) = &mut self.replication.state.borrow_mut().role
             && !leadership.admit_marker(stamp)
@@ -165,7 +167,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Of the producer's last marker here; -1 for none. An older coordinator cannot verify its transactions.
-    pub(crate) fn last_coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
+    #[doc(hidden)]
+    pub fn last_coordinator_epoch(&self, producer_id: ProducerId) -> i32 {
         self.replayed
             .borrow()
             .producers

@@ -6,15 +6,15 @@ use std::rc::Rc;
 
 use super::role::{Replication, RoleState};
 use super::{Partition, PartitionSetup, first_log_config, log_events, lowest_cut};
-use crate::base::TimestampMs;
-use crate::io::disk::Disk;
-use crate::io::local::Permit;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::state::PartitionState;
-use crate::storage::changed::ChangeFlag;
-use crate::storage::log::copy::{FrozenLog, Seal};
-use crate::storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
+use ringmain_base::TimestampMs;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Permit;
+use ringmain_storage::changed::ChangeFlag;
+use ringmain_storage::log::copy::{FrozenLog, Seal};
+use ringmain_storage::{CoreStorage, Log, LogParts, LogSetup, PartitionCheckpoint};
 
 /// A partition on its way to another core.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl PartitionParts {
 }
 
 /// A partition whose copy on another disk is being sealed. Dropping this lets it go on where it is.
-pub(crate) struct FrozenPartition<'a, D: Disk> {
+pub struct FrozenPartition<'a, D: Disk> {
     partition: &'a Partition<D>,
     log: FrozenLog<D, Replayed>,
     _edits: Permit,
@@ -69,7 +69,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// See [`Log::freeze`]. No fetched batch is appended either, and the leader epoch stays.
-    pub(crate) async fn freeze(
+    #[doc(hidden)]
+    pub async fn freeze(
         &self,
         segments: [Permit; 2],
     ) -> io::Result<(FrozenPartition<'_, D>, Seal<D::File>)> {

@@ -1,10 +1,10 @@
 //! A replica's side of [producer expiry](crate::partition::producers::expiry).
 
 use super::Partition;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::io::disk::Disk;
 use crate::partition::ProducerStates;
-use crate::storage::high_watermarks::SavedOffset;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::Disk;
+use ringmain_storage::high_watermarks::SavedOffset;
 
 impl<D: Disk> Partition<D> {
     /// Forgets producers that were silent for too long; returns how many.

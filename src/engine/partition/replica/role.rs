@@ -8,11 +8,6 @@ use std::time::Duration;
 use super::Partition;
 use super::flush_times::FlushTimes;
 use super::follower::Following;
-use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use crate::cluster::reports::{Incarnation, IsrChange, LogEnd};
-use crate::cluster::{MetadataImage, PartitionImage};
-use crate::io::disk::Disk;
-use crate::io::local::{Permit, Semaphore};
 use crate::partition::PartitionError;
 use crate::partition::admission::truncated::TruncatedBatches;
 use crate::partition::consumers::subscriptions::{Notifier, Subscriptions};
@@ -20,9 +15,14 @@ use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
 use crate::partition::tier::replica::Tiered;
-use crate::storage::changed::ChangeFlag;
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::waiters::Waiters;
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_cluster::reports::{Incarnation, IsrChange, LogEnd};
+use ringmain_cluster::{MetadataImage, PartitionImage};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::{Permit, Semaphore};
+use ringmain_storage::changed::ChangeFlag;
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::waiters::Waiters;
 
 /// Beyond so many watchers, a tick wakes all, which drops those of closed connections.
 const WATCHERS_MAX: usize = 16;
@@ -135,7 +135,8 @@ impl<D: Disk> Partition<D> {
     /// Takes the role that `image` gives the process `incarnation` of `node`. An image from before that process
     /// registered gives none: a replica that lost an unflushed tail must not write again in the same epoch.
     /// True if the leader epoch changed.
-    pub(crate) async fn follow_image(
+    #[doc(hidden)]
+    pub async fn follow_image(
         &self,
         image: &MetadataImage,
         node: NodeId,
@@ -287,7 +288,8 @@ impl<D: Disk> Partition<D> {
 
     /// To be called a few times a second unless it [is idle](Self::is_idle): expires waits, tells followers the high
     /// watermark, and returns the ISR change to send.
-    pub(crate) fn tick(
+    #[doc(hidden)]
+    pub fn tick(
         &self,
         image: &MetadataImage,
         lag_max: Duration,
@@ -318,7 +320,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether further ticks would do nothing until the replica is marked as changed, or the brokers of `image` change.
-    pub(crate) fn is_idle(&self, image: &MetadataImage) -> bool {
+    #[doc(hidden)]
+    pub fn is_idle(&self, image: &MetadataImage) -> bool {
         let watermarks = self.is_leader().then(|| self.watermarks());
         let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
         let is_role_idle = match &replication.role {
@@ -350,7 +353,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// A leader that is cut off takes no writes, and fails those that wait for followers. True if this changes anything.
-    pub(crate) fn set_cut_off(&self, is_cut_off: bool) -> bool {
+    #[doc(hidden)]
+    pub fn set_cut_off(&self, is_cut_off: bool) -> bool {
         let former = std::mem::replace(
             &mut self.replication.state.borrow_mut().is_cut_off,
             is_cut_off,
@@ -362,7 +366,8 @@ impl<D: Disk> Partition<D> {
         former != is_cut_off
     }
 
-    pub(crate) fn is_cut_off(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_cut_off(&self) -> bool {
         self.replication.state.borrow().is_cut_off
     }
 
@@ -391,7 +396,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Notifies a consumer once, as soon as a read could have another result than now.
-    pub(crate) fn subscribe(&self, notifier: Notifier) {
+    #[doc(hidden)]
+    pub fn subscribe(&self, notifier: Notifier) {
         self.replication.consumers.add(notifier);
     }
 
@@ -403,7 +409,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Wakes `watcher` once, when a leader has something new to send or a follower something to report.
-    pub(crate) fn watch(&self, watcher: &Waker) {
+    #[doc(hidden)]
+    pub fn watch(&self, watcher: &Waker) {
         let mut watchers = self.replication.watchers.borrow_mut();
         if !watchers.iter().any(|known| known.data() == watcher.data()) {
             watchers.push(watcher.clone());
@@ -414,29 +421,34 @@ impl<D: Disk> Partition<D> {
     }
 
     /// While the permit lives, no fetched batch is appended and the leader epoch stays.
-    pub(crate) async fn lock_edits(&self) -> Permit {
+    #[doc(hidden)]
+    pub async fn lock_edits(&self) -> Permit {
         let permit = self.replication.edit_lock.acquire(1).await;
         // A follower reports no position meanwhile, and a tick has to wake its fetcher afterwards.
         self.replication.changed.mark();
         permit
     }
 
-    pub(crate) fn key(&self) -> PartitionKey {
+    #[doc(hidden)]
+    pub fn key(&self) -> PartitionKey {
         PartitionKey {
             topic_id: self.topic_id,
             partition: self.log.identity().partition,
         }
     }
 
-    pub(crate) fn is_leader(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_leader(&self) -> bool {
         self.state.borrow().is_leader()
     }
 
-    pub(crate) fn leader(&self) -> Option<NodeId> {
+    #[doc(hidden)]
+    pub fn leader(&self) -> Option<NodeId> {
         self.state.borrow().assignment().leader
     }
 
-    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+    #[doc(hidden)]
+    pub fn leader_epoch(&self) -> LeaderEpoch {
         self.state.borrow().leader_epoch()
     }
 
@@ -448,16 +460,19 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether the partition is known to have no other replica.
-    pub(crate) fn is_sole_replica(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_sole_replica(&self) -> bool {
         self.state.borrow().assignment().replicas.len() == 1
     }
 
     /// Fails unless this replica leads, in `claimed` if that is known.
-    pub(crate) fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
+    #[doc(hidden)]
+    pub fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError> {
         self.state.borrow().check_leadership(claimed)
     }
 
-    pub(crate) fn end(&self) -> LogEnd {
+    #[doc(hidden)]
+    pub fn end(&self) -> LogEnd {
         self.end_at(self.log_end())
     }
 

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use super::role::Role;
 use super::{Partition, SharedFile};
-use crate::base::{LeaderEpoch, NodeId, Offset, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::cluster::reports::LogEnd;
-use crate::io::disk::{Disk, Extent};
 use crate::partition::replication::{
     FetchOutcome, FetchResponse, Need, Position, ReplicaId, Watermarks,
 };
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::reports::LogEnd;
+use ringmain_io::disk::{Disk, Extent};
 
 /// A response with its batches.
 pub(crate) type Served<D> = (FetchResponse, Vec<Extent<SharedFile<D>>>);
 
 /// A follower's message, and what the leader knows when it arrives.
 #[derive(Clone, Copy)]
-pub(crate) struct FollowerMessage<'a> {
+pub struct FollowerMessage<'a> {
     pub from: ReplicaId,
     pub position: &'a Position,
     pub image: &'a MetadataImage,
@@ -30,7 +30,8 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// What a fetch at that position is told instead of records. It counts for nothing.
-    pub(crate) fn record_progress(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
+    #[doc(hidden)]
+    pub fn record_progress(&self, message: FollowerMessage<'_>) -> Result<(), FetchOutcome> {
         self.check_position(message)?;
         let FollowerMessage {
             from,
@@ -61,7 +62,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Answers a fetch. If there is nothing new, returns `None` and wakes `watcher` when it is worth asking again.
-    pub(crate) async fn serve_fetch(
+    #[doc(hidden)]
+    pub async fn serve_fetch(
         &self,
         message: FollowerMessage<'_>,
         bytes_max: usize,
@@ -117,7 +119,8 @@ impl<D: Disk> Partition<D> {
 
     /// By how many offsets each follower's flushes are behind the LEO; nothing unless this replica leads. Of a follower
     /// whose position this process has never known, only the records of this epoch count.
-    pub(crate) fn follower_lags(&self) -> Vec<(NodeId, u64)> {
+    #[doc(hidden)]
+    pub fn follower_lags(&self) -> Vec<(NodeId, u64)> {
         let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
         let Role::Leader(leadership) = &replication.role else {
             return Vec::new();

@@ -9,15 +9,15 @@ use bytes::BytesMut;
 
 use super::copying::CopySource;
 use super::*;
-use crate::base::{ProducerEpoch, ProducerSession, ShardId};
-use crate::io::sim_disk::{SimDisk, SimFile, SimRandom};
-use crate::io::sim_executor::SimExecutor;
-use crate::protocol::batch::{self, Attributes, Compression};
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::marker::{EndMarker, TransactionResult};
-use crate::storage::BatchView;
-use crate::storage::backlog::BacklogSetup;
-use crate::storage::log_manager::{
+use ringmain_base::{ProducerEpoch, ProducerSession, ShardId};
+use ringmain_io::sim_disk::{SimDisk, SimFile, SimRandom};
+use ringmain_io::sim_executor::SimExecutor;
+use ringmain_protocol::batch::{self, Attributes, Compression};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_storage::BatchView;
+use ringmain_storage::backlog::BacklogSetup;
+use ringmain_storage::log_manager::{
     LogManager, ManagedLog, ManagerSetup, PartitionKey, Placement, Slot, StartupReader,
 };
 
@@ -168,7 +168,7 @@ impl Node {
         for core in &self.cores {
             core.storage.commit_log().unwrap().force_overload(is_forced);
         }
-        self.partition.log.set_config(crate::storage::LogConfig {
+        self.partition.log.set_config(ringmain_storage::LogConfig {
             is_compacted: !is_forced,
             ..self.partition.log.config()
         });

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::*;
-use crate::base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
-use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::io::sim_executor::SimExecutor;
 use crate::partition::mirror::MirrorAppend;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::producers::verification::Opening;
-use crate::protocol::batch::{Attributes, BatchHeader, Compression};
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::contents::BatchContents;
-use crate::protocol::marker::{EndMarker, TransactionResult};
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
+use ringmain_io::sim_disk::{SimDisk, SimRandom};
+use ringmain_io::sim_executor::SimExecutor;
+use ringmain_protocol::batch::{Attributes, BatchHeader, Compression};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::contents::BatchContents;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
 const NOW: TimestampMs = TimestampMs(1_000);
 const STEPS: usize = 90;

@@ -5,14 +5,14 @@ use std::io;
 use bytes::Bytes;
 
 use super::Partition;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::reports::LogEnd;
-use crate::io::disk::Disk;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::state::LogRange;
-use crate::storage::BatchView;
-use crate::storage::log::Cut;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_cluster::reports::LogEnd;
+use ringmain_io::disk::Disk;
+use ringmain_storage::BatchView;
+use ringmain_storage::log::Cut;
 
 impl<D: Disk> Partition<D> {
     /// Removes the records from `end` on, durably. A batch that contains `end` goes whole. Must not be cancelled.

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 
 use super::window::Span;
-use crate::base::Offset;
-use crate::protocol::batch::{BatchError, BatchHeader};
-use crate::protocol::share::AcquiredRange;
-use crate::storage::AbortedTransaction;
+use ringmain_base::Offset;
+use ringmain_protocol::batch::{BatchError, BatchHeader};
+use ringmain_protocol::share::AcquiredRange;
+use ringmain_storage::AbortedTransaction;
 
-pub(crate) struct Batches {
+pub struct Batches {
     bytes: Bytes,
     pub spans: Vec<Span>,
     /// Where each batch ends in `bytes`.

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes};
 
 use super::window::Archiving;
-use crate::base::{Offset, PartitionIndex, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::config::share::DeadLetterConfig;
-use crate::coordinator::Text;
-use crate::coordinator::share::state::Cause;
-use crate::protocol::batch::{BatchHeader, Compression};
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::contents::{BatchContents, RecordContents};
+use ringmain_base::{Offset, PartitionIndex, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_config::share::DeadLetterConfig;
+use ringmain_coordinator::Text;
+use ringmain_coordinator::share::state::Cause;
+use ringmain_protocol::batch::{BatchHeader, Compression};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::contents::{BatchContents, RecordContents};
 
 /// The topic config that lets share groups write to a topic. They do so without their members' ACLs.
-pub(crate) const ENABLE: &str = "errors.deadletterqueue.group.enable";
+pub const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// A letter's framing and headers, without the names of its topic and group, in bytes.
 const LETTER_BYTES: usize = 300;

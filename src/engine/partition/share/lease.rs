@@ -12,8 +12,8 @@
 use std::time::Duration;
 
 use super::window::Window;
-use crate::base::Offset;
-use crate::coordinator::share::state::{Fence, Snapshot, StateRequest, StoredPartition};
+use ringmain_base::Offset;
+use ringmain_coordinator::share::state::{Fence, Snapshot, StateRequest, StoredPartition};
 
 pub(crate) const LEASE: Duration = Duration::from_millis(500);
 
@@ -21,7 +21,7 @@ pub(crate) const LEASE: Duration = Duration::from_millis(500);
 const RESET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone)]
-pub(crate) struct Leased {
+pub struct Leased {
     pub window: Window,
     fence: Fence,
     /// Of the window as it is.
@@ -38,7 +38,7 @@ pub(crate) struct Leased {
 
 /// A write in flight.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Write {
+pub struct Write {
     serial: u64,
     sent_at: Duration,
 }

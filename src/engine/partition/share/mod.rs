@@ -19,8 +19,8 @@
 pub(crate) mod batches;
 pub(crate) mod dead_letters;
 pub(crate) mod lease;
-pub(crate) mod sessions;
-pub(crate) mod window;
+pub mod sessions;
+pub mod window;
 
 #[cfg(test)]
 mod tests;

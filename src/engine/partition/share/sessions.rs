@@ -7,21 +7,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::window::Holder;
-use crate::base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSION_SIZE_MAX};
-use crate::coordinator::Text;
 use crate::partition::consumers::share_member::MemberWatch;
-use crate::protocol::share::{CLOSES_SESSION, OPENS_SESSION};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSION_SIZE_MAX};
+use ringmain_coordinator::Text;
+use ringmain_protocol::share::{CLOSES_SESSION, OPENS_SESSION};
+use ringmain_storage::log_manager::PartitionKey;
 
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
+pub struct Sessions {
     by_member: HashMap<(Text, Text), Session>,
     partition_count: usize,
     last_id: u64,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Session {
+pub struct Session {
     pub holder: Holder,
     /// That of the next request.
     pub epoch: i32,
@@ -39,7 +39,7 @@ pub(crate) struct Session {
 
 /// Is set before a session's locks are released, so that a fetch that is still in progress takes no new ones.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SessionEnd(Arc<AtomicBool>);
+pub struct SessionEnd(Arc<AtomicBool>);
 
 impl SessionEnd {
     pub fn has_come(&self) -> bool {
@@ -51,7 +51,7 @@ impl SessionEnd {
     }
 }
 
-pub(crate) struct SessionRequest<'a> {
+pub struct SessionRequest<'a> {
     pub group: &'a Text,
     pub member: &'a Text,
     pub epoch: i32,
@@ -62,7 +62,7 @@ pub(crate) struct SessionRequest<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SessionError {
+pub enum SessionError {
     #[error("The share session was not found.")]
     NotFound,
     #[error("The share session epoch is invalid.")]

@@ -8,11 +8,11 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::window::{AcknowledgeError, Demand, Holder, Span, Window};
-use crate::base::Offset;
-use crate::config::share::ShareConfig;
-use crate::coordinator::share::state::Snapshot;
-use crate::protocol::share::AcknowledgeType::{self, Accept, Gap, Reject, Release, Renew};
-use crate::protocol::share::Acknowledgement;
+use ringmain_base::Offset;
+use ringmain_config::share::ShareConfig;
+use ringmain_coordinator::share::state::Snapshot;
+use ringmain_protocol::share::AcknowledgeType::{self, Accept, Gap, Reject, Release, Renew};
+use ringmain_protocol::share::Acknowledgement;
 
 const LOCK_SECONDS: u64 = 3;
 

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::base::Offset;
-use crate::config::share::ShareConfig;
-use crate::coordinator::share::state::{Cause, Snapshot, StoredRun, StoredState};
-use crate::observability::share::Counts;
-use crate::protocol::share::{AcknowledgeType, Acknowledgement, AcquiredRange};
+use ringmain_base::Offset;
+use ringmain_config::share::ShareConfig;
+use ringmain_coordinator::share::state::{Cause, Snapshot, StoredRun, StoredState};
+use ringmain_observability::share::Counts;
+use ringmain_protocol::share::{AcknowledgeType, Acknowledgement, AcquiredRange};
 
 /// How far a window may exceed `share.partition.max.record.locks` to take the rest of a batch, in offsets. A batch that
 /// is cut has to be sent again for its other part.
@@ -15,7 +15,7 @@ const BATCH_EXCESS_MAX: i64 = 16_384;
 
 /// Identifies a member's share session on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Holder(pub u64);
+pub struct Holder(pub u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -37,7 +37,7 @@ struct Run {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Window {
+pub struct Window {
     start: Offset,
     /// Contiguous from `start`. Between calls, the first is not finished and neighbours differ.
     runs: Vec<Run>,
@@ -46,7 +46,7 @@ pub(crate) struct Window {
 
 /// A batch of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Span {
+pub struct Span {
     pub offsets: Range<Offset>,
     /// False for empty batches and, with `read_committed`, aborted batches.
     pub is_deliverable: bool,
@@ -54,7 +54,7 @@ pub(crate) struct Span {
 
 /// How much a member takes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Demand {
+pub struct Demand {
     pub holder: Holder,
     pub records_max: i64,
     /// Otherwise `records_max` and the window's limit are rounded up to the end of a batch.
@@ -74,7 +74,7 @@ fn suspect_threshold(config: &ShareConfig) -> i16 {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum AcknowledgeError {
+pub enum AcknowledgeError {
     #[error("The records are not acquired by this member. Their locks may have expired.")]
     NotAcquired,
     #[error("The offsets are past the acquired records.")]
@@ -85,7 +85,7 @@ pub(crate) enum AcknowledgeError {
 
 /// Records for the dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Archiving {
+pub struct Archiving {
     pub offsets: Range<Offset>,
     pub cause: Cause,
     pub delivery_count: i16,

@@ -1,7 +1,7 @@
 //! Released items that the broker no longer uses.
 
 use super::PartitionState;
-use crate::base::{NodeId, TimestampMs};
+use ringmain_base::{NodeId, TimestampMs};
 
 impl PartitionState {
     /// Replicas in the ISR that have not caught up within `lag_ms_max`

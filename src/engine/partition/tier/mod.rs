@@ -13,7 +13,7 @@
 //! - **Invariant:** an object is deleted only if a committed manifest with a higher stamp does not list it, or, after
 //!   `tier claim`, one that was committed after the object was seen. Nothing is deleted while there is another writer.
 
-pub(crate) mod remote_reads;
+pub mod remote_reads;
 pub(super) mod replica;
 mod rolling;
 mod uploading;
@@ -23,31 +23,31 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::Partition;
 use super::replication::ReplicaId;
-use crate::base::{Offset, TimestampMs};
-use crate::cluster::controller::tiers::TierCommit;
-use crate::io::disk::Disk;
-use crate::io::local::Semaphore;
-use crate::io::runtime::{Runtime, Task};
-use crate::observability::rate_limit::RateLimit;
-use crate::storage::Retention;
-use crate::storage::log::Expiry;
-use crate::storage::log_manager::PartitionKey;
-use crate::tier::cache::{Cache, Host};
-use crate::tier::keys::{MANIFEST, Stamp};
-use crate::tier::manifest::Manifest;
-use crate::tier::store::StoreError;
-use crate::tier::writers::Access;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_cluster::controller::tiers::TierCommit;
+use ringmain_cluster::tier::cache::{Cache, Host};
+use ringmain_cluster::tier::keys::{MANIFEST, Stamp};
+use ringmain_cluster::tier::manifest::Manifest;
+use ringmain_cluster::tier::store::StoreError;
+use ringmain_cluster::tier::writers::Access;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Semaphore;
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_storage::Retention;
+use ringmain_storage::log::Expiry;
+use ringmain_storage::log_manager::PartitionKey;
 
 const LOGGER: &str = "ringmain::partition::tiering";
 /// Of one core.
 const UPLOADS_MAX: usize = 4;
 
 /// A shard, or the simulation.
-pub(crate) trait TierHost: Host {
+pub trait TierHost: Host {
     /// `None` until the process has registered.
     fn own_id(&self) -> Option<ReplicaId>;
     /// Higher with each call on the node.
@@ -69,7 +69,7 @@ pub(crate) trait TierHost: Host {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TieringSettings {
+pub struct TieringSettings {
     /// Between two checks of retention and of idle segments.
     pub task_interval: Duration,
     /// Between two searches for garbage while nothing changes.
@@ -82,7 +82,7 @@ pub(crate) struct TieringSettings {
     pub cache_bytes: usize,
 }
 
-pub(crate) struct Tiering<H> {
+pub struct Tiering<H> {
     pub host: Rc<H>,
     pub settings: TieringSettings,
     pub cache: Cache<H>,

@@ -5,23 +5,23 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::image::tiers::TierState;
-use crate::io::disk::{Disk, Extent};
 use crate::partition::list_offsets::{self, ListedOffset};
 use crate::partition::replica::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
-use crate::storage::BatchView;
-use crate::tier::cache::{Cache, Demand, Found, RemoteRead};
-use crate::tier::keys::Place;
-use crate::tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
-use crate::tier::store::StoreError;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_cluster::image::tiers::TierState;
+use ringmain_cluster::tier::cache::{Cache, Demand, Found, RemoteRead};
+use ringmain_cluster::tier::keys::Place;
+use ringmain_cluster::tier::manifest::{BatchRange, Batches, Manifest, Meta, Object};
+use ringmain_cluster::tier::store::StoreError;
+use ringmain_io::disk::{Disk, Extent};
+use ringmain_storage::BatchView;
 
 /// What a consumer asks of one partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ReadRequest {
+pub struct ReadRequest {
     pub offset: Offset,
     pub isolation: Isolation,
     pub bytes_max: usize,
@@ -32,7 +32,7 @@ pub(crate) struct ReadRequest {
 
 /// One partition of a ListOffsets request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct OffsetRequest {
+pub struct OffsetRequest {
     pub timestamp: i64,
     pub version: i16,
     pub leader_epoch: LeaderEpoch,
@@ -143,7 +143,7 @@ impl<D: Disk> Partition<D> {
         let mut start = self.log_start();
         if let Some(manifest) = self.known_manifest().filter(|it| it.end >= start) {
             epochs.truncate_from_start(start);
-            let local = std::mem::replace(&mut epochs, manifest.leader_epochs());
+            let local = std::mem::replace(&mut epochs, super::uploading::leader_epochs(&manifest));
             epochs.truncate_from_end(start);
             for (epoch, from) in local.entries() {
                 epochs.assign(*epoch, *from);
@@ -173,7 +173,8 @@ impl<D: Disk> Partition<D> {
 
     /// Answers ListOffsets for a time, the greatest timestamp or the log start. If the store has not responded by
     /// `deadline`, a search gives `None`, and the log start lacks its leader epoch.
-    pub(crate) async fn search_tiers<H: TierHost>(
+    #[doc(hidden)]
+    pub async fn search_tiers<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
         request: OffsetRequest,

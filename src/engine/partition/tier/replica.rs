@@ -4,27 +4,27 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{error, info, warn};
+use ringmain_base::log::{error, info, warn};
 
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::cluster::image::tiers::TierState;
-use crate::cluster::reports::LogEnd;
-use crate::config::tier::TierConfig;
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
-use crate::observability::snapshot::TierSnapshot;
 use crate::partition::Partition;
 use crate::partition::replica::role::RoleState;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
-use crate::storage::Retention;
-use crate::storage::log::Age;
-use crate::tier::inspect::{Listing, newest_manifest};
-use crate::tier::keys::{Place, Stamp};
-use crate::tier::manifest::{Manifest, Object};
-use crate::tier::rebuild::Rebuild;
-use crate::tier::store::{Store, StoreError};
-use crate::tier::writers::Access;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::tiers::TierState;
+use ringmain_cluster::reports::LogEnd;
+use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
+use ringmain_cluster::tier::keys::{Place, Stamp};
+use ringmain_cluster::tier::manifest::{Manifest, Object};
+use ringmain_cluster::tier::rebuild::Rebuild;
+use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::tier::writers::Access;
+use ringmain_config::tier::TierConfig;
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::snapshot::TierSnapshot;
+use ringmain_storage::Retention;
+use ringmain_storage::log::Age;
 
 const LOGGER: &str = "ringmain::partition::replica::tiered";
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -74,12 +74,14 @@ pub(in crate::partition) struct Restart {
 }
 
 impl<D: Disk> Partition<D> {
-    pub(crate) fn tier(&self) -> Option<TierState> {
+    #[doc(hidden)]
+    pub fn tier(&self) -> Option<TierState> {
         self.state.borrow().tier()
     }
 
     /// The log start that clients see. [`Partition::log_start`] is the local one.
-    pub(crate) fn earliest_offset(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn earliest_offset(&self) -> Offset {
         self.state.borrow().earliest_offset()
     }
 

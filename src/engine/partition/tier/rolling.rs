@@ -10,9 +10,9 @@
 
 use std::time::Duration;
 
-use crate::base::{Offset, TimestampMs};
-use crate::io::disk::Disk;
 use crate::partition::Partition;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::Disk;
 
 /// Size times age, at which a segment is closed for space: 16 MiB after a second, or 1 MiB after 16. A disk can stay short of
 /// space for long, and each object lengthens the manifest.

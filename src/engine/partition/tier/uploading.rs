@@ -11,23 +11,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use tracing::warn;
+use ringmain_base::log::warn;
 
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::cluster::controller::tiers::{TierCommit, TierUpdate};
-use crate::cluster::image::tiers::TierState;
-use crate::cluster::reports::LogEnd;
-use crate::config::tier::TierConfig;
-use crate::io::disk::Disk;
-use crate::io::local::Permit;
-use crate::io::runtime::Runtime;
 use crate::partition::Partition;
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
-use crate::tier::keys::{Place, Stamp};
-use crate::tier::manifest::Manifest;
-use crate::tier::store::{Store, StoreError};
-use crate::tier::writers::Access;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_cluster::controller::tiers::{TierCommit, TierUpdate};
+use ringmain_cluster::image::tiers::TierState;
+use ringmain_cluster::reports::LogEnd;
+use ringmain_cluster::tier::keys::{Place, Stamp};
+use ringmain_cluster::tier::manifest::Manifest;
+use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::tier::writers::Access;
+use ringmain_config::tier::TierConfig;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Permit;
+use ringmain_io::runtime::Runtime;
 
 const LOGGER: &str = "ringmain::partition::replica::uploading";
 /// One step of the leader of one epoch.
@@ -105,7 +105,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// [`Partition::delete_records`] on a leader. The log start of a tiered partition is committed first.
-    pub(crate) async fn delete_records_with<H: TierHost>(
+    #[doc(hidden)]
+    pub async fn delete_records_with<H: TierHost>(
         &self,
         tiering: Option<&Tiering<H>>,
         before: Option<Offset>,
@@ -298,7 +299,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             objects: previous.map_or_else(Vec::new, |it| it.objects_from(tier.start).to_vec()),
             epochs: Vec::new(),
         };
-        let mut epochs = previous.map(Manifest::leader_epochs).unwrap_or_default();
+        let mut epochs = previous.map(leader_epochs).unwrap_or_default();
         if let Some(end) = replica.uploadable_end(tier).filter(|_| permit.is_some()) {
             let last = next.objects.last();
             let object = self
@@ -368,12 +369,10 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     }
 }
 
-impl Manifest {
-    pub(super) fn leader_epochs(&self) -> LeaderEpochs {
-        let mut epochs = LeaderEpochs::new();
-        for (epoch, start) in &self.epochs {
-            epochs.assign(*epoch, *start);
-        }
-        epochs
+pub(super) fn leader_epochs(manifest: &Manifest) -> LeaderEpochs {
+    let mut epochs = LeaderEpochs::new();
+    for (epoch, start) in &manifest.epochs {
+        epochs.assign(*epoch, *start);
     }
+    epochs
 }

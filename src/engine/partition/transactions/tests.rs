@@ -2,12 +2,12 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use crate::base::{
-    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs,
-};
 use crate::partition::producers::{AppendedBatch, NO_SEQUENCE, ProducerStates};
 use crate::partition::state::{Assignment, Isolation, LogRange, PartitionState};
-use crate::protocol::marker::{EndMarker, TransactionResult};
+use ringmain_base::{
+    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs,
+};
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
 
 const NOW: TimestampMs = TimestampMs(1_000);
 const NODE: NodeId = NodeId(1);

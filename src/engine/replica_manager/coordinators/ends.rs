@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use super::groups::Groups;
 use super::{Condition, Coordinators, Hosted, Kind};
-use crate::io::local::OneshotReceiver;
 use crate::partition::PartitionError;
-use crate::protocol::marker::{EndMarker, MARKER_BYTES};
-use crate::storage::log_manager::PartitionKey;
+use ringmain_io::local::OneshotReceiver;
+use ringmain_protocol::marker::{EndMarker, MARKER_BYTES};
+use ringmain_storage::log_manager::PartitionKey;
 
 impl Coordinators<Groups> {
     /// Ends a transaction behind all that was decided before: its offsets count from now on, or vanish.

@@ -10,20 +10,20 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::groups::OFFSETS_TOPIC;
-use crate::base::{LeaderEpoch, Offset, TimestampMs};
-use crate::io::disk::{Disk, LocalTask};
-use crate::io::runtime::{Runtime, Task};
 use crate::partition::replica::commit::{CommitError, CommitTarget};
 use crate::partition::{Partition, PartitionError};
-use crate::protocol::marker::EndMarker;
 use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::hooks::ReplicaEvent;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::{Disk, LocalTask};
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A [`ReplicaManager`] on any runtime.
-pub(crate) trait Environment {
+pub trait Environment {
     fn now(&self) -> Instant;
     fn timestamp(&self) -> TimestampMs;
     /// For a commit that begins now, by the clock of [`Partition::tick`].
@@ -87,7 +87,7 @@ impl<R: Runtime> Environment for ReplicaManager<R> {
     fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
         let replica = self.get(key)?;
         // A shared batch has to be copied, and only the simulation looks at it.
-        let observed = cfg!(test).then(|| (replica.log_end(), batch.clone()));
+        let observed = cfg!(feature = "testing").then(|| (replica.log_end(), batch.clone()));
         let end = replica.append_own(batch.into(), R::timestamp())?;
         if let Some((base, batch)) = observed {
             self.0
@@ -131,7 +131,7 @@ impl<R: Runtime> Environment for ReplicaManager<R> {
 }
 
 /// A [`Partition`] on any disk.
-pub(crate) trait CoordinatorLog {
+pub trait CoordinatorLog {
     fn leader_epoch(&self) -> LeaderEpoch;
     fn check_leadership(&self, claimed: LeaderEpoch) -> Result<(), PartitionError>;
     fn check_writable(&self) -> Result<(), PartitionError>;

@@ -1,10 +1,10 @@
 //! The event log's lines for rebalances and fenced producers.
 
-use tracing::info;
+use ringmain_base::log::info;
 
-use crate::base::text::shortened;
-use crate::coordinator::notices::{Fencing, Rebalance};
-use crate::observability::rate_limit::RateLimit;
+use ringmain_base::text::shortened;
+use ringmain_coordinator::notices::{Fencing, Rebalance};
+use ringmain_observability::rate_limit::RateLimit;
 
 /// For the node. One client can cause a rebalance or a fencing with each request.
 const LINES_PER_SECOND_MAX: u16 = 1000;

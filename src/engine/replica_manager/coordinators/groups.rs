@@ -12,22 +12,22 @@ use bytes::Bytes;
 use super::environment::Environment;
 use super::topics::TopicHistory;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
-use crate::base::{ProducerSession, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::config::{GroupsConfig, group_overrides};
-use crate::coordinator::consumer::Assignor;
-use crate::coordinator::machine::GroupConfigs;
-use crate::coordinator::machine::input::{Effects, Origin};
-use crate::coordinator::messages::{ListedGroup, Membership};
-use crate::coordinator::records::LinkedKey;
-use crate::coordinator::share::records::Encoded;
-use crate::coordinator::{
+use ringmain_base::{ProducerSession, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_config::{GroupsConfig, group_overrides};
+use ringmain_coordinator::consumer::Assignor;
+use ringmain_coordinator::machine::GroupConfigs;
+use ringmain_coordinator::machine::input::{Effects, Origin};
+use ringmain_coordinator::messages::{ListedGroup, Membership};
+use ringmain_coordinator::records::LinkedKey;
+use ringmain_coordinator::share::records::Encoded;
+use ringmain_coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Record, Reply, Request, Text, Timer,
 };
-use crate::observability::ShardMetrics;
-use crate::protocol::marker::EndMarker;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_observability::ShardMetrics;
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The topic that groups live in; its name is Kafka's.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -234,7 +234,8 @@ impl Kind for Groups {
 
 impl Coordinators<Groups> {
     /// Hosts nothing before [`Coordinators::start`].
-    pub(crate) fn of_groups(
+    #[doc(hidden)]
+    pub fn of_groups(
         environment: Box<dyn Environment>,
         respond: Respond,
         metrics: Arc<ShardMetrics>,
@@ -350,13 +351,8 @@ impl Coordinators<Groups> {
     }
 
     /// Takes a request that waits for no pattern.
-    pub(crate) fn take_resolved(
-        &self,
-        key: PartitionKey,
-        from: Caller,
-        request: Request,
-        origin: Origin,
-    ) {
+    #[doc(hidden)]
+    pub fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request, origin: Origin) {
         let hosted = self.hosted(key);
         let refusal = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
             None | Some(Condition::Gone) => request.refuse(GroupError::NotCoordinator),
@@ -398,11 +394,8 @@ impl Coordinators<Groups> {
     }
 
     /// See [`GroupCoordinator::linked_offsets`]. `None` unless the partition is loaded here.
-    pub(crate) fn linked_offsets(
-        &self,
-        key: PartitionKey,
-        after: &LinkedKey,
-    ) -> Option<Vec<LinkedKey>> {
+    #[doc(hidden)]
+    pub fn linked_offsets(&self, key: PartitionKey, after: &LinkedKey) -> Option<Vec<LinkedKey>> {
         let hosted = self.hosted(key).filter(|it| it.is_active())?;
         Some(hosted.machine.borrow().linked_offsets(after))
     }

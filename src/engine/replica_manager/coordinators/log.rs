@@ -15,16 +15,16 @@ use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
 use futures_lite::future::yield_now;
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::outbox::BATCH_BYTES;
 use super::{Condition, Coordinators, Hosted, Kind};
-use crate::base::{Offset, TimestampMs};
-use crate::coordinator::Text;
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{PartitionError, flaw};
-use crate::protocol::contents::BatchContents;
-use crate::protocol::marker::EndMarker;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_coordinator::Text;
+use ringmain_protocol::contents::BatchContents;
+use ringmain_protocol::marker::EndMarker;
 
 /// Operators set log levels by this name.
 const LOGGER: &str = "ringmain::shard::coordinators::log";

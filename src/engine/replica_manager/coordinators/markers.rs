@@ -14,16 +14,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::transactions::{HostedEnding, TransactionCoordinators};
-use crate::base::{NodeId, TopicPartition};
-use crate::cluster::MetadataImage;
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
-use crate::protocol::marker::EndMarker;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{NodeId, TopicPartition};
+use ringmain_cluster::MetadataImage;
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// Operators set log levels by this name.
 const LOGGER: &str = "ringmain::shard::markers";
@@ -35,7 +35,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 
 /// A core with transaction coordinators, and its connections to the leaders.
-pub(crate) trait MarkerSender: 'static {
+pub trait MarkerSender: 'static {
     const MARKERS_PER_MESSAGE_MAX: usize;
 
     fn transactions(&self) -> &TransactionCoordinators;
@@ -50,7 +50,7 @@ pub(crate) trait MarkerSender: 'static {
 }
 
 /// Never ends.
-pub(crate) async fn send_markers(sender: Rc<impl MarkerSender>) {
+pub async fn send_markers(sender: Rc<impl MarkerSender>) {
     let transactions = sender.transactions();
     loop {
         let endings = transactions.next_endings().await;
@@ -161,7 +161,7 @@ async fn send_once<S: MarkerSender>(
 
 /// On a marker's leader: resolves when the marker is committed, or the state that refuses it. The coordinator forgets
 /// the transaction in both cases. `committed` waits for the log's end after the append.
-pub(crate) async fn confirm_marker(
+pub async fn confirm_marker(
     appended: impl Future<Output = Result<(), PartitionError>>,
     committed: impl Future<Output = Result<(), CommitError>>,
 ) -> Result<(), PartitionError> {

@@ -24,12 +24,12 @@ pub(crate) mod environment;
 mod events;
 pub mod groups;
 mod log;
-pub(crate) mod markers;
+pub mod markers;
 mod outbox;
 mod shares;
 mod topics;
 pub mod transactions;
-pub(crate) mod verification;
+pub mod verification;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,21 +39,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tracing::{debug, warn};
+use ringmain_base::log::{debug, warn};
 
-use crate::base::timers::Timers;
-use crate::base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::coordinator::Text;
-use crate::coordinator::share::records::Encoded;
-use crate::io::disk::local_task;
-use crate::io::local::{Notify, OneshotReceiver};
 use crate::partition::PartitionError;
 use crate::partition::flaw;
 use crate::partition::replica::commit::CommitTarget;
-use crate::protocol::batch::Compression;
-use crate::protocol::marker::EndMarker;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::timers::Timers;
+use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_coordinator::Text;
+use ringmain_coordinator::share::records::Encoded;
+use ringmain_io::disk::local_task;
+use ringmain_io::local::{Notify, OneshotReceiver};
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::marker::EndMarker;
+use ringmain_storage::log_manager::PartitionKey;
 
 use environment::{CoordinatorLog, Environment};
 use outbox::Outbox;
@@ -195,7 +195,7 @@ impl<K: Kind> Clone for Coordinators<K> {
     }
 }
 
-pub(crate) struct Inner<K: Kind> {
+pub struct Inner<K: Kind> {
     kind: K,
     environment: Rc<dyn Environment>,
     turns: Turns,
@@ -218,7 +218,8 @@ pub struct Hosted<K: Kind> {
     leader_epoch: LeaderEpoch,
     opened_at: Instant,
     condition: Cell<Condition>,
-    pub(crate) machine: RefCell<K::Machine>,
+    #[doc(hidden)]
+    pub machine: RefCell<K::Machine>,
     outbox: RefCell<Outbox<K>>,
     is_writing: Cell<bool>,
     /// The next write does not wait for its turn.
@@ -232,7 +233,8 @@ impl<K: Kind> Hosted<K> {
         self.key
     }
 
-    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+    #[doc(hidden)]
+    pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
@@ -320,7 +322,8 @@ impl<K: Kind> Coordinators<K> {
 
     /// Ends all coordinators before their partitions close. Pending records are appended, so the
     /// close flushes them; pending requests get NOT_COORDINATOR.
-    pub(crate) fn stop(&self) {
+    #[doc(hidden)]
+    pub fn stop(&self) {
         self.0.is_stopped.set(true);
         let hosted = self.0.hosted.borrow().clone();
         for hosted in hosted.values() {
@@ -338,7 +341,8 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    pub(crate) fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {
+    #[doc(hidden)]
+    pub fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {
         // Its partition changes its role a moment before the image is shown.
         self.0
             .hosted

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::Kind;
-use crate::base::{Offset, ProducerSession, TimestampMs};
-use crate::io::local::{OneshotReceiver, OneshotSender, oneshot};
-use crate::protocol::batch::Attributes;
-use crate::protocol::builder::BatchBuilder;
+use ringmain_base::{Offset, ProducerSession, TimestampMs};
+use ringmain_io::local::{OneshotReceiver, OneshotSender, oneshot};
+use ringmain_protocol::batch::Attributes;
+use ringmain_protocol::builder::BatchBuilder;
 
 /// Records are put into batches of about so many bytes: one is enough for what comes during a flush.
 pub(super) const BATCH_BYTES: usize = 512 << 10;

@@ -4,16 +4,16 @@ use std::rc::Rc;
 
 use super::groups::{GroupCoordinators, logged};
 use super::{Condition, Hosted};
-use crate::coordinator::machine::input::Effects;
-use crate::coordinator::share::messages::Outcome;
-use crate::coordinator::{GroupCoordinator, GroupError, Text};
 use crate::replica_manager::coordinators::groups::Groups;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_coordinator::machine::input::Effects;
+use ringmain_coordinator::share::messages::Outcome;
+use ringmain_coordinator::{GroupCoordinator, GroupError, Text};
+use ringmain_storage::log_manager::PartitionKey;
 
 impl GroupCoordinators {
     /// Has the machine decide at once. The future resolves when that and all earlier decisions are committed. The write
     /// does not linger, since members fetch their next records only after it.
-    pub(crate) fn decide_share<T, F>(
+    pub fn decide_share<T, F>(
         &self,
         key: PartitionKey,
         may_write: bool,

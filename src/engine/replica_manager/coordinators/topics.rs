@@ -5,11 +5,11 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::limits::TOPIC_CHANGES_KEPT_MAX;
-use crate::base::{PartitionIndex, TopicId};
-use crate::cluster::MetadataImage;
-use crate::coordinator::Text;
-use crate::coordinator::consumer::{Topic, Topics};
+use ringmain_base::limits::TOPIC_CHANGES_KEPT_MAX;
+use ringmain_base::{PartitionIndex, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_coordinator::Text;
+use ringmain_coordinator::consumer::{Topic, Topics};
 
 /// What has changed in the images that one core has seen. All versions are those of images.
 #[derive(Default)]

@@ -11,19 +11,19 @@ use slab::Slab;
 
 use super::environment::Environment;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
-use crate::base::{ProducerSession, TimestampMs, TopicPartition};
-use crate::cluster::MetadataImage;
-use crate::config::TransactionsConfig;
-use crate::coordinator::transaction::messages::{
+use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
+use ringmain_cluster::MetadataImage;
+use ringmain_config::TransactionsConfig;
+use ringmain_coordinator::transaction::messages::{
     Caller, Decision, Ending, ListedTransaction, Output,
 };
-use crate::coordinator::transaction::{
+use ringmain_coordinator::transaction::{
     Event, Record, Reply, Request, TransactionCoordinator, TransactionError, TransactionSettings,
 };
-use crate::coordinator::{MemoryBudget, Text};
-use crate::io::local::{Notify, OneshotSender, oneshot};
-use crate::observability::ShardMetrics;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_coordinator::{MemoryBudget, Text};
+use ringmain_io::local::{Notify, OneshotSender, oneshot};
+use ringmain_observability::ShardMetrics;
+use ringmain_storage::log_manager::PartitionKey;
 
 /// The topic that transactions live in; its name is Kafka's.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -176,7 +176,8 @@ impl Kind for Transactions {
 
 impl Coordinators<Transactions> {
     /// Hosts nothing before [`Coordinators::start`].
-    pub(crate) fn of_transactions(
+    #[doc(hidden)]
+    pub fn of_transactions(
         environment: Box<dyn Environment>,
         metrics: Arc<ShardMetrics>,
         config: &TransactionsConfig,

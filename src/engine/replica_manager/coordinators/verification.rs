@@ -4,13 +4,13 @@
 use super::markers::key_of;
 use super::partition_of_group;
 use super::transactions::TRANSACTIONS_TOPIC;
-use crate::base::{LeaderEpoch, TopicId};
-use crate::cluster::{MetadataImage, PartitionImage};
-use crate::coordinator::transaction;
-use crate::coordinator::transaction::TransactionError;
 use crate::partition::flaw;
+use ringmain_base::{LeaderEpoch, TopicId};
+use ringmain_cluster::{MetadataImage, PartitionImage};
+use ringmain_coordinator::transaction;
+use ringmain_coordinator::transaction::TransactionError;
 
-pub(crate) fn coordinator_of<'a>(
+pub fn coordinator_of<'a>(
     image: &'a MetadataImage,
     transactional_id: &str,
 ) -> Option<&'a PartitionImage> {
@@ -19,7 +19,7 @@ pub(crate) fn coordinator_of<'a>(
 }
 
 /// On the partitions' leader, with the coordinator epoch of the producer's last marker in each.
-pub(crate) fn check_marker_epochs(
+pub fn check_marker_epochs(
     coordinator: &PartitionImage,
     epochs: &[i32],
 ) -> Result<(), TransactionError> {
@@ -33,7 +33,7 @@ pub(crate) fn check_marker_epochs(
 }
 
 /// On the coordinator's node, with the epoch that the partitions' leader knows.
-pub(crate) fn check_coordinator_epoch(
+pub fn check_coordinator_epoch(
     image: &MetadataImage,
     transactional_id: &str,
     expected: LeaderEpoch,
@@ -51,7 +51,7 @@ pub(crate) fn check_coordinator_epoch(
 ///
 /// Transactions name their topics. So the core must also know the `topic_ids` that a verifying leader means, or it would
 /// send the markers to a deleted topic of the same name. Its successors have newer images.
-pub(crate) fn knows_partitions(
+pub fn knows_partitions(
     image: &MetadataImage,
     request: &transaction::Request,
     topic_ids: &[TopicId],

@@ -9,22 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::{or, zip};
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::{Job, RETRY_PAUSE, STEP_BYTES_MAX, Stop};
-use crate::base::ShardId;
-use crate::cluster::log_dirs::DirIndex;
-use crate::cluster::log_dirs::file::is_in_doubt;
-use crate::io::local::{Permit, oneshot};
-use crate::io::ring::across_threads;
-use crate::io::runtime::{Runtime, Task};
 use crate::partition::flaw;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::{
     Departed, MoveRefusal, all_shards, check_image, hold_calls, release_calls, send_departed,
 };
-use crate::storage::log::copy::CopyError;
-use crate::storage::log_manager::{FormerLog, moves_of};
+use ringmain_base::ShardId;
+use ringmain_cluster::log_dirs::DirIndex;
+use ringmain_cluster::log_dirs::file::is_in_doubt;
+use ringmain_io::local::{Permit, oneshot};
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::log::copy::CopyError;
+use ringmain_storage::log_manager::{FormerLog, moves_of};
 
 const LOGGER: &str = "ringmain::shard::dir_moves::handover";
 

@@ -13,25 +13,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::{or, zip};
-use tracing::{debug, info, warn};
+use ringmain_base::log::{debug, info, warn};
 
 use super::core::Core;
 use super::hooks::ReplicaEvent;
 use super::{OTHER_RESERVE_BYTES, Replica, Store};
-use crate::base::PartitionKey;
-use crate::cluster::log_dirs::failure::is_last_copy;
-use crate::cluster::log_dirs::moves::{Claim, Move, Progress};
-use crate::cluster::log_dirs::{DirIndex, LogDirs};
-use crate::config::dir_moves::MOVE_RATE;
-use crate::io::disk::Disk;
-use crate::io::local::join_all;
-use crate::io::ring::across_threads;
-use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 use crate::partition::replayed::Replayed;
-use crate::storage::dir_moves::MovePaths;
-use crate::storage::log::RESERVE_PART;
-use crate::storage::log::copy::{CopyError, LogCopy};
+use ringmain_base::PartitionKey;
+use ringmain_cluster::log_dirs::failure::is_last_copy;
+use ringmain_cluster::log_dirs::moves::{Claim, Move, Progress};
+use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
+use ringmain_config::dir_moves::MOVE_RATE;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::join_all;
+use ringmain_io::ring::across_threads;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::dir_moves::MovePaths;
+use ringmain_storage::log::RESERVE_PART;
+use ringmain_storage::log::copy::{CopyError, LogCopy};
 
 const LOGGER: &str = "ringmain::shard::dir_moves";
 

@@ -6,29 +6,29 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringmain_base::log::warn;
 use serde::{Deserialize, Serialize};
-use tracing::warn;
 
 use super::hosting::Hosted;
 use super::{ShareError, ShareHost};
-use crate::base::{NodeId, Offset, PartitionKey};
-use crate::cluster::controller::NewTopic;
-use crate::cluster::{Command, Reply};
-use crate::config::TopicConfig;
-use crate::config::share::DeadLetterConfig;
-use crate::io::runtime::Runtime;
-use crate::observability::rate_limit::RateLimit;
-use crate::observability::share::Counts;
 use crate::partition::share::dead_letters::{ENABLE, LetterBatch, Letters, check_topic};
 use crate::partition::share::window::Archiving;
 use crate::partition::state::Isolation;
+use ringmain_base::{NodeId, Offset, PartitionKey};
+use ringmain_cluster::controller::NewTopic;
+use ringmain_cluster::{Command, Reply};
+use ringmain_config::TopicConfig;
+use ringmain_config::share::DeadLetterConfig;
+use ringmain_io::runtime::Runtime;
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_observability::share::Counts;
 
 const LOGGER: &str = "ringmain::shard::share::dead_letters";
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Appended {
+pub enum Appended {
     Committed,
     Retry(String),
     /// The topic will never take these letters.

@@ -9,15 +9,6 @@ use futures_lite::future::or;
 
 use super::reads::Reads;
 use super::{ShareError, ShareHost};
-use crate::base::{LeaderEpoch, Offset, PartitionKey};
-use crate::config::share::{OffsetReset, ShareConfig};
-use crate::coordinator::Text;
-use crate::coordinator::memory::Charge;
-use crate::coordinator::share::state::{Fence, StateRequest, StateResponse};
-use crate::io::disk::Disk;
-use crate::io::local::{Notify, Semaphore};
-use crate::io::runtime::{Runtime, Task};
-use crate::observability::share::{Counts, GroupCounters};
 use crate::partition::consumers::subscriptions::{Subscriber, Subscription, Subscriptions};
 use crate::partition::share::lease::Leased;
 use crate::partition::share::window::AcknowledgeError;
@@ -25,6 +16,15 @@ use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::OffsetRequest;
 use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::Replica;
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
+use ringmain_config::share::{OffsetReset, ShareConfig};
+use ringmain_coordinator::Text;
+use ringmain_coordinator::memory::Charge;
+use ringmain_coordinator::share::state::{Fence, StateRequest, StateResponse};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::{Notify, Semaphore};
+use ringmain_io::runtime::{Runtime, Task};
+use ringmain_observability::share::{Counts, GroupCounters};
 
 /// What a share-partition and its task are charged to the coordinators' budget, beside their runs.
 pub(super) const HOSTED_BYTES: usize = 4 << 10;

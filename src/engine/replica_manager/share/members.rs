@@ -8,15 +8,15 @@ use bytes::Bytes;
 use super::hosting::{HOSTED_BYTES, Hosted, isolation};
 use super::reads::Wanted;
 use super::{ShareError, ShareHost};
-use crate::base::{Offset, PartitionKey};
-use crate::config::share::ShareConfig;
-use crate::coordinator::Text;
-use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 use crate::partition::consumers::subscriptions::Notifier;
 use crate::partition::share::sessions::SessionEnd;
 use crate::partition::share::window::{AcknowledgeError, Demand, Holder, is_suspect};
-use crate::protocol::share::{Acknowledgement, AcquiredRange};
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_config::share::ShareConfig;
+use ringmain_coordinator::Text;
+use ringmain_io::runtime::Runtime;
+use ringmain_protocol::share::{Acknowledgement, AcquiredRange};
 
 /// Reads of one partition in one call. If they only pass aborted records, a wakeup continues that.
 const READS_MAX: usize = 8;
@@ -27,7 +27,7 @@ const TURN_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Locks records of the partitions, in their order and within one budget.
 #[derive(Clone)]
-pub(crate) struct Acquire {
+pub struct Acquire {
     pub group: Text,
     pub demand: Demand,
     /// If set, nothing is locked: the call only finds out whether so many bytes are available.
@@ -46,7 +46,7 @@ pub(crate) struct Acquire {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Acquired {
+pub struct Acquired {
     pub records: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,
     /// What counts towards [`Acquire::bytes_min`].
@@ -317,7 +317,7 @@ impl Acquire {
 
 /// Applies acknowledgements at once, and replies when they are committed.
 #[derive(Clone)]
-pub(crate) struct Acknowledge(pub Text, pub Holder);
+pub struct Acknowledge(pub Text, pub Holder);
 
 impl Acknowledge {
     pub fn apply<C: ShareHost>(
@@ -381,7 +381,7 @@ impl Hosted {
 
 /// Releases the locks of a session that has ended. It shares the lane of [`Acknowledge`], so it cannot overtake one.
 #[derive(Clone)]
-pub(crate) struct Release(pub Text, pub Holder);
+pub struct Release(pub Text, pub Holder);
 
 impl Release {
     pub fn apply<C: ShareHost>(&self, shard: &C, key: PartitionKey) {

@@ -6,7 +6,7 @@
 
 mod dead_letters;
 mod hosting;
-pub(crate) mod members;
+pub mod members;
 mod reads;
 
 use std::cell::{OnceCell, RefCell};
@@ -18,24 +18,24 @@ use bytes::Bytes;
 
 use super::Replica;
 use super::core::Core;
-use crate::base::sync::lock;
-use crate::base::{NodeId, PartitionKey, ShardId};
-use crate::cluster::ControlHandle;
-use crate::config::share::ShareConfig;
-use crate::coordinator::share::state::{StateRequest, StateResponse};
-use crate::coordinator::{MemoryBudget, Text};
 use crate::partition::share::sessions::Sessions;
 use crate::partition::share::window::AcknowledgeError;
 use crate::partition::{PartitionError, flaw};
 use hosting::Hosted;
+use ringmain_base::sync::lock;
+use ringmain_base::{NodeId, PartitionKey, ShardId};
+use ringmain_cluster::ControlHandle;
+use ringmain_config::share::ShareConfig;
+use ringmain_coordinator::share::state::{StateRequest, StateResponse};
+use ringmain_coordinator::{MemoryBudget, Text};
 
-pub(crate) use dead_letters::Appended;
+pub use dead_letters::Appended;
 
 /// All shards of a node have the same.
-pub(crate) type SharedSessions = Arc<Mutex<Sessions>>;
+pub type SharedSessions = Arc<Mutex<Sessions>>;
 
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum ShareError {
+pub enum ShareError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error(transparent)]
@@ -53,7 +53,7 @@ pub(crate) enum ShareError {
 /// `None` stands for all groups without configs of their own.
 type ConfigsByGroup = HashMap<Option<Text>, Rc<ShareConfig>>;
 
-pub(crate) struct Shares {
+pub struct Shares {
     /// That of the core's coordinators.
     budget: Rc<MemoryBudget>,
     hosted: RefCell<BTreeMap<(Text, PartitionKey), Rc<Hosted>>>,
@@ -88,7 +88,7 @@ impl Shares {
 }
 
 /// What share-partitions need of their core, and its ways to other nodes.
-pub(crate) trait ShareHost: Core {
+pub trait ShareHost: Core {
     /// A batch of dead letters has to fit a message between nodes.
     const DEAD_LETTER_BYTES_MAX: usize;
 

@@ -8,16 +8,16 @@ use bytes::Bytes;
 
 use super::ShareHost;
 use super::hosting::{Hosted, isolation};
-use crate::base::{LeaderEpoch, Offset};
-use crate::config::share::ShareConfig;
-use crate::coordinator::memory::{Charge, MemoryBudget};
-use crate::io::disk::{Disk, Extent};
-use crate::io::runtime::Runtime;
 use crate::partition::PartitionError;
 use crate::partition::share::batches::Batches;
 use crate::partition::state::Isolation;
 use crate::replica_manager::reads::{ReadItem, ReadReplicas};
-use crate::storage::AbortedTransaction;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_config::share::ShareConfig;
+use ringmain_coordinator::memory::{Charge, MemoryBudget};
+use ringmain_io::disk::{Disk, Extent};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::AbortedTransaction;
 
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
 const READ_BYTES_MIN: usize = 16 << 10;

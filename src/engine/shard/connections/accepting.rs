@@ -5,24 +5,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::{debug, warn};
+use ringmain_base::log::{debug, warn};
 
 use super::moving::Client;
 use super::session::{Established, File, Session, establish, login_budget};
 use super::{Connections, ConsoleServer};
-use crate::base::time::monotonic_now;
-use crate::cluster::affinity::Affinity;
-use crate::config::security::SecurityProtocol;
-use crate::io::executor;
-use crate::io::local::Semaphore;
-use crate::io::socket::{Listener, Socket, is_out_of_files};
-use crate::io::workers::{self, Lane};
 use crate::net::admission::{Admission, Eviction, Ticket};
 use crate::net::frame_reader::FrameReader;
 use crate::net::{ConnectionContext, ConnectionUnsent, RequestBudget, Service, console_link, peer};
-use crate::security::listener::ListenerSecurity;
-use crate::security::quota::buckets::CONNECTION_DELAY_MAX;
 use crate::shard::replication::accept_peer;
+use ringmain_base::time::monotonic_now;
+use ringmain_cluster::affinity::Affinity;
+use ringmain_config::security::SecurityProtocol;
+use ringmain_io::executor;
+use ringmain_io::local::Semaphore;
+use ringmain_io::socket::{Listener, Socket, is_out_of_files};
+use ringmain_io::workers::{self, Lane};
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::quota::buckets::CONNECTION_DELAY_MAX;
 
 /// On the inter-broker listener, a connection that sends nothing for so long is a client's.
 const UNDECIDED_TIME_MAX: Duration = Duration::from_secs(1);

@@ -5,13 +5,10 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tracing::debug;
+use ringmain_base::log::debug;
 
 use super::Connections;
 use super::session::{Established, File};
-use crate::io::executor;
-use crate::io::ring::across_threads;
-use crate::io::socket::Socket;
 use crate::net::connection::serve_frames;
 use crate::net::console_link::{self, Hello, PREAMBLE_BYTES, Purpose, REQUEST_BYTES_MAX, User};
 use crate::net::frame_reader::FrameReader;
@@ -19,14 +16,17 @@ use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::Transport;
 use crate::net::{ConnectionContext, Service};
-use crate::security::acl::{Caller, Operation};
 use crate::shard::core::Shard;
+use ringmain_io::executor;
+use ringmain_io::ring::across_threads;
+use ringmain_io::socket::Socket;
+use ringmain_security::acl::{Caller, Operation};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The shards' ends of their channels with the node's console.
 #[derive(Clone)]
-pub(crate) struct ConsoleLink {
+pub struct ConsoleLink {
     /// The index of the listener whose addresses the console is told in metadata.
     pub listener: usize,
     /// Non-blocking ends of socket pairs. Whichever shard receives one serves it.
@@ -35,7 +35,7 @@ pub(crate) struct ConsoleLink {
 }
 
 /// A query of another node for the main thread, and where its response goes. Both are JSON.
-pub(crate) type StatsQuery = (String, flume::Sender<Result<String, String>>);
+pub type StatsQuery = (String, flume::Sender<Result<String, String>>);
 
 /// Consoles bound their own connections, and are exempt from the clients' connection limits: they are needed most when
 /// those are reached.

@@ -14,22 +14,22 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use tracing::{debug, info};
+use ringmain_base::log::{debug, info};
 
 use super::accepting::Acceptor;
 use super::sasl::SaslLogin;
 use super::session::{File, Session};
 use super::{Connection, Slot};
-use crate::base::ShardId;
-use crate::cluster::affinity::{Affinity, Position};
-use crate::io::executor;
-use crate::io::socket::Socket;
 use crate::net::connection::{ServiceState, serve_until_paused};
 use crate::net::frame_reader::{DetachedReader, FrameReader};
 use crate::net::{ConnectionContext, ConnectionUnsent, FrameError, Service};
-use crate::observability::request_log;
 use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
+use ringmain_base::ShardId;
+use ringmain_cluster::affinity::{Affinity, Position};
+use ringmain_io::executor;
+use ringmain_io::socket::Socket;
+use ringmain_observability::request_log;
 
 /// A connection that has logged in, on the core that serves it.
 pub(super) struct Client<S> {

@@ -13,15 +13,15 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
-use crate::base::TimestampMs;
-use crate::protocol::frame::{RequestHeader, encode_response};
-use crate::protocol::{decode, versions};
-use crate::security::audit;
-use crate::security::listener::ListenerSecurity;
-use crate::security::sasl::{Login, LoginError, Mechanism, ServerExchange, ServerStep};
+use ringmain_base::TimestampMs;
+use ringmain_protocol::frame::{RequestHeader, encode_response};
+use ringmain_protocol::{decode, versions};
+use ringmain_security::audit;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::sasl::{Login, LoginError, Mechanism, ServerExchange, ServerStep};
 
 /// What to do with a frame.
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The broker answers it.
     Serve,
     Respond(Bytes),
@@ -50,12 +50,12 @@ struct Identity {
 }
 
 /// An [`Identity`] without its principal, which can move to another core.
-pub(crate) struct SaslLogin {
+pub struct SaslLogin {
     mechanism: Mechanism,
     expires_at: Option<Instant>,
 }
 
-pub(crate) struct SaslSession {
+pub struct SaslSession {
     listener: Arc<ListenerSecurity>,
     address: IpAddr,
     state: State,

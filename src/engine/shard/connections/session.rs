@@ -6,12 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::debug;
+use ringmain_base::log::debug;
 
 use super::sasl::{SaslLogin, SaslSession, Verdict};
-use crate::io::executor;
-use crate::io::socket::Socket;
-use crate::io::workers::Lane;
 use crate::net::frame_reader::FrameReader;
 use crate::net::tls::TlsSession;
 use crate::net::transport::Transport;
@@ -19,14 +16,17 @@ use crate::net::{
     ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, RequestBudget,
     SentBytes, Service, Started, reply,
 };
-use crate::observability::ShardMetrics;
-use crate::observability::request_trace::now_ns;
-use crate::security::listener::ListenerSecurity;
-use crate::security::{ANONYMOUS, audit};
 use crate::shard::core::Shard;
 use crate::shard::messages::{ShardDisk, SharedFile};
+use ringmain_io::executor;
+use ringmain_io::socket::Socket;
+use ringmain_io::workers::Lane;
+use ringmain_observability::ShardMetrics;
+use ringmain_observability::request_trace::now_ns;
+use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::{ANONYMOUS, audit};
 
-pub(super) type File = <ShardDisk as crate::io::disk::Disk>::File;
+pub(super) type File = <ShardDisk as ringmain_io::disk::Disk>::File;
 
 /// For the TLS handshake, and again for the SASL log-in.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);

@@ -4,14 +4,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tracing::info;
+use ringmain_base::log::info;
 
 use super::{Connection, Connections};
-use crate::base::limits::SEND_QUEUE_BYTES_MIN;
-use crate::io::disk::Disk;
-use crate::io::executor;
 use crate::net::Service;
 use crate::shard::messages::ShardDisk;
+use ringmain_base::limits::SEND_QUEUE_BYTES_MIN;
+use ringmain_io::disk::Disk;
+use ringmain_io::executor;
 
 /// While fetches get small responses. Clients give up on a request before this by default.
 const STALL_MAX_WHILE_OVER: Duration = Duration::from_secs(60);

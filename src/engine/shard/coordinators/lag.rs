@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use super::Hosted;
 use super::groups::{GroupCoordinators, Groups};
-use crate::base::{NodeId, Offset, PartitionIndex, TopicId};
-use crate::cluster::image::NO_LEADER;
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::coordinator::Text;
-use crate::coordinator::machine::GroupProgress;
-use crate::io::executor;
-use crate::observability::ShardMetrics;
-use crate::observability::snapshot::{GroupLag, TopicLag};
 use crate::shard::core::Shard;
 use crate::shard::replication::messages::ReadableRange;
 use crate::shard::watermarks::ask_leaders;
+use ringmain_base::{NodeId, Offset, PartitionIndex, TopicId};
+use ringmain_cluster::image::NO_LEADER;
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_coordinator::Text;
+use ringmain_coordinator::machine::GroupProgress;
+use ringmain_io::executor;
+use ringmain_observability::ShardMetrics;
+use ringmain_observability::snapshot::{GroupLag, TopicLag};
 
 /// The pause after a round is ten times its length, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -9,29 +9,29 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::groups::Groups;
 use super::{Coordinators, Hosted};
-use crate::base::TimestampMs;
-use crate::coordinator::consumer::records::Matches;
-use crate::coordinator::consumer::{ConsumerGroup, TopicRights};
-use crate::coordinator::machine::input::{Origin, Subscriber};
-use crate::coordinator::messages::ConsumerHeartbeat;
-use crate::coordinator::{Caller, GroupError, Request, Text};
-use crate::io::executor;
-use crate::protocol::pattern::{PatternError, Subject};
-use crate::security::acl::{self, Authorizer, Operation, ResourceType};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::messages::PartitionKey;
 use crate::shard::{Shard, patterns};
+use ringmain_base::TimestampMs;
+use ringmain_coordinator::consumer::records::Matches;
+use ringmain_coordinator::consumer::{ConsumerGroup, TopicRights};
+use ringmain_coordinator::machine::input::{Origin, Subscriber};
+use ringmain_coordinator::messages::ConsumerHeartbeat;
+use ringmain_coordinator::{Caller, GroupError, Request, Text};
+use ringmain_io::executor;
+use ringmain_protocol::pattern::{PatternError, Subject};
+use ringmain_security::acl::{self, Authorizer, Operation, ResourceType};
 
 /// How long a heartbeat waits for the refresh that it started. A later one takes up what is late.
 const REFRESH_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Who has sent a heartbeat, on a node with an authorizer.
 #[derive(Clone)]
-pub(crate) struct Sender {
+pub struct Sender {
     pub authorizer: Arc<Authorizer>,
     pub principal: Text,
     pub address: IpAddr,

@@ -8,17 +8,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, ITEMS_PER_MESSAGE_MAX, PositionUpdate, Purpose};
 use super::throttle::{self, Throttle};
 use super::{LogLimit, handshake};
-use crate::base::id_map::IdMap;
-use crate::base::{NodeId, TimestampMs};
-use crate::config::cluster::ClusterConfig;
-use crate::io::executor;
-use crate::io::local::{Gate, Semaphore};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::partition::fetch_plan::{
@@ -29,6 +24,11 @@ use crate::partition::replication::{FetchOutcome, SUMMARY_VERSION};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::timers::Timers;
+use ringmain_base::id_map::IdMap;
+use ringmain_base::{NodeId, TimestampMs};
+use ringmain_config::cluster::ClusterConfig;
+use ringmain_io::executor;
+use ringmain_io::local::{Gate, Semaphore};
 
 const TRUNCATIONS_AT_A_TIME: usize = 16;
 const PING_INTERVAL: Duration = Duration::from_secs(1);

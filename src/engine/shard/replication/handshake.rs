@@ -5,20 +5,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use tracing::{debug, warn};
+use ringmain_base::log::{debug, warn};
 
 use super::messages::{Hello, Purpose};
 use super::{PEER_CONNECTIONS_PER_CORE_MAX, requests, session};
-use crate::base::{NodeId, ShardId};
-use crate::io::executor;
-use crate::io::socket::Socket;
 use crate::net::dialing::first_success;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::{Detached, Transport};
-use crate::security::acl::Caller;
 use crate::shard::connections::Established;
 use crate::shard::core::Shard;
+use ringmain_base::{NodeId, ShardId};
+use ringmain_io::executor;
+use ringmain_io::socket::Socket;
+use ringmain_security::acl::Caller;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const HELLO_BYTES_MAX: usize = 4096;

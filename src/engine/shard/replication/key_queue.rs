@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 
-use crate::io::ring::across_threads;
 use crate::shard::messages::PartitionKey;
+use ringmain_io::ring::across_threads;
 
 /// Holds each waker at most once.
 pub(super) struct KeyQueue {

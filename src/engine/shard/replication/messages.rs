@@ -3,16 +3,16 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession, TopicId};
-use crate::coordinator::records::LinkedKey;
-use crate::coordinator::share::state::{StateRequest, StateResponse};
-use crate::coordinator::transaction::TransactionError;
 use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
 use crate::replica_manager::share::Appended;
 use crate::shard::messages::PartitionKey;
 use crate::shard::mirrors::{LinkedOffsets, LinkedOutcome};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerSession, TopicId};
+use ringmain_coordinator::records::LinkedKey;
+use ringmain_coordinator::share::state::{StateRequest, StateResponse};
+use ringmain_coordinator::transaction::TransactionError;
 
 /// A frame without batches that is larger ends its connection.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -21,7 +21,7 @@ pub(crate) const ITEMS_PER_MESSAGE_MAX: usize = 4096;
 
 /// The first frame of a connection. Its response is `Result<(), String>`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Hello {
+pub struct Hello {
     pub cluster_id: String,
     pub from: ReplicaId,
     pub to: NodeId,
@@ -32,7 +32,7 @@ pub(crate) struct Hello {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// `Vec<PositionUpdate>` up, `Vec<Fetched>` down. An empty list is a ping, and is answered with one.
     Fetch {
         partition_bytes_max: usize,
@@ -43,7 +43,7 @@ pub(crate) enum Purpose {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct PositionUpdate {
+pub struct PositionUpdate {
     pub key: PartitionKey,
     pub position: Position,
     /// Asks for one response, whenever there is something new. Otherwise it only reports progress.
@@ -51,7 +51,7 @@ pub(crate) struct PositionUpdate {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     pub key: PartitionKey,
     pub response: FetchResponse,
     /// Its share of the batches behind the message.
@@ -59,7 +59,7 @@ pub(crate) struct Fetched {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum PeerRequest {
+pub enum PeerRequest {
     Markers(Vec<StampedMarker>),
     Verify(Verify),
     Watermarks(Vec<PartitionKey>),
@@ -85,7 +85,7 @@ impl PeerRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum PeerResponse {
+pub enum PeerResponse {
     Markers(Vec<MarkerOutcome>),
     Verify(Verdicts),
     /// Too many requests of this kind are in progress.
@@ -100,14 +100,14 @@ pub(crate) enum PeerResponse {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ReadableRange {
+pub struct ReadableRange {
     pub log_start: Offset,
     pub high_watermark: Offset,
 }
 
 /// Kafka's AddPartitionsToTxn between brokers.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Verify {
+pub struct Verify {
     /// A coordinator of an older epoch must not answer.
     pub coordinator_epoch: LeaderEpoch,
     pub transactional_id: String,
@@ -129,7 +129,7 @@ pub(crate) type Verdicts = Result<Vec<Result<(), TransactionError>>, Transaction
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ProducerId;
+    use ringmain_base::ProducerId;
 
     #[test]
     fn verifications_pass_to_and_from_releases_without_topic_ids() {

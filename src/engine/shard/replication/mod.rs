@@ -25,13 +25,13 @@ use std::time::Duration;
 
 use super::connections::ConsoleLink;
 use super::contacts::{Contacts, NodeContacts, SharedQuorumContact};
-use crate::base::{NodeId, TopicId};
-use crate::cluster::MetadataImage;
-use crate::cluster::log_dirs::LogDirs;
-use crate::cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
-use crate::io::local::{Gate, Notify, Semaphore};
-use crate::observability::rate_limit::RateLimit;
-use crate::security::node::NodeSecurity;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::log_dirs::LogDirs;
+use ringmain_cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
+use ringmain_io::local::{Gate, Notify, Semaphore};
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_security::node::NodeSecurity;
 
 pub(super) use handshake::accept_peer;
 pub(super) use upkeep::replicate;
@@ -45,7 +45,7 @@ type LogLimit = RateLimit<1, 10>;
 
 /// Ties the shards to their node's control plane.
 #[derive(Clone)]
-pub(crate) struct ClusterLink {
+pub struct ClusterLink {
     pub incarnation: Incarnation,
     /// A change that finds it full is sent again later.
     pub isr_changes: flume::Sender<Vec<IsrChange>>,

@@ -8,20 +8,20 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use futures_lite::future::or;
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse, Purpose};
 use super::{REQUEST_TIMEOUT, handshake, live_epoch};
-use crate::base::NodeId;
-use crate::cluster::reports::BrokerEpoch;
-use crate::io::executor;
-use crate::io::local::{Gate, OneshotSender, Semaphore, oneshot};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::shard::core::Shard;
 use crate::shard::markers::WriteMarkers;
 use crate::shard::mirrors::ListLinked;
 use crate::shard::watermarks::ReadWatermarks;
+use ringmain_base::NodeId;
+use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_io::executor;
+use ringmain_io::local::{Gate, OneshotSender, Semaphore, oneshot};
 
 /// Requests of each kind that a connection may have in progress. Further ones fail at once, and are retried.
 const IN_PROGRESS_MAX: usize = 1024;

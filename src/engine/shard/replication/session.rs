@@ -12,12 +12,6 @@ use futures_lite::future::or;
 use super::key_queue::KeyQueue;
 use super::messages::{Fetched, MESSAGE_BYTES_MAX, PositionUpdate};
 use super::throttle::{self, Throttle};
-use crate::base::TimestampMs;
-use crate::base::limits::FETCH_RESPONSE_BYTES_MAX;
-use crate::base::time::monotonic_now;
-use crate::io::disk::{Disk, Extent};
-use crate::io::executor;
-use crate::io::local::Gate;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
 use crate::partition::replica::serving::{FollowerMessage, Served};
@@ -25,6 +19,12 @@ use crate::partition::replication::{FetchOutcome, Need, Position, ReplicaId};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::core::Shard;
 use crate::shard::messages::{PartitionKey, ShardDisk};
+use ringmain_base::TimestampMs;
+use ringmain_base::limits::FETCH_RESPONSE_BYTES_MAX;
+use ringmain_base::time::monotonic_now;
+use ringmain_io::disk::{Disk, Extent};
+use ringmain_io::executor;
+use ringmain_io::local::Gate;
 
 /// Partitions that are read for one response.
 const PARTITIONS_PER_RESPONSE_MAX: usize = 256;

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use crate::base::NodeId;
-use crate::cluster::reports::ReplicaReport;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::NodeId;
+use ringmain_cluster::reports::ReplicaReport;
 
 /// A replicated partition whose flush takes longer stops its node's heartbeats, so that others take over. One of several
 /// disks fails by its own timeout instead.
 const FLUSH_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplicaStatus {
+pub struct ReplicaStatus {
     pub report: ReplicaReport,
     pub has_stuck_flush: bool,
     /// Of the followers of the partitions that this node leads. Those that have all records may be left out.
@@ -20,7 +20,7 @@ pub(crate) struct ReplicaStatus {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ReplicaLag {
+pub struct ReplicaLag {
     pub key: PartitionKey,
     pub follower: NodeId,
     /// From what the follower has reported as flushed to the leader's LEO.

@@ -12,15 +12,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::base::time::monotonic_now;
-use crate::base::token_bucket::TokenBucket;
-use crate::base::{NodeId, PartitionIndex, TopicId};
-use crate::cluster::TopicImage;
-use crate::io::executor;
-use crate::io::local::Notify;
 use crate::partition::replication::Position;
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::time::monotonic_now;
+use ringmain_base::token_bucket::TokenBucket;
+use ringmain_base::{NodeId, PartitionIndex, TopicId};
+use ringmain_cluster::TopicImage;
+use ringmain_io::executor;
+use ringmain_io::local::Notify;
 
 const REASSIGNMENT_RATE: &str = "ringmain.reassignment.throttled.rate";
 /// The longest wait for a response or for quota before the state is checked again. Unused quota lasts as long.

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use tracing::{info, warn};
+use ringmain_base::log::{info, warn};
 
 use super::fetcher::FetcherHandle;
 use super::{ClusterLink, live_epoch};
-use crate::base::NodeId;
-use crate::io::executor;
 use crate::partition::Partition;
 use crate::shard::core::Shard;
 use crate::shard::messages::ShardDisk;
+use ringmain_base::NodeId;
+use ringmain_io::executor;
 
 /// Also the precision of a request's timeout, and the most by which an idle follower's high watermark lags.
 const TICK: Duration = Duration::from_millis(200);

@@ -2,15 +2,15 @@
 
 use std::rc::Rc;
 
-use crate::coordinator::Text;
 use crate::partition::PartitionError;
 use crate::partition::consumers::subscriptions::Notifier;
-use crate::protocol::share::Acknowledgement;
 use crate::replica_manager::share::members::{Acknowledge, Acquire, Acquired, Release};
 use crate::replica_manager::share::{ShareError, ShareHost};
 use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use ringmain_coordinator::Text;
+use ringmain_protocol::share::Acknowledgement;
 
 impl PartitionCall for Acquire {
     const LANE: Lane = Lane::Read;

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use crate::coordinator::machine::input::Effects;
-use crate::coordinator::share::messages::Outcome;
-use crate::coordinator::share::state::{StateRequest, StateResponse};
-use crate::coordinator::{GroupCoordinator, GroupError, Text};
 use crate::shard::calls::{Lane, Pending};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
 use crate::shard::replication::messages::{PeerRequest, PeerResponse};
+use ringmain_coordinator::machine::input::Effects;
+use ringmain_coordinator::share::messages::Outcome;
+use ringmain_coordinator::share::state::{StateRequest, StateResponse};
+use ringmain_coordinator::{GroupCoordinator, GroupError, Text};
 
 impl Shard {
     /// Runs `decide` on the group's coordinator, if that is on this node. Resolves when its records are committed.

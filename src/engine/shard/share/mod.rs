@@ -3,7 +3,7 @@
 
 pub(crate) mod calls;
 mod coordinator;
-pub(crate) mod sessions;
+pub mod sessions;
 
 use bytes::Bytes;
 
@@ -12,14 +12,14 @@ use super::core::Shard;
 use super::messages::{PartitionKey, ProduceItem};
 use super::produce::{Produce, Producing};
 use super::replication::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse};
-use crate::base::NodeId;
-use crate::coordinator::Text;
-use crate::coordinator::share::state::{StateRequest, StateResponse};
 use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
-use crate::protocol::records::RecordsError;
 use crate::replica_manager::Replica;
 use crate::replica_manager::share::{Appended, ShareHost, Shares};
+use ringmain_base::NodeId;
+use ringmain_coordinator::Text;
+use ringmain_coordinator::share::state::{StateRequest, StateResponse};
+use ringmain_protocol::records::RecordsError;
 
 const APPEND_TIMEOUT_MS: i32 = 5_000;
 

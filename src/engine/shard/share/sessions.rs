@@ -2,12 +2,12 @@
 
 use std::rc::{Rc, Weak};
 
-use crate::coordinator::Text;
-use crate::io::executor;
 use crate::net::usage::ConnectionUsage;
 use crate::partition::share::sessions::Session;
 use crate::replica_manager::share::members::Release;
 use crate::shard::core::Shard;
+use ringmain_coordinator::Text;
+use ringmain_io::executor;
 
 /// Is dropped with its connection, and ends its sessions then.
 struct Connection {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ringmain_base::log::{debug, info, warn};
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
 
 use super::{Balancer, Memory};
 use crate::admin::state::MovedPartition;
-use crate::base::{PartitionKey, ShardId};
+use ringmain_base::{PartitionKey, ShardId};
 
 const LOGGER: &str = "ringmain::admin::balancer";
 

@@ -1,4 +1,4 @@
-//! Measures the cores for the [policy](crate::cluster::packing), and moves partitions to their hosts and back.
+//! Measures the cores for the [policy](ringmain_cluster::packing), and moves partitions to their hosts and back.
 //!
 //! Only partitions that are being written are packed. The others cost nothing where they are.
 
@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::log::info;
 use tokio::time::Instant;
-use tracing::info;
 
 use super::moving::{MOVES_AT_A_TIME, Move};
 use super::{Balancer, Memory, has_coordinators};
 use crate::admin::placement::CoresInUse;
-use crate::base::time::monotonic_now;
-use crate::base::{PartitionKey, ShardId};
-use crate::cluster::packing::{Change, Limits, PROBE_INTERVAL, Packing, ROUND_INTERVAL};
-use crate::config::pools::CORES_MIN;
-use crate::config::{BrokerConfig, format_cores};
-use crate::shard::packing::{Hosting, Reading};
+use ringmain_base::time::monotonic_now;
+use ringmain_base::{PartitionKey, ShardId};
+use ringmain_cluster::packing::{Change, Limits, PROBE_INTERVAL, Packing, ROUND_INTERVAL};
+use ringmain_config::pools::CORES_MIN;
+use ringmain_config::{BrokerConfig, format_cores};
+use ringmain_engine::shard::packing::{Hosting, Reading};
 
 const RETRY_ROUNDS_MAX: u32 = 32;
 

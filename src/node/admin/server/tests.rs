@@ -6,9 +6,9 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::*;
-use crate::base::{NodeId, TopicId};
-use crate::cluster::{MetadataImage, MetadataRecord, PartitionImage};
-use crate::observability::MetricsRegistry;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_cluster::{MetadataImage, MetadataRecord, PartitionImage};
+use ringmain_observability::MetricsRegistry;
 
 struct Served {
     address: std::net::SocketAddr,

@@ -7,16 +7,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringmain_base::log::warn;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
-use tracing::warn;
 
 use super::limits::{Limit, Limits, Resource, Source};
 use crate::admin::AdminState;
-use crate::cluster::log_dirs::absolute;
-use crate::config::BrokerConfig;
-use crate::config::listeners::ClientListener;
-use crate::net::Link;
+use ringmain_cluster::log_dirs::absolute;
+use ringmain_config::BrokerConfig;
+use ringmain_config::listeners::ClientListener;
+use ringmain_engine::net::Link;
 
 const PAUSE: Duration = Duration::from_secs(1);
 

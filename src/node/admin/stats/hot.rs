@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use super::query::{HotPartition, HotTopic};
 use super::topics::{Scan, TOPICS_KEPT_MAX};
-use crate::base::compact::SortCompact;
-use crate::base::{PartitionIndex, TopicId};
-use crate::observability::snapshot::ShardSnapshot;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::{PartitionIndex, TopicId};
+use ringmain_observability::snapshot::ShardSnapshot;
 
 pub(crate) const HOTTEST_PER_CORE: usize = 5;
 /// More than the console shows, since the cluster's hottest topic need not be any node's.

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use super::query::{GrowingLag, LagPoint};
-use crate::base::compact::{CollectCompact, SortCompact};
+use ringmain_base::compact::{CollectCompact, SortCompact};
 
 pub(crate) const LAG_STEP_MS: i64 = 10_000;
 pub(crate) const LAG_POINTS: usize = 360;

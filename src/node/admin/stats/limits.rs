@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 const FILE_BYTES_MAX: u64 = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Resource {
+pub enum Resource {
     Disk,
     Network,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Limit {
+pub struct Limit {
     pub bytes_per_second: f64,
     #[serde(default)]
     pub measured_at_ms: Option<i64>,
@@ -31,7 +31,7 @@ pub(crate) struct Limit {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Source {
+pub enum Source {
     Sweep,
     SecondHost,
     /// Never saved: the node reads it from its interface.

@@ -7,9 +7,9 @@ use crate::admin::MovedPartition;
 use crate::admin::disk_problems::DiskProblem;
 use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
 use crate::admin::remote_problems::RemoteProblem;
-use crate::cluster::pools::warnings::Warning;
-use crate::config::per_core::EffectiveSetting;
-use crate::net::console_link::User;
+use ringmain_cluster::pools::warnings::Warning;
+use ringmain_config::per_core::EffectiveSetting;
+use ringmain_engine::net::console_link::User;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "query", rename_all = "snake_case")]
@@ -182,7 +182,7 @@ pub(crate) struct DiskStats {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CoreStats {
+pub struct CoreStats {
     pub core: usize,
     pub partitions: usize,
     pub connections: u64,
@@ -202,7 +202,7 @@ pub(crate) struct CoreStats {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct HotPartition {
+pub struct HotPartition {
     pub topic: String,
     pub partition: i32,
     pub in_bytes_per_second: f64,

@@ -10,13 +10,13 @@ use super::answer::total_lag;
 use super::series::{CoreSample, CoreShares, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, hardware};
 use crate::admin::AdminState;
-use crate::base::TimestampMs;
-use crate::cluster::log_dirs::absolute;
-use crate::config::BrokerConfig;
-use crate::observability::ShardActivity;
-use crate::observability::histogram::HistogramSnapshot;
-use crate::observability::snapshot::{DiskWrites, ShardSnapshot};
-use crate::observability::traffic::Traffic;
+use ringmain_base::TimestampMs;
+use ringmain_cluster::log_dirs::absolute;
+use ringmain_config::BrokerConfig;
+use ringmain_observability::ShardActivity;
+use ringmain_observability::histogram::HistogramSnapshot;
+use ringmain_observability::snapshot::{DiskWrites, ShardSnapshot};
+use ringmain_observability::traffic::Traffic;
 
 /// A tick this early still counts for the coming second.
 const EARLY_MS: i64 = 100;

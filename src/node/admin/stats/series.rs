@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::SAMPLE_MS;
-use crate::observability::histogram::BUCKETS;
+use ringmain_observability::histogram::BUCKETS;
 
 /// The node's clients in one second.
 #[derive(Debug, Clone, Copy, Default)]

@@ -5,10 +5,10 @@ use super::lag::GROUPS_MAX;
 use super::sampler::CoreCounters;
 use super::series::CoreShares;
 use super::*;
-use crate::base::TopicId;
-use crate::observability::ShardMetrics;
-use crate::observability::snapshot::{DiskWrites, PartitionSnapshot, ShardSnapshot};
-use crate::observability::traffic::Traffic;
+use ringmain_base::TopicId;
+use ringmain_observability::ShardMetrics;
+use ringmain_observability::snapshot::{DiskWrites, PartitionSnapshot, ShardSnapshot};
+use ringmain_observability::traffic::Traffic;
 
 const START_MS: i64 = 1_800_000_000_000;
 

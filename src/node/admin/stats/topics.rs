@@ -3,7 +3,7 @@
 use super::query::TopicPoint;
 use super::series::Series;
 use super::{RECENT_SAMPLES, SAMPLE_MS};
-use crate::base::TopicId;
+use ringmain_base::TopicId;
 
 /// The time between two scans of the partitions.
 pub(crate) const TOPIC_STEP_MS: i64 = RECENT_SAMPLES as i64 * SAMPLE_MS;

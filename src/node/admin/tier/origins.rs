@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::TierError;
-use crate::base::{Offset, PartitionIndex};
-use crate::cluster::{MetadataImage, TopicImage};
-use crate::shard::messages::PartitionKey;
-use crate::tier::catalog::{self, RestoredRanges};
-use crate::tier::inspect::{Listing, newest_manifest};
-use crate::tier::keys::{Origin, partition_of_key};
-use crate::tier::store::{Store, StoreError};
+use ringmain_base::{Offset, PartitionIndex};
+use ringmain_cluster::tier::catalog::{self, RestoredRanges};
+use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
+use ringmain_cluster::tier::keys::{Origin, partition_of_key};
+use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_engine::shard::messages::PartitionKey;
 
 /// A message about the origin's uploads that the topic lacks, if there are any.
 pub(super) async fn unrestored_uploads(

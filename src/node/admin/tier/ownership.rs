@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use super::origins::unrestored_uploads;
 use super::{Claimed, TierError};
-use crate::base::text::printable;
-use crate::base::{TimestampMs, TopicId};
-use crate::cluster::controller::tiers::TierRequest;
-use crate::cluster::{ControlHandle, MetadataImage};
-use crate::config::tier::is_tiered;
-use crate::tier::catalog;
-use crate::tier::inspect::Listing;
-use crate::tier::store::Store;
-use crate::tier::writers::{Writer, Writers, adoption_key, load_heartbeats, timeout_of};
+use ringmain_base::text::printable;
+use ringmain_base::{TimestampMs, TopicId};
+use ringmain_cluster::controller::tiers::TierRequest;
+use ringmain_cluster::tier::catalog;
+use ringmain_cluster::tier::inspect::Listing;
+use ringmain_cluster::tier::store::Store;
+use ringmain_cluster::tier::writers::{Writer, Writers, adoption_key, load_heartbeats, timeout_of};
+use ringmain_cluster::{ControlHandle, MetadataImage};
+use ringmain_config::tier::is_tiered;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 

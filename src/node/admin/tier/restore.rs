@@ -6,28 +6,28 @@ use serde::{Deserialize, Serialize};
 
 use super::TierError;
 use super::origins::unrestored_uploads;
-use crate::base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
-use crate::base::text::printable;
-use crate::base::{Offset, ProducerId, TimestampMs};
-use crate::cluster::controller::tiers::{RestoredTopic, TierRequest};
-use crate::cluster::controller::{
+use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use ringmain_base::text::printable;
+use ringmain_base::{Offset, ProducerId, TimestampMs};
+use ringmain_cluster::controller::tiers::{RestoredTopic, TierRequest};
+use ringmain_cluster::controller::{
     Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
 };
-use crate::cluster::image::tiers::TierState;
-use crate::cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
-use crate::config::{Entries, TopicDefaults};
-use crate::tier::catalog::{self, Catalog, LastProgress, RestoredRanges, SavedTopic};
-use crate::tier::forks;
-use crate::tier::inspect::{Listing, newest_manifest};
-use crate::tier::keys::Origin;
-use crate::tier::store::Store;
+use ringmain_cluster::image::tiers::TierState;
+use ringmain_cluster::tier::catalog::{self, Catalog, LastProgress, RestoredRanges, SavedTopic};
+use ringmain_cluster::tier::forks;
+use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
+use ringmain_cluster::tier::keys::Origin;
+use ringmain_cluster::tier::store::Store;
+use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
+use ringmain_config::{Entries, TopicDefaults};
 
 /// The former cluster may have given out so many producer ids after its last catalog.
 const UNSAVED_PRODUCER_IDS: i64 = 1_000_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct RestoreRequest {
+pub struct RestoreRequest {
     /// By default the only other cluster in the store.
     pub cluster_id: Option<String>,
     /// Without one: all topics, ACLs, quotas and group configs.
@@ -39,7 +39,7 @@ pub(crate) struct RestoreRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RestoreReport {
+pub struct RestoreReport {
     pub cluster_id: String,
     pub catalog_saved_at_ms: i64,
     pub topics: Vec<TopicReport>,
@@ -54,7 +54,7 @@ pub(crate) struct RestoreReport {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct TopicReport {
+pub struct TopicReport {
     pub name: String,
     pub outcome: Outcome,
     pub replication_factor: i16,
@@ -64,7 +64,7 @@ pub(crate) struct TopicReport {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Restored,
     /// It was not tiered, so all its records are lost.
     CreatedEmpty,
@@ -75,7 +75,7 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PartitionReport {
+pub struct PartitionReport {
     pub partition: i32,
     pub start_offset: i64,
     pub end_offset: i64,
@@ -85,7 +85,7 @@ pub(crate) struct PartitionReport {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RestoredOffset {
+pub struct RestoredOffset {
     pub group: String,
     pub topic: String,
     pub partition: i32,

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 use super::check_text;
 use super::paging::{ListQuery, Page, matcher};
 use super::sorting::{Field, Key};
-use crate::base::compact::SortCompact;
-use crate::client::responses::Status;
-use crate::client::{Client, ClientError, Cluster};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::acl::validation::{
+use ringmain_base::compact::SortCompact;
+use ringmain_client::responses::Status;
+use ringmain_client::{Client, ClientError, Cluster};
+use ringmain_security::acl::validation::{
     check_name, check_new_host, check_operations, java_form, parse_principal,
 };
-use crate::security::acl::{Acl, CLUSTER, PatternType, ResourceType};
+use ringmain_security::acl::{Acl, CLUSTER, PatternType, ResourceType};
 
 /// Each is a line in the audit log.
 const ACLS_MAX: usize = 100;

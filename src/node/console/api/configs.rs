@@ -5,9 +5,9 @@ use std::fmt::Display;
 
 use serde::Serialize;
 
-use crate::base::limits::STRING_BYTES_MAX;
-use crate::client::configs::{ConfigChange, ConfigSource, DescribedConfig};
 use crate::console::ApiError;
+use ringmain_base::limits::STRING_BYTES_MAX;
+use ringmain_client::configs::{ConfigChange, ConfigSource, DescribedConfig};
 
 /// Several times the number of settings that a topic has.
 const CONFIGS_MAX: usize = 256;

@@ -11,10 +11,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::base::{TimestampMs, TopicId};
-use crate::client::positions::When;
-use crate::client::scan::Cursor;
 use crate::console::ApiError;
+use ringmain_base::{TimestampMs, TopicId};
+use ringmain_client::positions::When;
+use ringmain_client::scan::Cursor;
 
 /// 4,000 characters; proxies commonly refuse URLs of twice that.
 const INLINE_BYTES_MAX: usize = 3_000;

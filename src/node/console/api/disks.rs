@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 
 use crate::admin::forget::{ForgetError, ForgetPlan, ForgetRequest};
 use crate::console::{ApiError, Json, Session};
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 pub(super) async fn forget(
     session: Session,

@@ -13,13 +13,13 @@ use super::sorting::{Field, Key, Order};
 use super::{find_topic, internal_topics};
 use crate::admin::stats::query::GroupTotals;
 use crate::admin::stats::{self, Answer};
-use crate::base::compact::SortCompact;
-use crate::client::Cluster;
-use crate::client::groups::GroupListing;
-use crate::client::lag::{LagReader, topics_of};
-use crate::client::survey::{GROUPS_PER_REQUEST_MAX, Survey, SurveyedGroup};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::acl::{Operation, ResourceType};
+use ringmain_base::compact::SortCompact;
+use ringmain_client::Cluster;
+use ringmain_client::groups::GroupListing;
+use ringmain_client::lag::{LagReader, topics_of};
+use ringmain_client::survey::{GROUPS_PER_REQUEST_MAX, Survey, SurveyedGroup};
+use ringmain_security::acl::{Operation, ResourceType};
 
 const FIELDS: &[Field<GroupSummary>] = &[
     ("id", |it| Key::Text(&it.id)),

@@ -7,16 +7,16 @@ use kafka_protocol::ResponseError::TopicAuthorizationFailed;
 use serde::{Deserialize, Serialize};
 
 use super::internal_topics;
-use crate::base::limits::GROUP_TEXT_BYTES_MAX;
-use crate::client::groups::MemberInfo;
-use crate::client::groups::description::DescribedGroup;
-use crate::client::groups::share::Positions;
-use crate::client::lag::{LagReader, topics_of, with_share_lags};
-use crate::client::survey::Survey;
-use crate::client::{ClientError, Cluster};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::acl::{Operation, ResourceType};
-use crate::security::audit::shorten;
+use ringmain_base::limits::GROUP_TEXT_BYTES_MAX;
+use ringmain_client::groups::MemberInfo;
+use ringmain_client::groups::description::DescribedGroup;
+use ringmain_client::groups::share::Positions;
+use ringmain_client::lag::{LagReader, topics_of, with_share_lags};
+use ringmain_client::survey::Survey;
+use ringmain_client::{ClientError, Cluster};
+use ringmain_security::acl::{Operation, ResourceType};
+use ringmain_security::audit::shorten;
 
 pub(super) const UNKNOWN_STATE: &str = "Unknown";
 

@@ -1,7 +1,7 @@
 //! The coordinators' topics. The local image is consulted, since most users may not describe them.
 
 use crate::console::{ApiError, Session};
-use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ringmain_engine::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// `action` completes "cannot ...".
 pub(super) fn refuse(name: &str, action: &str) -> Result<(), ApiError> {

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use crate::client::Cluster;
 use crate::console::{ApiError, Json, Need, Session};
 use crate::mirror::api::{LinkStatus, status};
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_client::Cluster;
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Links {

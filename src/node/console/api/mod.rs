@@ -1,6 +1,6 @@
-//! The `/v1` routes that speak Kafka's protocol to the brokers as the calling user, through [`crate::client`].
+//! The `/v1` routes that speak Kafka's protocol to the brokers as the calling user, through [`ringmain_client`].
 //!
-//! Reading routes use a [`crate::client::survey::Survey`], so they respond with what is known while a node is down.
+//! Reading routes use a [`ringmain_client::survey::Survey`], so they respond with what is known while a node is down.
 
 mod acls;
 mod configs;
@@ -28,8 +28,8 @@ use axum::Router;
 use axum::routing::{get, post};
 
 use super::{ApiError, Console};
-use crate::base::limits::{STRING_BYTES_MAX, TOPIC_NAME_CHARS_MAX};
-use crate::client::{Cluster, TopicInfo};
+use ringmain_base::limits::{STRING_BYTES_MAX, TOPIC_NAME_CHARS_MAX};
+use ringmain_client::{Cluster, TopicInfo};
 
 /// How long a broker may take over a change. It is below the time that a connection waits for a response.
 const CHANGE_TIMEOUT_MS: i32 = 8_000;

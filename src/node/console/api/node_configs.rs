@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::configs::{self, Config};
-use crate::base::NodeId;
-use crate::client::broker_configs::Scope;
-use crate::client::{BrokerInfo, Cluster};
-use crate::config::units::plain_broker_value;
 use crate::console::{ApiError, Json, Need, Path, Session};
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_base::NodeId;
+use ringmain_client::broker_configs::Scope;
+use ringmain_client::{BrokerInfo, Cluster};
+use ringmain_config::units::plain_broker_value;
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 #[derive(Debug, Serialize)]
 pub(super) struct NodeConfigs {

@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::groups::GroupQuery;
 use super::{check_partition, check_topic_name, find_topic, internal_topics};
-use crate::base::TimestampMs;
-use crate::base::compact::CollectCompact;
-use crate::client::groups::GroupOffsets;
-use crate::client::offset_reset::{self, PlanError, Reset, Target};
-use crate::client::positions::{PlaceError, When};
-use crate::client::{ClientError, Cluster, TopicInfo};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::acl::{Operation, ResourceType};
-use crate::security::audit::shorten;
+use ringmain_base::TimestampMs;
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::groups::GroupOffsets;
+use ringmain_client::offset_reset::{self, PlanError, Reset, Target};
+use ringmain_client::positions::{PlaceError, When};
+use ringmain_client::{ClientError, Cluster, TopicInfo};
+use ringmain_security::acl::{Operation, ResourceType};
+use ringmain_security::audit::shorten;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::{CHANGE_TIMEOUT_MS, check_partition, check_topic_name, find_topic, internal_topics};
-use crate::base::TimestampMs;
-use crate::client::Cluster;
-use crate::client::producer::OutgoingRecord;
 use crate::console::{ApiError, Json, Need, Path, Session};
+use ringmain_base::TimestampMs;
+use ringmain_client::Cluster;
+use ringmain_client::producer::OutgoingRecord;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

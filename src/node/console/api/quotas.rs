@@ -9,12 +9,12 @@ use serde_json::Value;
 use super::check_text;
 use super::paging::{ListQuery, Page, matcher};
 use super::sorting::{Field, Key};
-use crate::base::units::parse_bytes;
-use crate::client::Cluster;
-use crate::client::quotas::Entity;
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::audit::shorten;
-use crate::security::quota::{QuotaEntity, QuotaKey, QuotaValue};
+use ringmain_base::units::parse_bytes;
+use ringmain_client::Cluster;
+use ringmain_client::quotas::Entity;
+use ringmain_security::audit::shorten;
+use ringmain_security::quota::{QuotaEntity, QuotaKey, QuotaValue};
 
 const FIELDS: &[Field<Quota>] = &[
     ("user", |it| it.part(QuotaEntity::USER)),

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
-use crate::client::Cluster;
-use crate::client::reassignment_progress::compare;
-use crate::client::survey::Survey;
 use crate::console::{ApiError, Json, Need, Session};
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_client::Cluster;
+use ringmain_client::reassignment_progress::compare;
+use ringmain_client::survey::Survey;
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Reassignments {

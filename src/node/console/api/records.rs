@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::cursor::{self, TopicCursor};
 use super::paging::{LIMIT_DEFAULT, check_limit};
 use super::{check_partition, check_topic_name, find_topic};
-use crate::base::TimestampMs;
-use crate::client::Cluster;
-use crate::client::positions::When;
-use crate::client::scan::{Cursor, Field, Scan, Scanned, ScannedRecord};
 use crate::console::{ApiError, Json, Need, Path, Query, Session};
-use crate::security::acl::{Operation, ResourceType};
+use ringmain_base::TimestampMs;
+use ringmain_client::Cluster;
+use ringmain_client::positions::When;
+use ringmain_client::scan::{Cursor, Field, Scan, Scanned, ScannedRecord};
+use ringmain_security::acl::{Operation, ResourceType};
 
 const WAIT_MS_MAX: u64 = 5_000;
 const FILTER_BYTES_MAX: usize = 1_024;

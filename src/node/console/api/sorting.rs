@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use crate::base::compact::SortCompact;
 use crate::console::ApiError;
+use ringmain_base::compact::SortCompact;
 
 /// What an item is sorted by.
 #[derive(Debug, Clone, Copy)]

@@ -16,17 +16,17 @@ use crate::admin::tier::{
     self, AdoptRequest, ClaimRequest, Claimed, PartitionStatus, PartitionTier, TierError,
     TierStatus, Verified, VerifyRequest, ownership,
 };
-use crate::base::text::{printable, shortened};
-use crate::client::Cluster;
-use crate::client::survey::Survey;
-use crate::client::topic_description::survey_partitions;
-use crate::cluster::MetadataImage;
-use crate::config::tier::{ENABLE, is_tiered};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
-use crate::shard::tiering::TierLink;
-use crate::tier::catalog::CATALOGS;
-use crate::tier::store::Store;
+use ringmain_base::text::{printable, shortened};
+use ringmain_client::Cluster;
+use ringmain_client::survey::Survey;
+use ringmain_client::topic_description::survey_partitions;
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::tier::catalog::CATALOGS;
+use ringmain_cluster::tier::store::Store;
+use ringmain_config::tier::{ENABLE, is_tiered};
+use ringmain_engine::shard::tiering::TierLink;
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Verifications and restores at a time.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{CHANGE_TIMEOUT_MS, check_topic_name, configs, find_topic, internal_topics};
-use crate::client::configs::ConfigChange;
-use crate::client::{Cluster, NewTopic};
-use crate::config::units::plain_topic_value;
 use crate::console::{ApiError, Json, Need, Path, Session};
+use ringmain_client::configs::ConfigChange;
+use ringmain_client::{Cluster, NewTopic};
+use ringmain_config::units::plain_topic_value;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Changed {

@@ -7,12 +7,14 @@ use super::find_topic;
 use super::paging::{LIMIT_DEFAULT, LIMIT_MAX, Page, Window, matcher};
 use super::sorting::{Field, Key, Order};
 use crate::admin::tier::PartitionTier;
-use crate::client::configs::Resource;
-use crate::client::survey::{PerTopic, Survey};
-use crate::client::topic_description::{DescribedPartition, replication_factor, survey_partitions};
-use crate::client::{ClientError, Cluster, TopicInfo};
 use crate::console::{ApiError, Json, Need, Path, Query, Session};
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_client::configs::Resource;
+use ringmain_client::survey::{PerTopic, Survey};
+use ringmain_client::topic_description::{
+    DescribedPartition, replication_factor, survey_partitions,
+};
+use ringmain_client::{ClientError, Cluster, TopicInfo};
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 const TOPIC_FIELDS: &[Field<TopicSummary>] = &[
     ("name", |it| Key::Text(&it.name)),

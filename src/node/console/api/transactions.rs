@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{check_partition, check_topic_name, find_topic, internal_topics};
-use crate::base::TimestampMs;
-use crate::client::hanging::{self, HangingTransaction};
-use crate::client::survey::Survey;
-use crate::client::transactions::OpenWriter;
-use crate::client::{ClientError, Cluster, TopicInfo};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::acl::{Operation, ResourceType};
+use ringmain_base::TimestampMs;
+use ringmain_client::hanging::{self, HangingTransaction};
+use ringmain_client::survey::Survey;
+use ringmain_client::transactions::OpenWriter;
+use ringmain_client::{ClientError, Cluster, TopicInfo};
+use ringmain_security::acl::{Operation, ResourceType};
 
 /// Kafka's default for `transaction.max.timeout.ms`.
 const OLDER_THAN_MS_DEFAULT: u64 = 15 * 60 * 1_000;

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use super::check_text;
 use super::paging::{ListQuery, Page, matcher};
 use super::sorting::{Field, Key};
-use crate::base::compact::CollectCompact;
-use crate::client::users::Credentials;
-use crate::client::{ClientError, Cluster};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::security::audit::shorten;
-use crate::security::sasl::credential::{ITERATIONS, ScramMechanism};
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::users::Credentials;
+use ringmain_client::{ClientError, Cluster};
+use ringmain_security::audit::shorten;
+use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
 
 const FIELDS: &[Field<User>] = &[("name", |it| Key::Text(&it.name))];
 

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use super::Nodes;
 use super::handshake::TRANSFER_TIMEOUT;
-use crate::base::NodeId;
-use crate::client::connector::{Connector, Dialer};
-use crate::client::stream::Stream;
-use crate::client::{Cluster, ConnectOptions};
 use crate::console::ApiError;
-use crate::net::console_link::{Purpose, User};
+use ringmain_base::NodeId;
+use ringmain_client::connector::{Connector, Dialer};
+use ringmain_client::stream::Stream;
+use ringmain_client::{Cluster, ConnectOptions};
+use ringmain_engine::net::console_link::{Purpose, User};
 
 /// For how long retriable errors are retried.
 const READ_RETRY_TIME: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! The dialing side of [`crate::net::console_link`], on a blocking socket.
+//! The dialing side of [`ringmain_engine::net::console_link`], on a blocking socket.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -9,13 +9,13 @@ use futures_lite::future::block_on;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::connector::connect_to_any;
-use crate::client::stream::Stream;
-use crate::config::Endpoint;
-use crate::net::console_link::{self, Hello, PREAMBLE_BYTES, VERSIONS};
-use crate::net::peer::{self, PeerError};
-use crate::net::peer_login::{self, LoginStream, PeerLoginError};
-use crate::security::node::NodeSecurity;
+use ringmain_client::connector::connect_to_any;
+use ringmain_client::stream::Stream;
+use ringmain_config::Endpoint;
+use ringmain_engine::net::console_link::{self, Hello, PREAMBLE_BYTES, VERSIONS};
+use ringmain_engine::net::peer::{self, PeerError};
+use ringmain_engine::net::peer_login::{self, LoginStream, PeerLoginError};
+use ringmain_security::node::NodeSecurity;
 
 /// For each step until the node has shown that it runs.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -96,7 +96,11 @@ fn log_in(stream: &mut Stream, security: &NodeSecurity, hello: &Hello) -> Result
     let listener = security.inter_broker();
     let sasl = listener.current().peer_sasl.clone();
     let started = sasl.as_deref().map(peer_login::start).transpose()?;
-    block_on(peer_login::log_in(stream, listener.protocol(), started))?;
+    block_on(peer_login::log_in(
+        &mut BlockingLogin(stream),
+        listener.protocol(),
+        started,
+    ))?;
     send(stream, hello)?;
     receive::<Result<(), String>>(stream)?.map_err(PeerError::Refused)
 }
@@ -139,13 +143,15 @@ fn write(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
     stream.flush()
 }
 
-impl LoginStream for Stream {
+struct BlockingLogin<'a>(&'a mut Stream);
+
+impl LoginStream for BlockingLogin<'_> {
     async fn receive(&mut self, len: usize) -> io::Result<BytesMut> {
-        read(self, len)
+        read(self.0, len)
     }
 
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        write(self, bytes)
+        write(self.0, bytes)
     }
 
     async fn sleep(duration: Duration) {

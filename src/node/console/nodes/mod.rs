@@ -14,20 +14,20 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use crate::admin::AdminState;
-use crate::base::NodeId;
-use crate::base::sync::lock;
-use crate::client::Cluster;
-use crate::client::stream::Stream;
-use crate::config::{BrokerConfig, Endpoint};
-use crate::net::console_link::{Hello, Purpose, User};
-use crate::net::peer::PeerError;
-use crate::observability::rate_limit::RateLimit;
-use crate::security::node::NodeSecurity;
-use crate::shard::connections::ConsoleLink;
 use pool::Pool;
+use ringmain_base::NodeId;
+use ringmain_base::sync::lock;
+use ringmain_client::Cluster;
+use ringmain_client::stream::Stream;
+use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_engine::net::console_link::{Hello, Purpose, User};
+use ringmain_engine::net::peer::PeerError;
+use ringmain_engine::shard::connections::ConsoleLink;
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_security::node::NodeSecurity;
 
 /// A node that takes longer to respond is probed on a new connection.
 const PROBE_AFTER: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::base::sync::lock;
+use ringmain_base::sync::lock;
 
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(20);
 const ENTRIES_MAX: usize = 32;

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 use super::{Nodes, handshake};
 use crate::admin::AdminState;
 use crate::admin::stats::{self, Answer, Query};
-use crate::base::NodeId;
-use crate::base::compact::CollectCompact;
-use crate::net::console_link::{Purpose, REQUEST_BYTES_MAX};
-use crate::shard::connections::StatsQuery;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_engine::net::console_link::{Purpose, REQUEST_BYTES_MAX};
+use ringmain_engine::shard::connections::StatsQuery;
 
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 /// For a node that is alive.

@@ -9,7 +9,7 @@ use crate::admin::stats::limits::{self, Resource, Source};
 use crate::admin::stats::query::{CoreStats, NodeCores};
 use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
 use crate::console::{ApiError, Json, Session};
-use crate::security::acl::{Operation, ResourceType};
+use ringmain_security::acl::{Operation, ResourceType};
 
 /// Of one node. Padding the series of any number of cores would multiply the size of a response.
 const CORES_MAX: usize = 1024;

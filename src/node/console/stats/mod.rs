@@ -14,9 +14,9 @@ use serde::Deserialize;
 
 use super::{ApiError, Console, Json, Path, Query, Session};
 use crate::admin::stats::{self, Answer};
-use crate::base::TimestampMs;
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
 use history::{LagHistory, TopicHistory};
+use ringmain_base::TimestampMs;
+use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 
 pub(super) fn routes() -> Router<Console> {
     Router::new()

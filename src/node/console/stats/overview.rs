@@ -10,12 +10,12 @@ use super::{require_cluster, wrong_answer};
 use crate::admin::cluster::{BrokerState, ClusterStatus};
 use crate::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
 use crate::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::base::{NodeId, TimestampMs};
-use crate::cluster::MetadataImage;
-use crate::config::flush::{self, RelaxedFlush};
 use crate::console::{ApiError, Json, Query, Session};
-use crate::security::acl::{Operation, ResourceType};
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_base::{NodeId, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_config::flush::{self, RelaxedFlush};
+use ringmain_security::acl::{Operation, ResourceType};
 
 const WINDOW_SECONDS_DEFAULT: u32 = 900;
 const HOT_TOPICS: usize = 10;

@@ -9,11 +9,11 @@ use crate::admin::cluster::{
 use crate::admin::disk_problems::{DiskProblem, DiskState};
 use crate::admin::stats::query::{GrowingLag, NodeOverview};
 use crate::admin::stats::shell_word;
-use crate::base::compact::SortCompact;
-use crate::base::text::{listed, needs_escape, shortened_to};
-use crate::cluster::MetadataImage;
-use crate::config::zookeeper;
-use crate::security::acl::ResourceType;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::{listed, needs_escape, shortened_to};
+use ringmain_cluster::MetadataImage;
+use ringmain_config::zookeeper;
+use ringmain_security::acl::ResourceType;
 
 /// Partitions or cores that one problem names.
 const NAMED_MAX: usize = 3;

@@ -7,9 +7,9 @@ use kafka_protocol::messages::{ApiKey, OffsetFetchRequest, OffsetFetchResponse, 
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::fetch_offsets;
-use crate::client::groups::GroupListing;
-use crate::cluster::links::LinkSpec;
 use crate::mirror::source::{Access, Source};
+use ringmain_client::groups::GroupListing;
+use ringmain_cluster::links::LinkSpec;
 
 /// Gives each group its name as the error code. The response for more than `groups_max` groups is too large.
 fn serve(mut stream: TcpStream, version: u8, groups_max: usize) {

@@ -14,12 +14,12 @@ use ureq::http::{Response, Uri};
 use ureq::{Agent, Body};
 
 use super::millis;
-use crate::base::compact::CollectCompact;
-use crate::base::text::printable;
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
-use crate::security::sasl::jaas;
-use crate::security::tls::Https;
+use crate::SecurityError;
+use crate::sasl::jaas;
+use crate::tls::Https;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::printable;
+use ringmain_config::security::SecuritySettings;
 
 const MAX_DOCUMENT_BYTES: u64 = 1024 * 1024;
 

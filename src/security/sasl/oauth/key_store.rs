@@ -9,10 +9,10 @@ use flume::{Receiver, RecvTimeoutError, Sender};
 use super::endpoint::{Endpoint, Retries};
 use super::jwks::{self, Key};
 use super::millis;
-use crate::base::sync::lock;
-use crate::config::security::SecuritySettings;
-use crate::security::sasl::{Mechanism, jaas};
-use crate::security::{FetchFailure, SecurityError};
+use crate::sasl::{Mechanism, jaas};
+use crate::{FetchFailure, SecurityError};
+use ringmain_base::sync::lock;
+use ringmain_config::security::SecuritySettings;
 
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
@@ -162,9 +162,14 @@ impl Refresher {
             if problem != last_problem {
                 match &problem {
                     Some(problem) => {
-                        tracing::warn!("{}: {problem}; the previous keys stay in use", self.setting)
+                        ringmain_base::log::warn!(
+                            "{}: {problem}; the previous keys stay in use",
+                            self.setting
+                        )
                     }
-                    None => tracing::info!("{}: the key set can be read again", self.setting),
+                    None => {
+                        ringmain_base::log::info!("{}: the key set can be read again", self.setting)
+                    }
                 }
             }
             last_problem = problem;
@@ -179,12 +184,14 @@ impl Refresher {
         }
         let keys = jwks::parse(&document)?;
         match keys.len() {
-            0 => tracing::warn!(
+            0 => ringmain_base::log::warn!(
                 "{}: {}; all tokens are refused",
                 self.setting,
                 jwks::NO_USABLE_KEY
             ),
-            count => tracing::info!(keys = count, "{}: the key set has changed", self.setting),
+            count => {
+                ringmain_base::log::info!(keys = count, "{}: the key set has changed", self.setting)
+            }
         }
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.into();
         self.document = document;

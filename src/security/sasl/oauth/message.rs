@@ -1,8 +1,8 @@
 //! The messages of OAUTHBEARER.
 
-use crate::base::text::printable;
-use crate::security::sasl::scram::{split_extension, split_gs2_header};
-use crate::security::sasl::{Login, LoginError};
+use crate::sasl::scram::{split_extension, split_gs2_header};
+use crate::sasl::{Login, LoginError};
+use ringmain_base::text::printable;
 
 /// Ends each field. Alone, it is the client's reply to an error challenge.
 pub(crate) const SEPARATOR: char = '\x01';

@@ -22,8 +22,8 @@ pub(super) use validator::Validator;
 
 use std::time::Duration;
 
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_config::security::SecuritySettings;
 
 /// Large values are capped, so that adding them to a time cannot overflow.
 fn number(settings: &SecuritySettings, key: &str) -> Result<Option<u64>, SecurityError> {

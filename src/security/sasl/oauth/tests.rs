@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::test_support::{MockHttp, SigningKey, encode};
 use super::{TokenSource, Validator, jwks};
-use crate::config::security::SecuritySettings;
-use crate::security::SecurityError;
+use crate::SecurityError;
+use ringmain_config::security::SecuritySettings;
 
 /// The keys are given without `sasl.oauthbearer.`.
 fn settings(entries: &[(&str, &str)]) -> SecuritySettings {

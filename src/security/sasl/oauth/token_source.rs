@@ -12,9 +12,9 @@ use serde_json::Value;
 
 use super::endpoint::{Endpoint, FetchError, HttpEndpoint, Retries, read_file};
 use super::message::{SEPARATOR, split_field};
-use crate::config::security::SecuritySettings;
-use crate::security::sasl::{MAX_TOKEN_BYTES, Mechanism, jaas};
-use crate::security::{FetchFailure, SecurityError};
+use crate::sasl::{MAX_TOKEN_BYTES, Mechanism, jaas};
+use crate::{FetchFailure, SecurityError};
+use ringmain_config::security::SecuritySettings;
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
@@ -195,7 +195,7 @@ impl Grant {
                 Ok(new) => *token = new,
                 Err(error) if Instant::now() >= token.expires_at => return Err(error),
                 Err(error) => {
-                    tracing::warn!(
+                    ringmain_base::log::warn!(
                         "{URL}: {}; the previous token stays in use until it expires",
                         error.problem
                     );

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::key_store::KeyStore;
 use super::{crypto, number};
-use crate::config::security::SecuritySettings;
-use crate::security::sasl::{Login, MAX_NAME_BYTES, MAX_TOKEN_BYTES};
-use crate::security::{FetchFailure, SecurityError};
+use crate::sasl::{Login, MAX_NAME_BYTES, MAX_TOKEN_BYTES};
+use crate::{FetchFailure, SecurityError};
+use ringmain_config::security::SecuritySettings;
 
 /// Bounds the work for a token that names no key.
 const MAX_KEYS_TRIED: usize = 4;

@@ -7,8 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use subtle::ConstantTimeEq;
 
 use super::{MAX_MESSAGE_BYTES, escape_name, is_nonce, xor};
-use crate::security::SecurityError;
-use crate::security::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
+use crate::SecurityError;
+use crate::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
 /// Remembers its last derivation: PBKDF2 takes milliseconds, and nodes reconnect often.
 pub(crate) struct Password {

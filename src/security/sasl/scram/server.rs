@@ -7,13 +7,13 @@ use subtle::ConstantTimeEq;
 use super::{
     MAX_MESSAGE_BYTES, SALT_BYTES, is_nonce, split_extension, split_gs2_header, unescape_name, xor,
 };
-use crate::security::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
-use crate::security::sasl::{CredentialLookup, Login, LoginError, Mechanism};
+use crate::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
+use crate::sasl::{CredentialLookup, Login, LoginError, Mechanism};
 
 /// The stored credentials. An unknown user gets a decoy, and so fails at the same step and after the same work as a
 /// wrong password.
 #[derive(Clone)]
-pub(crate) struct Credentials {
+pub struct Credentials {
     lookup: CredentialLookup,
     /// Makes a decoy's salt the same at each attempt, as a real one is.
     decoy_key: [u8; 32],
@@ -87,7 +87,7 @@ impl Credentials {
 }
 
 /// A log-in that waits for the client's proof.
-pub(crate) struct Challenged {
+pub struct Challenged {
     mechanism: ScramMechanism,
     user: String,
     credential: ScramCredential,

@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::*;
-use crate::security::sasl::credential::{ScramCredential, ScramMechanism::Sha256};
-use crate::security::sasl::{Login, LoginError};
+use crate::sasl::credential::{ScramCredential, ScramMechanism::Sha256};
+use crate::sasl::{Login, LoginError};
 
 // The example of RFC 7677, section 3.
 const CLIENT_NONCE: &str = "rOprNGfwEbeRWgbNEkqO";

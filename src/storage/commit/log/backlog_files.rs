@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::{CommitLog, CommitMember, Lane, LoggedRun};
-use crate::io::disk::{Disk, local_task};
-use crate::storage::backlog::table::Table;
-use crate::storage::backlog::{BacklogFile, CoreBacklog};
-use crate::storage::commit::pressure::Pressure;
+use crate::backlog::table::Table;
+use crate::backlog::{BacklogFile, CoreBacklog};
+use crate::commit::pressure::Pressure;
+use ringmain_io::disk::{Disk, local_task};
 
 pub(super) struct BacklogFiles<D: Disk> {
     core: Option<Rc<CoreBacklog<D>>>,
@@ -62,13 +62,14 @@ impl<D: Disk> CommitLog<D> {
         files.core = Some(core).filter(|_| files.file_bytes >= self.group_bytes_max as u64);
     }
 
-    #[cfg(test)]
-    pub(crate) fn force_overload(&self, is_forced: bool) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn force_overload(&self, is_forced: bool) {
         self.state.borrow_mut().backlog.is_forced = is_forced;
     }
 
     /// Whether the disk is the bottleneck.
-    pub(crate) fn is_overloaded(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_overloaded(&self) -> bool {
         self.state.borrow().backlog.is_overloaded()
     }
 
@@ -105,7 +106,7 @@ impl<D: Disk> CommitLog<D> {
                 *slot = Some((file, Rc::new(handle)));
             }
             Err(error) if !failed_before => {
-                tracing::warn!(%error, "cannot create a backlog file; records are written to their segments instead");
+                ringmain_base::log::warn!(%error, "cannot create a backlog file; records are written to their segments instead");
                 files.is_refused = true;
             }
             Ok(None) | Err(_) => files.is_refused = true,

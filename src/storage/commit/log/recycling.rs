@@ -7,8 +7,8 @@ use std::rc::Rc;
 use futures_lite::future::yield_now;
 
 use super::{CommitLog, CommitMember, FileInUse, files};
-use crate::io::disk::{Disk, local_task};
-use crate::io::local::oneshot;
+use ringmain_io::disk::{Disk, local_task};
+use ringmain_io::local::oneshot;
 
 /// So many full files are emptied together: a member writes and flushes once for what it has in all of them.
 const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
@@ -40,7 +40,7 @@ impl<D: Disk> CommitLog<D> {
             if let Err(error) = &result {
                 // Tried again by `retry`; until then appends may have to wait.
                 if is_news {
-                    tracing::warn!(%error, "a commit file cannot be used again yet");
+                    ringmain_base::log::warn!(%error, "a commit file cannot be used again yet");
                 }
                 this.tell_those_who_wait();
             }

@@ -9,10 +9,10 @@ use super::super::replay::{self, LoggedEntries};
 use futures_lite::future::yield_now;
 
 use super::*;
-use crate::base::{LeaderEpoch, ShardId, TopicId};
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::checkpoint::{self, CoreCheckpoint};
+use crate::checkpoint::{self, CoreCheckpoint};
+use ringmain_base::{LeaderEpoch, ShardId, TopicId};
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::sim_executor::SimExecutor;
 
 const DATA_DIR: &str = "/data";
 /// A file has a header and room for groups of a block at four places.

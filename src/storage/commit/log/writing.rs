@@ -21,9 +21,9 @@ use super::{
     Answers, BLOCK, Buffer, CommitLog, CommitMember, FileInUse, Group, GroupWriter, Lane, State,
     add,
 };
-use crate::io::disk::{Disk, DiskFile, local_task};
-use crate::storage::backlog::table::RUNS_MAX;
-use crate::storage::error::is_full;
+use crate::backlog::table::RUNS_MAX;
+use crate::error::is_full;
+use ringmain_io::disk::{Disk, DiskFile, local_task};
 
 /// So many times all that can run runs before a group is formed, where nothing arrived during the last flush. Its
 /// clients are answered and send their next batches within some ten microseconds: without a turn, the first few of
@@ -133,7 +133,8 @@ impl<D: Disk> CommitLog<D> {
         }
     }
 
-    pub(crate) fn fail(&self, error: &io::Error) {
+    #[doc(hidden)]
+    pub fn fail(&self, error: &io::Error) {
         let members: Vec<_> = {
             let state = &mut *self.state.borrow_mut();
             state.has_failed = true;
@@ -148,7 +149,7 @@ impl<D: Disk> CommitLog<D> {
             }
             members
         };
-        tracing::error!(%error, "the commit log failed");
+        ringmain_base::log::error!(%error, "the commit log failed");
         self.freed.notify_all();
         for member in members {
             member.commit_failed(error);
@@ -424,7 +425,7 @@ impl<D: Disk> CommitLog<D> {
                     return written.map(|()| is_awaited);
                 }
                 if !was_stuck && state.stuck_writes == 0 {
-                    tracing::warn!(
+                    ringmain_base::log::warn!(
                         "no space to overwrite the commit log, whose blocks a copy or snapshot may share; appends are refused until there is"
                     );
                 }

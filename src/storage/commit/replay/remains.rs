@@ -5,16 +5,16 @@ use std::io;
 use std::path::Path;
 
 use super::{BLOCK, LoggedEntries, WINDOW_BYTES, Window};
-use crate::base::{PartitionIndex, TopicId};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::checkpoint::{MergedCheckpoint, core_dirs};
-use crate::storage::commit::files::file_paths;
-use crate::storage::commit::format::{Entry, FileHeader, GroupHeader, decode_entries};
-use crate::storage::commit::kept::read_entries;
-use crate::storage::lost::spill_folders;
+use crate::checkpoint::{MergedCheckpoint, core_dirs};
+use crate::commit::files::file_paths;
+use crate::commit::format::{Entry, FileHeader, GroupHeader, decode_entries};
+use crate::commit::kept::read_entries;
+use crate::lost::spill_folders;
+use ringmain_base::{PartitionIndex, TopicId};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 #[derive(Default)]
-pub(crate) struct Remains {
+pub struct Remains {
     /// Up to the first missing group of each log.
     pub before_damage: LoggedEntries,
     pub after_damage: LoggedEntries,

@@ -5,15 +5,15 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringmain_base::log::info;
 use tokio::sync::OnceCell;
-use tracing::info;
 
 use super::survey::{FormerLog, Survey};
 use super::{LoggedEntries, ReplayError};
-use crate::base::{PartitionIndex, ShardId, TopicId};
-use crate::io::disk::Disk;
-use crate::storage::checkpoint::MergedCheckpoint;
-use crate::storage::commit::format::Entry;
+use crate::checkpoint::MergedCheckpoint;
+use crate::commit::format::Entry;
+use ringmain_base::{PartitionIndex, ShardId, TopicId};
+use ringmain_io::disk::Disk;
 
 /// Operators set log levels by this name.
 const LOGGER: &str = "ringmain::storage::log_manager::reading";

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{BLOCK, OneLog, ReplayError, headers, read_log};
-use crate::base::ShardId;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
-use crate::storage::commit::files::file_paths;
-use crate::storage::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
-use crate::storage::commit::kept::read_entries;
-use crate::storage::inventory::InventoryEntry;
-use crate::storage::{core_folders, inventory, lost};
+use crate::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
+use crate::commit::files::file_paths;
+use crate::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
+use crate::commit::kept::read_entries;
+use crate::inventory::InventoryEntry;
+use crate::{core_folders, inventory, lost};
+use ringmain_base::ShardId;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// The commit logs of a data directory, unread.
 pub(crate) struct Survey {
@@ -25,7 +25,7 @@ pub(crate) struct Survey {
 }
 
 /// One core's commit log.
-pub(crate) struct FormerLog {
+pub struct FormerLog {
     dir: PathBuf,
     headers: Vec<(PathBuf, FileHeader)>,
     generation: u64,

@@ -5,11 +5,11 @@ use uuid::Uuid;
 
 use super::super::format::{EntryPlace, encode_group};
 use super::*;
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::checkpoint::core_dir;
-use crate::storage::commit::files::file_path;
+use crate::checkpoint::core_dir;
+use crate::commit::files::file_path;
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::sim_executor::SimExecutor;
 
 const DATA_DIR: &str = "/data";
 const FILE_BLOCKS: usize = 16;

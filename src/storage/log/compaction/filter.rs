@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use crate::base::{Offset, ProducerId};
-use crate::io::disk::Disk;
-use crate::protocol::batch::BatchHeader;
-use crate::protocol::compaction::{Markers, Remains, compact_contents, compact_marker};
-use crate::storage::derived::DerivedState;
-use crate::storage::log::LogInner;
-use crate::storage::log::keys::{Keys, NOTED_AT_A_TIME, is_aborted, keys_of};
+use crate::derived::DerivedState;
+use crate::log::LogInner;
+use crate::log::keys::{Keys, is_aborted, keys_of, noted_at_a_time};
+use ringmain_base::{Offset, ProducerId};
+use ringmain_io::disk::Disk;
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::compaction::{Markers, Remains, compact_contents, compact_marker};
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Notes the keys of a batch. One that was aborted, or cannot be decoded, replaces nothing.
@@ -22,9 +22,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let noted = self
             .core
             .with_contents(batch, |_, contents| keys_of(contents.records()));
-        for chunk in noted.await.unwrap_or_default().chunks(NOTED_AT_A_TIME) {
+        for chunk in noted.await.unwrap_or_default().chunks(noted_at_a_time()) {
             keys.note(chunk);
-            if chunk.len() == NOTED_AT_A_TIME {
+            if chunk.len() == noted_at_a_time() {
                 self.give_way(0).await?;
             }
         }
@@ -133,7 +133,7 @@ impl<'a> Rewriting<'a> {
         });
         remains.unwrap_or_else(|error| {
             if !std::mem::replace(&mut self.keeps_tombstones, true) {
-                tracing::warn!(dir = %log.dir.display(), offset = %header.base_offset, %error,
+                ringmain_base::log::warn!(dir = %log.dir.display(), offset = %header.base_offset, %error,
                     "compaction cannot decode a batch; it keeps the batch and all tombstones after it");
             }
             Remains::All

@@ -8,15 +8,15 @@ use std::rc::Rc;
 
 use rustix::io::Errno;
 
-use crate::base::Offset;
-use crate::base::limits::{DISK_BLOCK_BYTES, INDEX_READS_AT_A_TIME};
-use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
-use crate::io::error::errno_of;
-use crate::io::local::{OneshotSender, Semaphore, oneshot};
-use crate::storage::budget::Slot;
-use crate::storage::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
-use crate::storage::log::CoreStorage;
-use crate::storage::names::{FileKind, file_name};
+use crate::budget::Slot;
+use crate::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
+use crate::log::CoreStorage;
+use crate::names::{FileKind, file_name};
+use ringmain_base::Offset;
+use ringmain_base::limits::{DISK_BLOCK_BYTES, INDEX_READS_AT_A_TIME};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
+use ringmain_io::error::errno_of;
+use ringmain_io::local::{OneshotSender, Semaphore, oneshot};
 
 /// A page is a block, or less where the budget would not hold so many.
 const PAGES_MIN: usize = 64;

@@ -4,21 +4,21 @@ use std::rc::Rc;
 
 use super::IndexError;
 use super::saving::Purpose;
-use crate::io::disk::{Disk, local_task};
-use crate::io::local::oneshot;
-use crate::storage::error::is_unreadable;
-use crate::storage::index::SegmentIndex;
-use crate::storage::log::LogInner;
-use crate::storage::log::recovery::indexed;
-use crate::storage::log::scan::Found;
-use crate::storage::log::segment::Segment;
-use crate::storage::names::FileKind;
-use crate::storage::{DerivedState, ReadError};
+use crate::error::is_unreadable;
+use crate::index::SegmentIndex;
+use crate::log::LogInner;
+use crate::log::recovery::indexed;
+use crate::log::scan::Found;
+use crate::log::segment::Segment;
+use crate::names::FileKind;
+use crate::{DerivedState, ReadError};
+use ringmain_io::disk::{Disk, local_task};
+use ringmain_io::local::oneshot;
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Runs `ask`, and once more after a rebuild if it finds the index damaged. Its argument is false if that rebuild
     /// failed: the fault may then be a batch's, and `ask` should need as little of the index as it can.
-    pub(in crate::storage::log) async fn repairing<T, F: Future<Output = Result<T, IndexError>>>(
+    pub(in crate::log) async fn repairing<T, F: Future<Output = Result<T, IndexError>>>(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
         ask: impl Fn(bool) -> F,
@@ -68,7 +68,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Err(self.corrupt(segment, *position, fault));
         }
         let file = self.dir.join(segment.file_name(FileKind::OffsetIndex));
-        tracing::warn!(file = %file.display(), %reason, "the index cannot be used and is made anew");
+        ringmain_base::log::warn!(file = %file.display(), %reason, "the index cannot be used and is made anew");
         let scanned_bytes = segment.written_bytes.get();
         let scanned = self.scan_for_index(segment, scanned_bytes).await?;
         segment.change_index(&self.core, |index| {
@@ -78,7 +78,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment.greatest_timestamp.set(None);
         drop(turn);
         if let Err(error) = self.save_index(segment, Purpose::Recovery).await {
-            tracing::warn!(file = %file.display(), %error, "cannot save a rebuilt index; it stays in memory");
+            ringmain_base::log::warn!(file = %file.display(), %error, "cannot save a rebuilt index; it stays in memory");
         }
         Ok(())
     }

@@ -5,15 +5,15 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::base::Offset;
-use crate::io::disk::{Disk, DiskFile, OpenMode, local_task};
-use crate::storage::DerivedState;
-use crate::storage::aborted::encode_aborted;
-use crate::storage::index::paged::{Counts, PagedIndex};
-use crate::storage::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
-use crate::storage::log::segment::Segment;
-use crate::storage::log::{Condition, CoreStorage, LogInner};
-use crate::storage::names::FileKind;
+use crate::DerivedState;
+use crate::aborted::encode_aborted;
+use crate::index::paged::{Counts, PagedIndex};
+use crate::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::log::segment::Segment;
+use crate::log::{Condition, CoreStorage, LogInner};
+use crate::names::FileKind;
+use ringmain_base::Offset;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 
 /// Why the entries of a segment that still grows are saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         (self.core.spawn)(local_task(async move {
             log.save_last_append(&segment).await;
             if let Err(error) = saving.run(Purpose::Recovery).await {
-                tracing::warn!(dir = %log.dir.display(), base = %segment.base, %error, "the indexes of a segment could not be saved");
+                ringmain_base::log::warn!(dir = %log.dir.display(), base = %segment.base, %error, "the indexes of a segment could not be saved");
             }
         }));
     }

@@ -7,13 +7,13 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use super::saving::Purpose;
-use crate::io::disk::{Disk, local_task};
-use crate::io::local::join_all;
-use crate::storage::DerivedState;
-use crate::storage::commit::log::LocalResult;
-use crate::storage::index::paged::Counts;
-use crate::storage::log::segment::Segment;
-use crate::storage::log::{CoreStorage, Log, LogInner};
+use crate::DerivedState;
+use crate::commit::log::LocalResult;
+use crate::index::paged::Counts;
+use crate::log::segment::Segment;
+use crate::log::{CoreStorage, Log, LogInner};
+use ringmain_io::disk::{Disk, local_task};
+use ringmain_io::local::join_all;
 
 /// Logs that save at the same time, so that their fsyncs share cache flushes.
 const SPILLED_AT_A_TIME: usize = 8;
@@ -123,7 +123,7 @@ impl<D: Disk> CoreStorage<D> {
             for logs in chosen.chunks(SPILLED_AT_A_TIME) {
                 let spills = logs.iter().filter_map(Weak::upgrade).map(Spill::spill);
                 for error in join_all(spills).await.into_iter().filter_map(Result::err) {
-                    tracing::debug!(%error, "cannot save index entries; they stay in memory");
+                    ringmain_base::log::debug!(%error, "cannot save index entries; they stay in memory");
                 }
             }
             spilling.is_running.set(false);

@@ -6,18 +6,18 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::Recovery;
-use crate::base::Offset;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::backlog::segment::{SegmentBacklog, marker_name};
-use crate::storage::backlog::{MarkerId, Span};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::OpenError;
-use crate::storage::index::paged::PagedIndex;
-use crate::storage::log::segment::Segment;
-use crate::storage::names::FileKind;
+use crate::backlog::segment::{SegmentBacklog, marker_name};
+use crate::backlog::{MarkerId, Span};
+use crate::derived::DerivedState;
+use crate::error::OpenError;
+use crate::index::paged::PagedIndex;
+use crate::log::segment::Segment;
+use crate::names::FileKind;
+use ringmain_base::Offset;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 /// Where the spans of a marker come from.
-pub(in crate::storage::log) enum Spans {
+pub(in crate::log) enum Spans {
     Startup,
     /// Of a log that is opened again after its truncation. Its saved indexes come along, by their segments' offsets.
     Inherited(

@@ -4,19 +4,17 @@ use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 
 use super::{Recovery, Start};
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::storage::derived::DerivedState;
-use crate::storage::dropped::{
+use crate::derived::DerivedState;
+use crate::dropped::{
     DROPPED_BELOW, NEXT_DROPPED_BELOW, decode_dropped_below, encode_dropped_below,
 };
-use crate::storage::error::OpenError;
-use crate::storage::log::scan::Found;
-use crate::storage::log::segment::Segment;
-use crate::storage::names::FileKind;
-use crate::storage::partition_files::{
-    COMPACTION_CHECKPOINT, decode_compaction_mark, replace_file,
-};
+use crate::error::OpenError;
+use crate::log::scan::Found;
+use crate::log::segment::Segment;
+use crate::names::FileKind;
+use crate::partition_files::{COMPACTION_CHECKPOINT, decode_compaction_mark, replace_file};
+use ringmain_base::Offset;
+use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Puts the file in its place that was complete, removes the one that was not, and learns below which
@@ -59,7 +57,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             Ok(mark) => self.compaction = mark,
             Err(error) => {
                 // After a clean stop nobody needs it, but to know what was compacted.
-                tracing::warn!(file = %path.display(), %error, "the log is compacted anew");
+                ringmain_base::log::warn!(file = %path.display(), %error, "the log is compacted anew");
             }
         }
         Ok(())
@@ -85,7 +83,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 self.io(disk.rename(&path, &aside).await)?;
                 self.io(disk.sync_dir(self.dir).await)?;
                 self.folder.logs.remove(&base);
-                tracing::warn!(file = %aside.display(), "compaction has replaced this segment, so it was renamed; remove it");
+                ringmain_base::log::warn!(file = %aside.display(), "compaction has replaced this segment, so it was renamed; remove it");
             }
         }
         Ok(())
@@ -101,7 +99,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             Ok(offset) if offset <= log_end => return Ok(offset),
             Ok(_) => log_end,
             Err(reason) => {
-                tracing::warn!(file = %path.display(), %reason, "the file is damaged; assuming that tombstones may be missing from all compacted segments");
+                ringmain_base::log::warn!(file = %path.display(), %reason, "the file is damaged; assuming that tombstones may be missing from all compacted segments");
                 self.compaction.gaps_below
             }
         };

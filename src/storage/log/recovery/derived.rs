@@ -4,17 +4,17 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::{Recovery, Start};
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::storage::aborted::encode_aborted;
-use crate::storage::batch_view::BatchView;
-use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::derived::DerivedState;
-use crate::storage::error::OpenError;
-use crate::storage::index::SegmentIndex;
-use crate::storage::log::scan::Found;
-use crate::storage::log::segment::Segment;
-use crate::storage::names::FileKind;
+use crate::aborted::encode_aborted;
+use crate::batch_view::BatchView;
+use crate::checkpoint::PartitionCheckpoint;
+use crate::derived::DerivedState;
+use crate::error::OpenError;
+use crate::index::SegmentIndex;
+use crate::log::scan::Found;
+use crate::log::segment::Segment;
+use crate::names::FileKind;
+use ringmain_base::Offset;
+use ringmain_io::disk::Disk;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Brings the derived state to the offset where the scan begins.
@@ -106,7 +106,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 Ok(()) => return Some(offset),
                 Err(reason) => {
                     let path = self.path(offset, FileKind::Snapshot);
-                    tracing::warn!(file = %path.display(), %reason, "the snapshot is damaged; an older one is tried");
+                    ringmain_base::log::warn!(file = %path.display(), %reason, "the snapshot is damaged; an older one is tried");
                 }
             }
         }

@@ -4,17 +4,17 @@ use std::rc::Rc;
 
 use super::backlog::Spans;
 use super::{Recovery, Start, indexed};
-use crate::base::Offset;
-use crate::base::limits::INDEX_READS_AT_A_TIME;
-use crate::io::disk::Disk;
-use crate::io::local::join_all;
-use crate::storage::derived::DerivedState;
-use crate::storage::error::OpenError;
-use crate::storage::index::paged::{Counts, PagedIndex};
-use crate::storage::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
-use crate::storage::log::scan::Found;
-use crate::storage::log::segment::Segment;
-use crate::storage::names::FileKind;
+use crate::derived::DerivedState;
+use crate::error::OpenError;
+use crate::index::paged::{Counts, PagedIndex};
+use crate::index::{OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
+use crate::log::scan::Found;
+use crate::log::segment::Segment;
+use crate::names::FileKind;
+use ringmain_base::Offset;
+use ringmain_base::limits::INDEX_READS_AT_A_TIME;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::join_all;
 
 impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// Learns the greatest timestamps of rolled segments, given with their ends. An index whose files end badly is
@@ -117,7 +117,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         SegmentIndex::decode(base, &offsets, &times, size_bytes, Offset(i64::MAX))
             .inspect_err(|reason| {
                 let file = self.path(base, FileKind::OffsetIndex);
-                tracing::warn!(file = %file.display(), %reason, "the index is damaged and is made anew");
+                ringmain_base::log::warn!(file = %file.display(), %reason, "the index is damaged and is made anew");
             })
             .ok()
     }

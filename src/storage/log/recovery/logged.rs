@@ -8,16 +8,16 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::{AppendBatch, Folder, Recovery};
-use crate::base::Offset;
-use crate::base::limits::DISK_BLOCK_BYTES;
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::batch_view::BatchView;
-use crate::storage::commit::format::{Entry, EntryKind, HeadersChecksum, Reference};
-use crate::storage::commit::kept::{KEPT_ENTRIES, read_entries};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::OpenError;
-use crate::storage::log::carried::{CARRIED_BYTES_MAX, CARRIED_TOGETHER_BYTES_MAX};
-use crate::storage::names::FileKind;
+use crate::batch_view::BatchView;
+use crate::commit::format::{Entry, EntryKind, HeadersChecksum, Reference};
+use crate::commit::kept::{KEPT_ENTRIES, read_entries};
+use crate::derived::DerivedState;
+use crate::error::OpenError;
+use crate::log::carried::{CARRIED_BYTES_MAX, CARRIED_TOGETHER_BYTES_MAX};
+use crate::names::FileKind;
+use ringmain_base::Offset;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 

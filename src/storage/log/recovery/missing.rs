@@ -7,18 +7,18 @@ use std::io;
 use std::path::Path;
 
 use super::{Recovery, Start};
-use crate::base::{Offset, PartitionKey};
-use crate::io::disk::{Disk, OpenMode};
-use crate::storage::backlog::Backlog;
-use crate::storage::backlog::missing::{LogOutline, gaps, has_hole};
-use crate::storage::backlog::segment::parse_marker_name;
-use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::commit::format::{Entry, EntryKind};
-use crate::storage::derived::DerivedState;
-use crate::storage::error::OpenError;
-use crate::storage::log_manager::salvage::INCOMPLETE;
-use crate::storage::names::FileKind;
-use crate::storage::partition_files::replace_file;
+use crate::backlog::Backlog;
+use crate::backlog::missing::{LogOutline, gaps, has_hole};
+use crate::backlog::segment::parse_marker_name;
+use crate::checkpoint::PartitionCheckpoint;
+use crate::commit::format::{Entry, EntryKind};
+use crate::derived::DerivedState;
+use crate::error::OpenError;
+use crate::log_manager::salvage::INCOMPLETE;
+use crate::names::FileKind;
+use crate::partition_files::replace_file;
+use ringmain_base::{Offset, PartitionKey};
+use ringmain_io::disk::{Disk, OpenMode};
 
 /// A message names no more missing files.
 const NAMED_FILES_MAX: usize = 3;

@@ -4,9 +4,9 @@ use futures_lite::future::yield_now;
 
 use super::node::{BACKLOG_FILE_BYTES, Held, Node, batch_of};
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::backlog::{BacklogSetup, BacklogUsage};
+use crate::backlog::{BacklogSetup, BacklogUsage};
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::sim_executor::SimExecutor;
 
 const BACKLOG: &str = "/data/backlog";
 

@@ -8,10 +8,10 @@ use futures_lite::future::yield_now;
 
 use super::simulated::*;
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimFile, SimRandom};
-use crate::protocol::batch::{Compression, assign};
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::contents::BatchContents;
+use ringmain_io::sim_disk::{SimDisk, SimFile, SimRandom};
+use ringmain_protocol::batch::{Compression, assign};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::contents::BatchContents;
 
 const KEYS: u64 = 8;
 const STEPS: usize = 70;

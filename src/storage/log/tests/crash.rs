@@ -3,7 +3,7 @@
 
 use super::simulated::*;
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimRandom};
+use ringmain_io::sim_disk::{SimDisk, SimRandom};
 
 #[derive(Debug, Clone, Copy)]
 struct Scenario {

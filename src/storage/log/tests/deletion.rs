@@ -7,8 +7,8 @@ use futures_lite::future::{poll_once, yield_now};
 use super::node::Node;
 use super::simulated::{Life, dir, small_segments};
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::sim_executor::SimExecutor;
 
 /// The deletion waits for the commit log, and the commit log for a checkpoint that includes the deleted log.
 #[test]

@@ -9,13 +9,13 @@ use super::node::{Held, Node, Promise, folder, key};
 use super::seeds::number_from;
 use super::simulated::DATA_DIR;
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::dir_moves::{Listing, MovePaths, Repair, key_of_future, plan_repairs};
-use crate::storage::log::copy::LogCopy;
-use crate::storage::names::is_folder_aside;
-use crate::storage::partition_files::replace_file;
-use crate::storage::truncation::TRUNCATION;
+use crate::dir_moves::{Listing, MovePaths, Repair, key_of_future, plan_repairs};
+use crate::log::copy::LogCopy;
+use crate::names::is_folder_aside;
+use crate::partition_files::replace_file;
+use crate::truncation::TRUNCATION;
+use ringmain_io::sim_disk::{SimDisk, SimRandom};
+use ringmain_io::sim_executor::SimExecutor;
 
 /// Partition 0 moves. Disk `n` also has partition `n + 1`, which keeps its commit logs busy.
 const MOVED: usize = 0;

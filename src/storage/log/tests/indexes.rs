@@ -4,10 +4,10 @@ use futures_lite::future::yield_now;
 
 use super::simulated::{Life, dir};
 use super::*;
-use crate::base::limits::BATCH_HEADER_BYTES;
-use crate::io::local::join_all;
-use crate::io::sim_disk::SimDisk;
-use crate::storage::names::{FileKind, file_name};
+use crate::names::{FileKind, file_name};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_io::local::join_all;
+use ringmain_io::sim_disk::SimDisk;
 
 /// Each batch has one record. No header lies in two blocks.
 const BATCH_BYTES: u64 = 128;

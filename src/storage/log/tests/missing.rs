@@ -5,11 +5,11 @@ use futures_lite::future::yield_now;
 use super::backlog::{check, ends, load, pass_seconds, usage};
 use super::node::{Node, key};
 use super::*;
-use crate::base::ShardId;
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::log_manager::StartupReader;
-use crate::storage::lost;
+use crate::log_manager::StartupReader;
+use crate::lost;
+use ringmain_base::ShardId;
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::sim_executor::SimExecutor;
 
 const PARTITIONS: [usize; 3] = [0, 1, 2];
 

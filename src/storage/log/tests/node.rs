@@ -8,15 +8,15 @@ use futures_lite::future::yield_now;
 
 use super::simulated::{DATA_DIR, expected_trace_of, small_segments};
 use super::*;
-use crate::base::{ShardId, TopicId};
-use crate::io::local::{join_all, oneshot};
-use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::storage::backlog::BacklogSetup;
-use crate::storage::log_manager::{
+use crate::backlog::BacklogSetup;
+use crate::log_manager::{
     LogManager, ManagedLog, ManagerSetup, PartitionKey, Slot, StartupReader, moves_of,
 };
-use crate::storage::lost;
-use crate::storage::partition_files::place_partition_metadata;
+use crate::lost;
+use crate::partition_files::place_partition_metadata;
+use ringmain_base::{ShardId, TopicId};
+use ringmain_io::local::{join_all, oneshot};
+use ringmain_io::sim_disk::{SimDisk, SimRandom};
 
 /// Four files of six blocks: groups of twelve kibibytes, batches of six.
 pub const COMMIT_LOG_BYTES: u64 = 96 << 10;
@@ -580,7 +580,7 @@ impl Held {
     }
 
     /// Appends the next batch, as a partition does.
-    pub fn append(&self) -> Result<Offset, crate::storage::AppendError> {
+    pub fn append(&self) -> Result<Offset, crate::AppendError> {
         let batch = batch_of(self.partition, self.log().log_end_offset());
         let (base, last) = (batch.base_offset, batch.last_offset);
         self.log().append(batch, TimestampMs(1_000))?;

@@ -1,10 +1,10 @@
 use std::rc::Rc;
 
 use super::*;
-use crate::io::disk::Disk;
-use crate::io::executor::spawn_local;
-use crate::io::executor::tests::on_an_executor;
-use crate::io::real_disk::RealDisk;
+use ringmain_io::disk::Disk;
+use ringmain_io::executor::spawn_local;
+use ringmain_io::executor::testing::on_an_executor;
+use ringmain_io::real_disk::RealDisk;
 
 async fn storage(dir: &Path, tail_bytes_max: usize) -> Rc<CoreStorage<RealDisk>> {
     let disk = RealDisk::new(&dir.join("probe")).await.unwrap();

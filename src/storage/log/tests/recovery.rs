@@ -3,8 +3,8 @@
 
 use super::simulated::*;
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::storage::names::{FileKind, file_name};
+use crate::names::{FileKind, file_name};
+use ringmain_io::sim_disk::SimDisk;
 
 const BATCHES: usize = 60;
 const BATCHES_AT_CHECKPOINT: usize = 45;
@@ -73,7 +73,7 @@ fn leave(end: End) -> Left {
     let mut life = Life::new(disk.clone(), 9);
     let executor = std::mem::replace(
         &mut life.executor,
-        crate::io::sim_executor::SimExecutor::new(0),
+        ringmain_io::sim_executor::SimExecutor::new(0),
     );
     let (checkpoint, log_end, bases, last_batch) = executor
         .run(async {

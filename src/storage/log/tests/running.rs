@@ -4,10 +4,10 @@ use futures_lite::future::{poll_once, yield_now, zip};
 
 use super::simulated::*;
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::storage::commit::CommitMember;
-use crate::storage::error::{AppendError, ReadError};
-use crate::storage::names::{FileKind, file_name};
+use crate::commit::CommitMember;
+use crate::error::{AppendError, ReadError};
+use crate::names::{FileKind, file_name};
+use ringmain_io::sim_disk::SimDisk;
 
 fn live<T, F: Future<Output = T>>(run: impl FnOnce(Rc<Life>) -> F) -> T {
     let mut life = Life::new(SimDisk::new(11), 11);
@@ -589,7 +589,7 @@ fn a_fresh_log_makes_no_file_before_its_first_append() {
             ["partition.metadata"]
         );
         let checkpoint = opened.log.checkpoint().await;
-        assert_eq!(checkpoint.position, crate::base::FilePosition(0));
+        assert_eq!(checkpoint.position, ringmain_base::FilePosition(0));
         let closed = opened.log.close().await.unwrap();
         assert_eq!(closed.durable_offset, Offset::ZERO);
         assert_eq!(

@@ -7,8 +7,8 @@ use futures_lite::future::{poll_once, yield_now};
 
 use super::node::{Held, Node, Promise};
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimRandom, UNREADABLE};
-use crate::io::sim_executor::SimExecutor;
+use ringmain_io::sim_disk::{SimDisk, SimRandom, UNREADABLE};
+use ringmain_io::sim_executor::SimExecutor;
 
 const PARTITIONS_MAX: u64 = 6;
 const CORES_MAX: u64 = 3;

@@ -3,16 +3,16 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::base::{ShardId, TopicId};
-use crate::io::local::Semaphore;
-use crate::io::sim_disk::{SimDisk, SimRandom};
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
-use crate::storage::commit::format::FileHeader;
-use crate::storage::commit::kept::{forget_carried, keep_carried};
-use crate::storage::commit::log::LocalResult;
-use crate::storage::commit::replay;
-use crate::storage::partition_files::place_partition_metadata;
+use crate::checkpoint::{self, CheckpointEntry, CoreCheckpoint};
+use crate::commit::format::FileHeader;
+use crate::commit::kept::{forget_carried, keep_carried};
+use crate::commit::log::LocalResult;
+use crate::commit::replay;
+use crate::partition_files::place_partition_metadata;
+use ringmain_base::{ShardId, TopicId};
+use ringmain_io::local::Semaphore;
+use ringmain_io::sim_disk::{SimDisk, SimRandom};
+use ringmain_io::sim_executor::SimExecutor;
 
 pub const DATA_DIR: &str = "/data";
 pub const TOPIC_ID: TopicId = TopicId(uuid::Uuid::from_u128(1));
@@ -317,7 +317,7 @@ impl Life {
 
 impl Opened {
     /// Appends the next batch, as a partition does.
-    pub fn append(&self) -> Result<Offset, crate::storage::AppendError> {
+    pub fn append(&self) -> Result<Offset, crate::AppendError> {
         let batch = expected_batch(self.log.log_end_offset());
         let (base, last) = (batch.base_offset, batch.last_offset);
         self.log.append(batch, TimestampMs(1_000))?;

@@ -6,11 +6,11 @@ use futures_lite::future::yield_now;
 use super::node::{Held, Node};
 use super::simulated::DATA_DIR;
 use super::*;
-use crate::base::ShardId;
-use crate::io::sim_disk::{SimDisk, UNREADABLE};
-use crate::io::sim_executor::SimExecutor;
-use crate::storage::checkpoint;
-use crate::storage::names::{FileKind, file_name};
+use crate::checkpoint;
+use crate::names::{FileKind, file_name};
+use ringmain_base::ShardId;
+use ringmain_io::sim_disk::{SimDisk, UNREADABLE};
+use ringmain_io::sim_executor::SimExecutor;
 
 const PARTITIONS: usize = 2;
 

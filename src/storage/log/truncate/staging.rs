@@ -7,22 +7,22 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::Cut;
-use crate::base::{LeaderEpoch, Offset};
-use crate::io::disk::{Disk, OpenMode};
-use crate::protocol::compaction::gap_filler;
-use crate::storage::aborted::encode_aborted;
-use crate::storage::dropped::{DROPPED_BELOW, encode_dropped_below};
-use crate::storage::index::SegmentIndex;
-use crate::storage::log::compaction::Output;
-use crate::storage::log::recovery::indexed;
-use crate::storage::log::scan::Found;
-use crate::storage::log::segment::Segment;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::{
+use crate::aborted::encode_aborted;
+use crate::dropped::{DROPPED_BELOW, encode_dropped_below};
+use crate::index::SegmentIndex;
+use crate::log::compaction::Output;
+use crate::log::recovery::indexed;
+use crate::log::scan::Found;
+use crate::log::segment::Segment;
+use crate::names::{FileKind, file_name};
+use crate::partition_files::{
     COMPACTION_CHECKPOINT, CompactionMark, LEADER_EPOCH_CHECKPOINT, encode_compaction_mark,
 };
-use crate::storage::truncation::{COUNT_MAX, STAGED_SUFFIX, Truncation};
-use crate::storage::{BatchView, DerivedState, Log, ReadError};
+use crate::truncation::{COUNT_MAX, STAGED_SUFFIX, Truncation};
+use crate::{BatchView, DerivedState, Log, ReadError};
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::disk::{Disk, OpenMode};
+use ringmain_protocol::compaction::gap_filler;
 
 const COPIED_BYTES_AT_A_TIME: u64 = 256 << 10;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 
 use crate::bench::results::{CoreLoad, Disk, Link};
-use crate::io::cgroup::CpuQuota;
+use ringmain_io::cgroup::CpuQuota;
 
 /// The kinds of load, in the order in which they are reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

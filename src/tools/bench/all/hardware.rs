@@ -15,8 +15,8 @@ use crate::bench::limit::{NetworkLimit, NetworkSource};
 use crate::bench::report::Report;
 use crate::bench::results::{Disk, Link};
 use crate::bench::{net, save};
-use crate::client::error::io_reason;
 use crate::command::Failure;
+use ringmain_client::error::io_reason;
 
 /// The directories on one file system.
 pub(super) struct Volume {

@@ -15,7 +15,6 @@ use super::step::{self, Measured, Plan, Worker};
 use super::verdict::{Case, judge};
 use super::words::{figure, offered};
 use super::{search, typed};
-use crate::base::units::show_bytes;
 use crate::bench::TargetArgs;
 use crate::bench::end_to_end::add_consumers;
 use crate::bench::fetcher::FetchShape;
@@ -25,8 +24,9 @@ use crate::bench::receiver::Receiver;
 use crate::bench::report::Report;
 use crate::bench::results::{LoadResult, Offered, Step};
 use crate::bench::target::Target;
-use crate::client::topics::LATEST;
 use crate::command::Failure;
+use ringmain_base::units::show_bytes;
+use ringmain_client::topics::LATEST;
 
 const SAMPLES: usize = 3;
 const RECORD_BYTES: u64 = 1 << 10;

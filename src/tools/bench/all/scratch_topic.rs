@@ -10,13 +10,13 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 
 use super::evidence::Setup;
-use crate::base::sync::lock;
 use crate::bench::TargetArgs;
 use crate::bench::target::Target;
-use crate::client::topics::LATEST;
-use crate::client::{ClientError, NewTopic, TopicInfo};
 use crate::command::interrupt::{die_of, on_signal};
 use crate::command::{Failure, tell};
+use ringmain_base::sync::lock;
+use ringmain_client::topics::LATEST;
+use ringmain_client::{ClientError, NewTopic, TopicInfo};
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
 

@@ -2,10 +2,10 @@
 
 use super::evidence::{Cpus, DiskUse, Kind, NodeSetup, NodeUse, Setup, Usage};
 use super::words::figure;
-use crate::base::text::percent;
 use crate::bench::limit::SHARE_MAX;
 use crate::bench::results::{Bound, Disk, Share, Verdict};
-use crate::config::cores::core_list;
+use ringmain_base::text::percent;
+use ringmain_config::cores::core_list;
 
 /// A broker that is ready to run for less of the time than this is not held up by a busy core.
 const DEMAND_MIN: f64 = 0.6;

@@ -1,10 +1,10 @@
 //! A run as text for people. Pure.
 
 use super::words::{figure, nodes, offered};
-use crate::base::text::{counted, grouped, percent};
 use crate::bench::results::{Bound, Disk, LoadResult, Run};
 use crate::command::{Column, Listing};
-use crate::config::cores::core_list;
+use ringmain_base::text::{counted, grouped, percent};
+use ringmain_config::cores::core_list;
 
 const WIDTH: usize = 100;
 

@@ -16,13 +16,13 @@ use super::probes::{ADMIN_TIMEOUT, Probes, scrape, shard_of};
 use super::words::nodes;
 use crate::bench::meter::find_listener;
 use crate::bench::resources::read_threads;
-use crate::client::configs::Resource;
-use crate::client::connection::host_of;
-use crate::client::metadata::BrokerInfo;
-use crate::client::{Cluster, TopicInfo};
 use crate::command::{AdminClient, ConnectArgs, Failure};
-use crate::io::cgroup::CpuQuota;
-use crate::io::link;
+use ringmain_client::configs::Resource;
+use ringmain_client::connection::host_of;
+use ringmain_client::metadata::BrokerInfo;
+use ringmain_client::{Cluster, TopicInfo};
+use ringmain_io::cgroup::CpuQuota;
+use ringmain_io::link;
 
 pub(super) struct Survey {
     pub setup: Setup,

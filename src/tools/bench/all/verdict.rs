@@ -14,9 +14,9 @@
 use super::evidence::{Kind, Reported, Setup, Usage};
 use super::shares::{Finding, LINK_NEXT_STEP, disk_next_step, findings, verdict};
 use super::words::{figure, nodes};
-use crate::base::text::percent;
 use crate::bench::limit::{SHARE_MAX, share_warning};
 use crate::bench::results::{Bound, Share, Verdict};
+use ringmain_base::text::percent;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Figures and lists in the sentences of `bench all`.
 
-use crate::base::text::{counted, grouped};
 use crate::bench::results::Offered;
+use ringmain_base::text::{counted, grouped};
 
 /// About three digits: `0.52`, `12.4`, `1,204`.
 pub(super) fn figure(value: f64) -> String {

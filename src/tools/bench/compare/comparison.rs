@@ -3,8 +3,8 @@
 use serde::Serialize;
 
 use super::side::{Class, Fact, Load, Metric, Side};
-use crate::base::compact::SortCompact;
 use crate::bench::page::number;
+use ringmain_base::compact::SortCompact;
 
 /// Measured limits that are further apart than this factor are of different hardware.
 const LIMIT_RATIO_MAX: f64 = 1.25;

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::base::units::show_bytes;
 use crate::command::Failure;
-use crate::config::encoding::decode;
+use ringmain_base::units::show_bytes;
+use ringmain_config::encoding::decode;
 
 const FILE_BYTES_MAX: u64 = 32 << 20;
 const KINDS: [&str; 7] = [

@@ -6,16 +6,16 @@
 
 mod comparison;
 mod input;
-pub(crate) mod page;
+pub mod page;
 mod side;
 
 use std::path::Path;
 
 use crate::command::Failure;
-pub(crate) use comparison::Comparison;
+pub use comparison::Comparison;
 use side::Side;
 
-pub(crate) fn compare(names: [String; 2], paths: [&Path; 2]) -> Result<Comparison, Failure> {
+pub fn compare(names: [String; 2], paths: [&Path; 2]) -> Result<Comparison, Failure> {
     let read = |path: &Path| {
         Side::of(&input::read(path)?).map_err(|problem| input::refusal(path, &problem))
     };

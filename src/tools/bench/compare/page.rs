@@ -1,10 +1,10 @@
 //! The page of `bench compare`.
 
 use super::comparison::{ComparedLoad, Comparison, Figure, Outcome};
-use crate::base::text::counted;
 use crate::bench::page::chart::{self, Bar, Series, legend};
 use crate::bench::page::html::{Html, html};
 use crate::bench::page::{Page, badge, capitalized, card, number, stat, stats, warnings};
+use ringmain_base::text::counted;
 
 const TONES: [&str; 2] = ["violet", "accent"];
 

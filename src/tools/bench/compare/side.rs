@@ -4,11 +4,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::input::kind;
-use crate::base::text::{counted, percent};
-use crate::base::units::show_bytes;
 use crate::bench::page::{doubts, number, time};
 use crate::bench::results::{Disk, Host, LoadResult, Offered, RUN_KEY, Run};
 use crate::bench::scale::results::Scaling;
+use ringmain_base::text::{counted, percent};
+use ringmain_base::units::show_bytes;
 
 #[derive(Debug, Default)]
 pub struct Side {

@@ -9,11 +9,11 @@ use super::{
     Page, bound_tone, card, facts, host_facts, next_step, number, panels, stat, stats, table, time,
     verdict_badge, warnings,
 };
-use crate::base::text::{counted, percent};
-use crate::base::units::show_bytes;
 use crate::bench::report::Report;
 use crate::bench::results::{Disk, Latency, Link, LoadResult, Run, Step};
-use crate::config::cores::core_list;
+use ringmain_base::text::{counted, percent};
+use ringmain_base::units::show_bytes;
+use ringmain_config::cores::core_list;
 
 pub fn page(run: &Run, report: &Report) -> Page {
     let headlines = run.loads.iter().filter_map(|load| {

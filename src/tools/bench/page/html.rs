@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::base::text::printable;
+use ringmain_base::text::printable;
 
 #[derive(Debug, Clone, Default)]
 pub struct Html(String);

@@ -19,11 +19,11 @@ use clap::Args;
 
 use super::report::Report;
 use super::results::{Bound, Host, RUN_KEY, Run, Verdict};
-use crate::base::text::grouped;
-use crate::base::units::show_bytes;
 use crate::command::{Failure, is_watched, tell};
 pub use all::capitalized;
 use html::{Html, html, prose};
+use ringmain_base::text::grouped;
+use ringmain_base::units::show_bytes;
 pub use single::{doubts, load_by_core};
 
 #[derive(Debug, Clone, Default, Args)]
@@ -94,8 +94,7 @@ impl Page {
     }
 
     pub fn document(&self) -> String {
-        const THEME: &str = include_str!("../../console/web/src/styles/theme.css");
-        const LOGO: &str = include_str!("../../console/web/static/favicon.svg");
+        use ringmain_node::{LOGO, THEME};
         const STYLE: &str = include_str!("style.css");
         let title = html!("<title>{} · Ringmain</title>", self.title);
         let main = html!(

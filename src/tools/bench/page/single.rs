@@ -5,12 +5,12 @@ use serde_json::Value;
 use super::chart::{self, Bar, Column, Series, TONES};
 use super::html::{Html, html};
 use super::{Page, card, facts, host_facts, number, panels, stat, stats, time, warnings};
-use crate::base::TimestampMs;
-use crate::base::compact::SortCompact;
-use crate::base::text::percent;
-use crate::base::units::show_bytes;
 use crate::bench::host::this_host;
 use crate::bench::report::Report;
+use ringmain_base::TimestampMs;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::text::percent;
+use ringmain_base::units::show_bytes;
 
 /// JSON pointer, label and unit.
 const HEADLINES: [(&str, &str, &str); 11] = [

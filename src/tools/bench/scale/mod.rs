@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`plan`] (who gets which cores), [`results`], [`verdict`] (what limited a step), [`output`].
 
-pub(crate) mod output;
+pub mod output;
 mod plan;
 pub mod results;
 mod verdict;
@@ -17,18 +17,18 @@ use super::host::this_host;
 use super::page::PageArgs;
 use super::results::Bound;
 use super::scratch::ScratchBroker;
-use crate::base::TimestampMs;
-use crate::base::text::counted;
-use crate::base::units::parse_seconds;
 use crate::command::{Failure, progress};
-use crate::config::CoreSelection;
-use crate::config::pools::CORES_MIN;
-use crate::io::cgroup::CgroupLimits;
-use crate::io::disk::Space;
-use crate::io::mounts;
-use crate::io::{backend, features};
 use plan::{Placement, Planner};
 use results::{Counts, Load, Sample, Scaling, Step};
+use ringmain_base::TimestampMs;
+use ringmain_base::text::counted;
+use ringmain_base::units::parse_seconds;
+use ringmain_config::CoreSelection;
+use ringmain_config::pools::CORES_MIN;
+use ringmain_io::cgroup::CgroupLimits;
+use ringmain_io::disk::Space;
+use ringmain_io::mounts;
+use ringmain_io::{backend, features};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -72,7 +72,7 @@ fn parse_sample_seconds(text: &str) -> Result<f64, String> {
     seconds.ok_or_else(|| "give 0.1 to 3600 seconds".to_owned())
 }
 
-pub(crate) fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
+pub fn measure(args: &ScaleArgs) -> Result<Scaling, Failure> {
     let available = features::allowed_cores();
     let resolve = |option: &str, list: &str| {
         let cores = CoreSelection::parse(list).and_then(|it| it.resolve(&available));

@@ -1,7 +1,6 @@
 //! The results of `bench scale` for people: in a terminal, and as a page.
 
 use super::results::{Sample, Scaling, Step};
-use crate::base::text::{counted, percent, printable};
 use crate::bench::page::chart::{self, Column as ChartColumn};
 use crate::bench::page::html::{Html, html};
 use crate::bench::page::{
@@ -10,7 +9,8 @@ use crate::bench::page::{
 };
 use crate::bench::results::Bound;
 use crate::command::{Column, Listing};
-use crate::config::cores::core_list;
+use ringmain_base::text::{counted, percent, printable};
+use ringmain_config::cores::core_list;
 
 const CHART_WIDTH: f64 = 48.0;
 

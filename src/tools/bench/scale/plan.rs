@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::base::compact::{CollectCompact, SortCompact};
-use crate::io::topology::Topology;
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_io::topology::Topology;
 
 /// The cores that this process may use, each with the lowest hardware thread of its physical core.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl Planner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::format_cores;
+    use ringmain_config::format_cores;
 
     fn steps(cores: usize, physical: fn(usize) -> usize, given: std::ops::Range<usize>) -> String {
         let planner = Planner((0..cores).map(|core| (core, physical(core))).collect());

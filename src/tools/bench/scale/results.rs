@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use super::plan::Placement;
 use super::verdict::verdict;
-use crate::base::compact::SortCompact;
-use crate::base::units::{parse_bytes, show_bytes};
 use crate::bench::results::{Host, Verdict};
 use crate::command::options::parse_pair;
+use ringmain_base::compact::SortCompact;
+use ringmain_base::units::{parse_bytes, show_bytes};
 
 /// The most that `bench produce` takes.
 const CONNECTIONS_MAX: usize = 1024;

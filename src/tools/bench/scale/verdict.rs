@@ -2,9 +2,9 @@
 
 use super::plan::Placement;
 use super::results::{Sample, mean};
-use crate::base::text::percent;
 use crate::bench::page::number;
 use crate::bench::results::{Bound, Verdict};
+use ringmain_base::text::percent;
 
 /// A core that is never short of work still idles now and then, until an fsync or a wakeup arrives.
 const FULL_SHARE: f64 = 0.85;

@@ -8,21 +8,21 @@ use futures_lite::future::block_on;
 
 use super::Verification;
 use super::promise::Promise;
-use crate::base::Offset;
-use crate::base::text::{counted, printable};
 use crate::inspect::backlog::SegmentView;
 use crate::inspect::segment::{Expected, Gap, Tail, Walked, walk_segment};
-use crate::partition::producers::read_snapshot;
-use crate::storage::aborted::decode_aborted;
-use crate::storage::dropped::{DROPPED_BELOW, decode_dropped_below};
-use crate::storage::log_manager::salvage;
-use crate::storage::names::{FileKind, file_name, parse_file_name};
-use crate::storage::partition_files::{
+use ringmain_base::Offset;
+use ringmain_base::text::{counted, printable};
+use ringmain_engine::partition::producers::read_snapshot;
+use ringmain_storage::aborted::decode_aborted;
+use ringmain_storage::dropped::{DROPPED_BELOW, decode_dropped_below};
+use ringmain_storage::log_manager::salvage;
+use ringmain_storage::names::{FileKind, file_name, parse_file_name};
+use ringmain_storage::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, decode_compaction_mark, decode_leader_epochs,
 };
-use crate::storage::segment_files::SegmentFiles;
-use crate::storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
-use crate::storage::{KEPT_ENTRIES, Replacement, read_kept};
+use ringmain_storage::segment_files::SegmentFiles;
+use ringmain_storage::truncation::{PENDING_TRUNCATION, TRUNCATION, Truncation};
+use ringmain_storage::{KEPT_ENTRIES, Replacement, read_kept};
 
 impl Verification {
     /// `promise` is none where nobody tells what was acknowledged.
@@ -367,9 +367,9 @@ fn rest(tail: Tail) -> Option<(u64, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{FilePosition, LeaderEpoch};
-    use crate::protocol::compaction::gap_filler;
-    use crate::storage::PartitionCheckpoint;
+    use ringmain_base::{FilePosition, LeaderEpoch};
+    use ringmain_protocol::compaction::gap_filler;
+    use ringmain_storage::PartitionCheckpoint;
 
     #[test]
     fn a_first_segment_with_recent_writes_is_missed_although_its_checkpoint_is_lost() {

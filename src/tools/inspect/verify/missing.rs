@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use futures_lite::future::block_on;
 
 use super::{Promises, Verification};
-use crate::base::{Offset, PartitionIndex, PartitionKey};
-use crate::cluster::MetadataImage;
-use crate::io::disk::Disk;
-use crate::io::reading_disk::ReadingDisk;
-use crate::storage::backlog::missing::LogOutline;
-use crate::storage::backlog::segment::parse_marker_name;
-use crate::storage::names::{FileKind, file_name};
-use crate::storage::partition_files::{
+use ringmain_base::{Offset, PartitionIndex, PartitionKey};
+use ringmain_cluster::MetadataImage;
+use ringmain_io::disk::Disk;
+use ringmain_io::reading_disk::ReadingDisk;
+use ringmain_storage::backlog::missing::LogOutline;
+use ringmain_storage::backlog::segment::parse_marker_name;
+use ringmain_storage::names::{FileKind, file_name};
+use ringmain_storage::partition_files::{
     COMPACTION_CHECKPOINT, PARTITION_METADATA, decode_partition_metadata,
 };
-use crate::storage::truncation::{TRUNCATION, Truncation};
-use crate::storage::{KEPT_ENTRIES, lost};
+use ringmain_storage::truncation::{TRUNCATION, Truncation};
+use ringmain_storage::{KEPT_ENTRIES, lost};
 
 impl Verification {
     /// Returns the folders in which a segment may lack its backlog marker.

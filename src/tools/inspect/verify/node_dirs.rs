@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use futures_lite::future::block_on;
 
 use super::Verification;
-use crate::base::{PartitionIndex, TopicId};
-use crate::cluster::MetadataImage;
-use crate::cluster::identity::{Identity, is_one_of_several, read_identity};
-use crate::cluster::log_dirs::file::{self, KnownDir, StoredDirs};
-use crate::cluster::store::{RealFiles, read_image};
 use crate::command::Failure;
-use crate::io::reading_disk::ReadingDisk;
-use crate::replica_manager::sweep::is_folder_required;
-use crate::storage::log_manager::PartitionKey;
-use crate::storage::lost::durable_folders;
+use ringmain_base::{PartitionIndex, TopicId};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::identity::{Identity, is_one_of_several, read_identity};
+use ringmain_cluster::log_dirs::file::{self, KnownDir, StoredDirs};
+use ringmain_cluster::store::{RealFiles, read_image};
+use ringmain_engine::replica_manager::sweep::is_folder_required;
+use ringmain_io::reading_disk::ReadingDisk;
+use ringmain_storage::log_manager::PartitionKey;
+use ringmain_storage::lost::durable_folders;
 
 pub(super) struct NodeDirs {
     metadata_dir: PathBuf,

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::base::Offset;
-use crate::base::compact::SortCompact;
-use crate::client::fetched::whole_batches;
-use crate::protocol::batch::BatchHeader;
-use crate::storage::checkpoint::PartitionCheckpoint;
-use crate::storage::commit::format::{Entry, EntryKind};
-use crate::storage::truncation::Truncation;
+use ringmain_base::Offset;
+use ringmain_base::compact::SortCompact;
+use ringmain_client::fetched::whole_batches;
+use ringmain_protocol::batch::BatchHeader;
+use ringmain_storage::checkpoint::PartitionCheckpoint;
+use ringmain_storage::commit::format::{Entry, EntryKind};
+use ringmain_storage::truncation::Truncation;
 
 #[derive(Debug)]
 pub(super) struct Promise {

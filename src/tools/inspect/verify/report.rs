@@ -8,7 +8,7 @@ use super::{Finding, Verification};
 
 /// All that was found.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// The first of `dirs`.
     pub dir: PathBuf,
     pub dirs: Vec<PathBuf>,

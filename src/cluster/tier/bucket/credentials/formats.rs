@@ -2,8 +2,8 @@
 
 use object_store::aws::AwsCredential;
 
-use crate::base::TimestampMs;
 use crate::tier::bucket::s3::element;
+use ringmain_base::TimestampMs;
 
 const FILE_KEYS: [&str; 3] = [
     "aws_access_key_id",

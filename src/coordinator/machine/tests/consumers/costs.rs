@@ -4,8 +4,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
-use crate::coordinator::consumer::TopicRights;
-use crate::coordinator::consumer::records::Matches;
+use crate::consumer::TopicRights;
+use crate::consumer::records::Matches;
 
 const TOPICS: usize = 100;
 

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use futures_lite::future::{block_on, poll_once};
 
 use super::*;
-use crate::io::sim_disk::SimRandom;
 use crate::partition::consumers::subscriptions::Subscriptions;
+use ringmain_io::sim_disk::SimRandom;
 
 const PARTITIONS: usize = 3;
 const MEMBERS: usize = 4;

@@ -1,7 +1,7 @@
 //! Single cases: refused batches, extents, a full disk, compacted leaders, damaged files, formats.
 
 use super::*;
-use crate::storage::high_watermarks;
+use ringmain_storage::high_watermarks;
 
 fn live<T>(disk: &SimDisk, test: impl AsyncFnOnce(&Node, &SimExecutor) -> Outcome<T>) -> Option<T> {
     live_with(None, disk, test)

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId};
-use crate::coordinator::Text;
-use crate::coordinator::share::state::{Cause, Fence, Snapshot, StoredPartition};
 use crate::partition::share::batches::Batches;
 use crate::partition::share::dead_letters::{LetterBatch, Letters};
 use crate::partition::share::lease::{LEASE, Leased};
 use crate::partition::share::sessions::{SessionError, SessionRequest, Sessions};
 use crate::partition::share::window::Archiving;
-use crate::protocol::batch::{self, Attributes, Compression};
-use crate::protocol::builder::BatchBuilder;
-use crate::protocol::contents::BatchContents;
-use crate::protocol::share::AcquiredRange;
-use crate::storage::AbortedTransaction;
-use crate::storage::log_manager::PartitionKey;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use ringmain_coordinator::Text;
+use ringmain_coordinator::share::state::{Cause, Fence, Snapshot, StoredPartition};
+use ringmain_protocol::batch::{self, Attributes, Compression};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::contents::BatchContents;
+use ringmain_protocol::share::AcquiredRange;
+use ringmain_storage::AbortedTransaction;
+use ringmain_storage::log_manager::PartitionKey;
 
 const FENCE: Fence = Fence {
     leader_epoch: LeaderEpoch(1),

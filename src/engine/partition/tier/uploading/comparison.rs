@@ -7,13 +7,13 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::Step;
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
 use crate::partition::tier::TierHost;
-use crate::storage::BatchView;
-use crate::tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
-use crate::tier::store::Store;
+use ringmain_base::Offset;
+use ringmain_cluster::tier::manifest::{Batches, Fingerprint, Manifest, fingerprint};
+use ringmain_cluster::tier::store::Store;
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::BatchView;
 
 /// The local batches that are still to be compared.
 struct Cursor {

@@ -4,18 +4,18 @@
 
 use std::sync::Arc;
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::Step;
-use crate::base::Offset;
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
 use crate::partition::tier::TierHost;
-use crate::tier::inspect::{Listing, newest_manifest};
-use crate::tier::keys::{CLAIMED, Stamp};
-use crate::tier::manifest::Manifest;
-use crate::tier::rebuild::Rebuild;
-use crate::tier::writers::Access;
+use ringmain_base::Offset;
+use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
+use ringmain_cluster::tier::keys::{CLAIMED, Stamp};
+use ringmain_cluster::tier::manifest::Manifest;
+use ringmain_cluster::tier::rebuild::Rebuild;
+use ringmain_cluster::tier::writers::Access;
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
 
 const LOGGER: &str = "ringmain::partition::replica::uploading::lost_commits";
 impl<D: Disk, H: TierHost> Step<'_, D, H> {

@@ -1,13 +1,13 @@
 //! Retention over both tiers: the leader commits a new log start, and the sweep deletes the objects below it later.
 
 use super::Step;
-use crate::cluster::image::tiers::TierState;
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
 use crate::partition::tier::{self, Span, TierHost};
-use crate::storage::Retention;
-use crate::storage::log::Age;
-use crate::tier::manifest::Manifest;
+use ringmain_cluster::image::tiers::TierState;
+use ringmain_cluster::tier::manifest::Manifest;
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::Retention;
+use ringmain_storage::log::Age;
 
 impl<D: Disk, H: TierHost> Step<'_, D, H> {
     /// Applies `retention.*` to both tiers, and closes an idle segment. Without its manifest, the tier expires as a whole.

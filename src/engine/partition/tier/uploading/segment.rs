@@ -3,19 +3,19 @@
 use bytes::Bytes;
 
 use super::Step;
-use crate::base::Offset;
-use crate::base::compact::SortCompact;
-use crate::io::disk::{Disk, Extent};
-use crate::io::runtime::Runtime;
 use crate::partition::LeaderEpochs;
 use crate::partition::replayed::Replayed;
 use crate::partition::replica::bytes_of;
 use crate::partition::tier::TierHost;
 use crate::partition::tier::replica::producers_after;
-use crate::storage::{BatchView, DerivedState};
-use crate::tier::keys::Stamp;
-use crate::tier::manifest::{Meta, Object};
-use crate::tier::store::{Store, Upload};
+use ringmain_base::Offset;
+use ringmain_base::compact::SortCompact;
+use ringmain_cluster::tier::keys::Stamp;
+use ringmain_cluster::tier::manifest::{Meta, Object};
+use ringmain_cluster::tier::store::{Store, Upload};
+use ringmain_io::disk::{Disk, Extent};
+use ringmain_io::runtime::Runtime;
+use ringmain_storage::{BatchView, DerivedState};
 
 /// What the core reads and checks between two pauses.
 const READ_BYTES: u64 = 256 << 10;

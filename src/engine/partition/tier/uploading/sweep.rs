@@ -1,17 +1,17 @@
 //! The sweep: the leader lists its partition's objects, deletes the garbage, and notices a lost manifest.
 
-use tracing::warn;
+use ringmain_base::log::warn;
 
 use super::Step;
-use crate::io::disk::Disk;
-use crate::io::runtime::Runtime;
 use crate::partition::tier::{Garbage, TierHost};
-use crate::tier::catalog::load_restored_end;
-use crate::tier::inspect::Listing;
-use crate::tier::keys::{CLAIMED, base_of_key};
-use crate::tier::manifest::Manifest;
-use crate::tier::store::{Store, StoreError};
-use crate::tier::writers::Access;
+use ringmain_cluster::tier::catalog::load_restored_end;
+use ringmain_cluster::tier::inspect::Listing;
+use ringmain_cluster::tier::keys::{CLAIMED, base_of_key};
+use ringmain_cluster::tier::manifest::Manifest;
+use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::tier::writers::Access;
+use ringmain_io::disk::Disk;
+use ringmain_io::runtime::Runtime;
 
 const LOGGER: &str = "ringmain::partition::replica::uploading::sweep";
 const KEYS_PER_PAUSE: usize = 1024;

@@ -3,18 +3,18 @@
 use std::ops::Range;
 
 use super::{Restore, RestoreReport, TierError};
-use crate::base::{Offset, TimestampMs};
-use crate::cluster::image::tiers::TierState;
-use crate::cluster::reports::LogEnd;
-use crate::shard::messages::PartitionKey;
-use crate::tier::catalog::{LastProgress, SavedTopic};
-use crate::tier::inspect::Listing;
-use crate::tier::keys::{MANIFEST, Place};
-use crate::tier::rebuild::Rebuild;
-use crate::tier::store::Store;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_cluster::image::tiers::TierState;
+use ringmain_cluster::reports::LogEnd;
+use ringmain_cluster::tier::catalog::{LastProgress, SavedTopic};
+use ringmain_cluster::tier::inspect::Listing;
+use ringmain_cluster::tier::keys::{MANIFEST, Place};
+use ringmain_cluster::tier::rebuild::Rebuild;
+use ringmain_cluster::tier::store::Store;
+use ringmain_engine::shard::messages::PartitionKey;
 
 impl<S: Store> Restore<'_, S> {
-    /// With its entry of the [`crate::tier::catalog::RestoredRanges`].
+    /// With its entry of the [`ringmain_cluster::tier::catalog::RestoredRanges`].
     pub(super) async fn newest_state(
         &self,
         saved: &SavedTopic,

@@ -1,18 +1,15 @@
 use super::super::test_support::MockHttp;
 use super::*;
-use crate::config::BrokerSettings;
-use crate::security::sasl::Mechanism;
-use crate::security::tls::ServerTls;
+use crate::sasl::Mechanism;
+use crate::tls::ServerTls;
+use ringmain_config::BrokerSettings;
 
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 const CHAIN: &str = "accepted/critical-policies";
 
 fn stores(chain: &str) -> Vec<(String, String)> {
-    let folder = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/src/security/tls/fixtures/chains"
-    );
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tls/fixtures/chains");
     vec![
         (
             "ssl.keystore.location".into(),

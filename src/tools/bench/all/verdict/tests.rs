@@ -1,7 +1,7 @@
 use super::*;
 use crate::bench::all::evidence::{Cpus, DiskUse, NodeSetup, NodeUse, ProcessUse};
 use crate::bench::results::{CoreLoad, Disk, Link};
-use crate::io::cgroup::CpuQuota;
+use ringmain_io::cgroup::CpuQuota;
 
 /// A broker on cores 0 and 1 and a generator on core 2, over loopback, with nothing near its limit.
 struct World {

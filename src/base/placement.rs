@@ -1,6 +1,6 @@
 //! Which shard owns a partition. Pure, and the same on every shard.
 
-use crate::base::{PartitionIndex, ShardId, TopicId};
+use crate::{PartitionIndex, ShardId, TopicId};
 
 /// The owner of a partition among `shard_count` shards.
 ///

@@ -1,0 +1,112 @@
+//! `tracing`'s macros, with logger names that do not depend on the crate that a module is in.
+//!
+//! Operators filter by names such as `ringmain::storage::log`, where `tracing` would say `ringmain_storage::log`.
+
+#[doc(hidden)]
+pub use tracing;
+
+pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
+
+/// Prefixes of module paths, and what replaces them. The first match counts.
+const PREFIXES: [(&str, &str); 6] = [
+    ("ringmain_cluster::tier", "ringmain::tier"),
+    ("ringmain_engine", "ringmain"),
+    ("ringmain_node::admin", "ringmain::admin"),
+    ("ringmain_node::console", "ringmain::console"),
+    ("ringmain_node::mirror", "ringmain::mirror"),
+    ("ringmain_", "ringmain::"),
+];
+
+/// A module's logger name, computed at compile time.
+pub struct LoggerName {
+    bytes: [u8; 96],
+    len: usize,
+}
+
+impl LoggerName {
+    pub const fn of_module(path: &str) -> Self {
+        let (prefix, rest) = replace_prefix(path);
+        let (mut bytes, len) = ([0; 96], prefix.len() + rest.len());
+        let (head, tail) = bytes.split_at_mut(len).0.split_at_mut(prefix.len());
+        head.copy_from_slice(prefix.as_bytes());
+        tail.copy_from_slice(rest.as_bytes());
+        Self { bytes, len }
+    }
+
+    pub const fn as_str(&self) -> &str {
+        match str::from_utf8(self.bytes.split_at(self.len).0) {
+            Ok(name) => name,
+            Err(_) => panic!("two strings were joined"),
+        }
+    }
+}
+
+/// The new prefix, and the rest of the path.
+const fn replace_prefix(path: &str) -> (&'static str, &str) {
+    let mut row = 0;
+    while row < PREFIXES.len() {
+        let (old, new) = PREFIXES[row];
+        // `==` on strings is not `const`.
+        if let Some((head, rest)) = path.split_at_checked(old.len())
+            && head.eq_ignore_ascii_case(old)
+        {
+            return (new, rest);
+        }
+        row += 1;
+    }
+    ("", path)
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! log_event {
+    ($level:ident, target: $($event:tt)+) => {
+        $crate::log::tracing::$level!(target: $($event)+)
+    };
+    ($level:ident, $($event:tt)+) => {{
+        const LOGGER_NAME: &str = $crate::log::LoggerName::of_module(module_path!()).as_str();
+        $crate::log::tracing::$level!(target: LOGGER_NAME, $($event)+)
+    }};
+}
+
+#[macro_export]
+macro_rules! log_debug {
+    ($($event:tt)+) => { $crate::log_event!(debug, $($event)+) };
+}
+
+#[macro_export]
+macro_rules! log_info {
+    ($($event:tt)+) => { $crate::log_event!(info, $($event)+) };
+}
+
+#[macro_export]
+macro_rules! log_warn {
+    ($($event:tt)+) => { $crate::log_event!(warn, $($event)+) };
+}
+
+#[macro_export]
+macro_rules! log_error {
+    ($($event:tt)+) => { $crate::log_event!(error, $($event)+) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_module_keeps_its_released_logger_name_in_any_crate() {
+        for (module, logger) in [
+            ("ringmain_storage::log", "ringmain::storage::log"),
+            ("ringmain_engine::shard::core", "ringmain::shard::core"),
+            ("ringmain_cluster::tier::cache", "ringmain::tier::cache"),
+            ("ringmain_cluster::plane", "ringmain::cluster::plane"),
+            ("ringmain_node", "ringmain::node"),
+            ("ringmain_node::tiering", "ringmain::node::tiering"),
+            ("ringmain_node::admin", "ringmain::admin"),
+            ("ringmain_cli::serve", "ringmain::cli::serve"),
+            ("ringmain::compat", "ringmain::compat"),
+        ] {
+            assert_eq!(LoggerName::of_module(module).as_str(), logger);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The admin HTTP interface, the history for the console's charts (`stats`), and what keeps partitions on the cores
+//! where they belong (`balancer`), all on the main thread.
+
+pub use ringmain_node::admin::{
+    AdminError, AdminState, MovedPartition, OfflinePartition, ShardStatus, Status, serve,
+    serve_until,
+};
+
+pub mod balancer {
+    pub use ringmain_node::admin::balancer::{Balancer, MoveTurn};
+}

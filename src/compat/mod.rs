@@ -1,0 +1,18 @@
+//! The released Rust paths, each re-exported by name, so that nothing else of the inner crates becomes public.
+#![allow(deprecated)]
+
+pub mod admin;
+pub mod base;
+pub mod broker;
+pub mod cli;
+pub mod client;
+pub mod cluster;
+pub mod config;
+pub mod coordinator;
+pub mod io;
+pub mod net;
+pub mod observability;
+pub mod partition;
+pub mod protocol;
+pub mod shard;
+pub mod storage;

@@ -1,0 +1,15 @@
+//! The commands that handle every record or byte, and so need an optimised build.
+//!
+//! [`produce`], [`consume`] and [`log`] are whole commands. [`mod@bench`] has the load generators and their reports, and
+//! [`inspect`] works on a data directory without a broker. All commands share [`command`] (failures, options, tables),
+//! [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times) and `record_json` (records as JSON lines).
+
+pub mod bench;
+pub mod command;
+pub mod consume;
+pub(crate) mod inspect;
+pub mod log;
+pub mod output;
+pub mod produce;
+mod record_json;
+pub mod when;
