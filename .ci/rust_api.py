@@ -1,9 +1,12 @@
-"""Reduces a crate's rustdoc JSON to what other crates can rely on, and compares two versions of that.
+"""Reduces a workspace's rustdoc JSON to what users of its root crate can rely on, and compares two versions.
 
 A type is known by its released path, wherever it is defined now. Aliases are expanded. Any other change of a
 signature counts as a break, even the new name of a generic parameter. Not compared: the values of constants,
 the auto traits of futures and of `impl Trait`, the methods of types without a public path, and the versions
 of other crates whose types appear.
+
+What is public only for the inner crates is left out, unless the earlier release has it: hidden members, and
+trait implementations that mention a type or trait without a public path.
 """
 
 import json
@@ -13,9 +16,15 @@ from pathlib import Path
 from typing import Any
 
 Json = Any
+# A crate's name, and rustdoc's id within that crate.
+Id = tuple[str, int]
+# By subject. A set is what a user must supply, so it may shrink.
+Facts = dict[str, str | set[str]]
 # The types that `Self` and an alias's parameters stand for.
 Scope = dict[str, str]
 
+PRIVATE = "{private}"
+ID_FIELDS = ("id", "items", "variants", "fields", "tuple")
 TYPES = ("struct", "enum", "union", "trait")
 UNSTABLE_TRAITS = ("Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone")
 
@@ -27,13 +36,10 @@ class Break:
     current: str
 
 
-def find_breaks(released_json: Path, current_json: Path) -> list[Break]:
-    released = Api(released_json)
-    current = Api(current_json, released)
+def find_breaks(released: Facts, current: Facts) -> list[Break]:
     breaks = []
-    for subject, before in sorted(released.facts.items()):
-        now = current.facts.get(subject, "(gone)")
-        # A set is what a user must supply, so it may shrink.
+    for subject, before in sorted(released.items()):
+        now = current.get(subject, "(gone)")
         if now != before and not (isinstance(now, set) and isinstance(before, set) and now < before):
             breaks.append(Break(subject, show(before), show(now)))
     return breaks
@@ -41,6 +47,18 @@ def find_breaks(released_json: Path, current_json: Path) -> list[Break]:
 
 def show(fact: str | set[str]) -> str:
     return fact if isinstance(fact, str) else ", ".join(sorted(fact)) or "(none)"
+
+
+def format_facts(facts: Facts) -> str:
+    return "".join(
+        f"{subject}\t{fact if isinstance(fact, str) else ' '.join(['set:', *sorted(fact)])}".rstrip() + "\n"
+        for subject, fact in sorted(facts.items())
+    )
+
+
+def parse_facts(text: str) -> Facts:
+    lines = (it.partition("\t") for it in text.splitlines() if not it.startswith("#"))
+    return {subject: set(fact.split()[1:]) if fact.startswith("set:") else fact for subject, _, fact in lines}
 
 
 def tagged(value: Json) -> tuple[str, Json]:
@@ -53,30 +71,112 @@ def bracketed(parts: Iterable[str]) -> str:
     return f"<{text}>" if text else ""
 
 
-class Api:
-    def __init__(self, path: Path, released: "Api | None" = None) -> None:
-        crate = json.loads(path.read_text())
-        self.items: dict[int, Json] = {it["id"]: it for it in crate["index"].values() if it["crate_id"] == 0}
-        self.definitions: dict[int, list[str]] = {int(id): it["path"] for id, it in crate["paths"].items()}
-        # By kind and path, since a function and a module may share a name.
-        self.exports = dict(self.walk(crate["root"], "", ()))
-        self.names: dict[int, str] = {}
-        for kind, name in sorted((released or self).exports, key=lambda it: (it[1].count("::"), it[1])):
-            if (kind, name) in self.exports:
-                self.names.setdefault(self.exports[kind, name], name)
+def is_hidden(item: Json) -> bool:
+    return any("doc(hidden)" in str(it) for it in item["attrs"])
 
-        self.facts: dict[str, str | set[str]] = {}
+
+def location(item: Json) -> str:
+    span = item["span"]
+    return f"{span['filename']}:{span['begin'][0]}" if span else "(generated)"
+
+
+def mentioned_ids(value: Json) -> Iterator[Id]:
+    if isinstance(value, tuple):
+        yield value
+    elif isinstance(value, dict | list):
+        for it in value.values() if isinstance(value, dict) else value:
+            yield from mentioned_ids(it)
+
+
+class Workspace:
+    """The items of several crates, joined by the paths of their definitions. Rustdoc inlines none of them."""
+
+    def __init__(self, files: Iterable[Path], root: str) -> None:
+        crates = {it.stem: self.read(it) for it in sorted(files)}
+        self.root: Id = (root, crates[root]["root"])
+        paths = {(name, int(id)): it for name, crate in crates.items() for id, it in crate["paths"].items()}
+        self.definitions: dict[Id, list[str]] = {id: it["path"] for id, it in paths.items()}
+        defined = {(it["kind"], *it["path"]): id for id, it in paths.items() if it["crate_id"] == 0}
+        self.imported = {
+            id: defined.get((it["kind"], *it["path"]), id) for id, it in paths.items() if it["crate_id"] != 0
+        }
+        self.items: dict[Id, Json] = {
+            (name, it["id"]): self.with_global_ids(it, name)
+            for name, crate in crates.items()
+            for it in crate["index"]
+        }
+        # By each type and trait in their headers. A type's own list lacks those of other crates.
+        self.impls: dict[Id, list[Json]] = {}
+        for item in self.items.values():
+            if impl := item["inner"].get("impl"):
+                for id in set(self.without_aliases([impl["for"], impl["trait"]])):
+                    self.impls.setdefault(id, []).append(item)
+
+    @staticmethod
+    def read(file: Path) -> Json:
+        crate = json.loads(file.read_bytes())
+        local = (it for it in crate["index"].values() if it["crate_id"] == 0)
+        return crate | {"index": [it for it in local if not it["inner"].get("impl", {}).get("blanket_impl")]}
+
+    def with_global_ids(self, value: Json, crate: str, field: str = "") -> Json:
+        if isinstance(value, dict):
+            return {key: self.with_global_ids(it, crate, key) for key, it in value.items()}
+        if isinstance(value, list):
+            return [self.with_global_ids(it, crate, field) for it in value]
+        if isinstance(value, int) and field in ID_FIELDS:
+            return self.imported.get((crate, value), (crate, value))
+        return value
+
+    def without_aliases(self, types: Json) -> Iterator[Id]:
+        for id in mentioned_ids(types):
+            if id in self.items:
+                alias = self.items[id]["inner"].get("type_alias")
+                yield from self.without_aliases(alias["type"]) if alias else [id]
+
+
+class Api:
+    def __init__(self, workspace: Workspace, released: Facts | None = None) -> None:
+        """Without an earlier release, all that is public counts, even if it is hidden."""
+        self.workspace = workspace
+        self.items = workspace.items
+        self.released = released
+        self.facts: Facts = {}
+        # The paths and members that the earlier release lacks, each with its file and line.
+        self.additions: dict[str, str] = {}
+
+        # By kind and path, since a function and a module may share a name.
+        exports = dict(self.walk(workspace.root, "", ()))
+        self.names: dict[Id, str] = {}
+        for kind, name in sorted(exports, key=lambda it: (it[1].count("::"), it[1])):
+            id, declaration = exports[kind, name]
+            if self.is_new(f"{kind} {name}"):
+                self.additions[f"{kind} {name}"] = location(declaration)
+                del exports[kind, name]
+            else:
+                self.names.setdefault(id, name)
+
         # Grows: a signature can mention a type that has no public path.
         self.pending = list(self.names)
-        for (kind, name), id in self.exports.items():
+        for (kind, name), (id, _) in exports.items():
             self.facts[f"{kind} {name}"] = f"is {self.name_of(id)}"
         for id in self.pending:
             if id in self.items:
                 self.add_item(self.names[id], self.items[id], {})
 
+    def is_new(self, subject: str) -> bool:
+        return self.released is not None and subject not in self.released
+
+    def admit_member(self, subject: str, member: Json, is_internal: bool = False) -> bool:
+        """Whether the earlier release has the member. Otherwise it is an addition, unless it is hidden."""
+        if not self.is_new(subject):
+            return True
+        if not is_internal and not is_hidden(member):
+            self.additions[subject] = location(member)
+        return False
+
     def walk(
-        self, module: int, prefix: str, parents: tuple[int, ...]
-    ) -> Iterator[tuple[tuple[str, str], int]]:
+        self, module: Id, prefix: str, parents: tuple[Id, ...]
+    ) -> Iterator[tuple[tuple[str, str], tuple[Id, Json]]]:
         if module in parents:
             return
         _, content = tagged(self.items[module]["inner"])
@@ -89,19 +189,26 @@ class Api:
             if use and use["is_glob"] and id in self.items:
                 yield from self.walk(id, prefix, (*parents, module))
             elif id is not None:
-                yield (kind, prefix + name), id
+                yield (kind, prefix + name), (id, child)
                 if kind == "module":
                     yield from self.walk(id, f"{prefix}{name}::", (*parents, module))
 
-    def name_of(self, id: int) -> str:
+    def name_of(self, id: Id) -> str:
         if id in self.items and id not in self.names:
-            self.names[id] = f"{{private}}::{self.items[id]['name']}"
+            name = f"{PRIVATE}::{self.items[id]['name']}"
+            if self.is_new(name):
+                # As rustdoc shows a type that is `pub(crate)`.
+                return PRIVATE
+            self.names[id] = name
             self.pending.append(id)
         if id in self.items:
             return self.names[id]
-        crate, *rest = self.definitions.get(id, ["{private}"])
-        # Other crates move their items between private modules.
-        return "::".join([crate, *(rest if crate in ("std", "core", "alloc") else rest[-1:])])
+        crate, *rest = self.workspace.definitions.get(id, [PRIVATE])
+        # Other crates move their items between private modules, and Rust also from `std` to `core`.
+        if crate not in ("std", "core", "alloc"):
+            return "::".join([crate, *rest[-1:]])
+        # Each collection has an `Iter` of its own.
+        return "::".join(["std", *(rest if rest[0] == "collections" else [rest[0], rest[-1]])])
 
     def add_item(self, name: str, item: Json, scope: Scope, context: str = "") -> None:
         kind, it = tagged(item["inner"])
@@ -119,9 +226,8 @@ class Api:
                 if tagged(attribute)[0] == "repr":
                     self.facts[f"{name} repr"] = json.dumps(attribute)
             self.add_members(name, item)
-            for id in it.get("impls", it.get("implementations")):
-                if id in self.items:
-                    self.add_impl(self.items[id]["inner"]["impl"])
+            for impl in self.workspace.impls.get(item["id"], []):
+                self.add_impl(impl)
 
     def add_members(self, name: str, item: Json) -> None:
         kind, it = tagged(item["inner"])
@@ -135,6 +241,8 @@ class Api:
             for variant in variants:
                 discriminant = variant["inner"]["variant"]["discriminant"]
                 path = f"{name}::{variant['name']}"
+                if not self.admit_member(path, variant):
+                    continue
                 self.facts[path] = f"variant = {discriminant['value']}" if discriminant else "variant"
                 self.add_members(path, variant)
         else:
@@ -142,16 +250,19 @@ class Api:
             ids = content["fields"] if isinstance(content, dict) else content or []
             fields = [self.items[id] for id in ids if id is not None]
             has_private = None in ids or (isinstance(content, dict) and content["has_stripped_fields"])
-            if is_exhaustive and not has_private:
-                self.facts[f"{name} fields"] = f"{shape}: {', '.join(sorted(f['name'] for f in fields))}"
+            if is_exhaustive and not has_private and not self.is_new(f"{name} fields"):
+                names = ", ".join(sorted(field["name"] for field in fields))
+                self.facts[f"{name} fields"] = f"{shape}: {names}".rstrip()
             for field in fields:
                 scope = {"Self": name.rpartition("::")[0] if kind == "variant" else name}
-                self.facts[f"{name}.{field['name']}"] = self.type(field["inner"]["struct_field"], scope)
+                if self.admit_member(subject := f"{name}.{field['name']}", field):
+                    self.facts[subject] = self.type(field["inner"]["struct_field"], scope)
 
     def add_trait(self, name: str, trait: Json) -> None:
         required = set()
         for member in (self.items[id] for id in trait["items"]):
-            self.add_item(f"{name}::{member['name']}", member, {})
+            if self.admit_member(subject := f"{name}::{member['name']}", member):
+                self.add_item(subject, member, {})
             kind, it = tagged(member["inner"])
             if not it[{"function": "has_body", "assoc_const": "value", "assoc_type": "type"}[kind]]:
                 required.add(member["name"])
@@ -162,22 +273,28 @@ class Api:
         if not trait["is_unsafe"]:
             self.facts[f"{name} is safe"] = "yes"
 
-    def add_impl(self, impl: Json) -> None:
-        if impl["blanket_impl"] or impl["is_negative"]:
+    def add_impl(self, item: Json) -> None:
+        impl = item["inner"]["impl"]
+        if impl["is_negative"]:
             return
-        subject = self.type(impl["for"], {})
-        scope = {"Self": subject}
+        reached = len(self.pending)
+        owner = self.type(impl["for"], {})
+        scope = {"Self": owner}
+        trait = impl["trait"] and self.path(impl["trait"], scope)
+        subject = f"impl {trait} for {owner}" if trait else owner
+        is_internal = is_hidden(item) or PRIVATE in subject
+        if trait and (trait.endswith(UNSTABLE_TRAITS) or (is_internal and self.is_new(subject))):
+            # An internal type must not be mistaken for a released one of the same name.
+            while len(self.pending) > reached:
+                del self.names[self.pending.pop()]
+            return
         generics = self.generics(impl["generics"], scope)
-        members = [self.items[id] for id in impl["items"] if id in self.items]
-        if impl["trait"]:
-            trait = self.path(impl["trait"], scope)
-            if trait.endswith(UNSTABLE_TRAITS):
-                return
-            subject = f"impl {trait} for {subject}"
+        if trait:
             self.facts[subject] = f"impl{generics}"
-            members = [it for it in members if "assoc_type" in it["inner"]]
-        for member in members:
-            self.add_item(f"{subject}::{member['name']}", member, scope, generics and f" in impl{generics}")
+        for member in (self.items[id] for id in impl["items"] if id in self.items):
+            name = f"{subject}::{member['name']}"
+            if "assoc_type" in member["inner"] if trait else self.admit_member(name, member, is_internal):
+                self.add_item(name, member, scope, generics and f" in impl{generics}")
 
     def function(self, function: Json, scope: Scope) -> str:
         signature, header = function["sig"], function["header"]

@@ -5,11 +5,12 @@
 pub mod old {
     pub use crate::new::*;
 }
-pub mod new {
-    pub struct Moved(pub u8);
+#[rustfmt::skip]
+pub mod new { // Adds: module new
+    pub struct Moved(pub u8); // Adds: struct new::Moved
     impl Moved {
         pub fn method(self: &Moved) {}
-        pub fn added() {}
+        pub fn added() {} // Adds: old::Moved::added
     }
 }
 mod private {
@@ -17,29 +18,29 @@ mod private {
 }
 
 pub enum Closed {
-    A { field: u8, added: u8 }, // Breaks: Closed::A fields
-    B,                          // Breaks: Closed variants
+    A { field: u8, added: u8 }, // Breaks: Closed::A fields; Adds: Closed::A.added
+    B,                          // Breaks: Closed variants; Adds: Closed::B
 }
 #[non_exhaustive]
 pub enum Open {
     A,
-    B,
+    B, // Adds: Open::B
 }
 pub struct AllPublic {
     pub field: u8,
-    pub added: u8, // Breaks: AllPublic fields
+    pub added: u8, // Breaks: AllPublic fields; Adds: AllPublic.added
 }
 pub struct GainsPrivate(pub u8, u8); // Breaks: GainsPrivate fields
-// Breaks: impl core::clone::Clone for Opaque
+// Breaks: impl std::clone::Clone for Opaque
 pub struct Opaque {
     pub field: u16, // Breaks: Opaque.field
-    pub added: u8,
-    private: std::marker::PhantomPinned, // Breaks: impl core::marker::Unpin for Opaque
+    pub added: u8,  // Adds: Opaque.added
+    private: std::marker::PhantomPinned, // Breaks: impl std::marker::Unpin for Opaque
 }
 pub trait Trait {
     fn required(&self);
-    fn provided(&self) {}
-    fn added(&self); // Breaks: Trait required items
+    fn provided(&self) {} // Adds: Trait::provided
+    fn added(&self); // Breaks: Trait required items; Adds: Trait::added
 }
 
 pub const CONSTANT: u16 = 0; // Breaks: CONSTANT
@@ -49,7 +50,7 @@ pub fn result() -> Option<u16> {} // Breaks: result
 pub fn bound<T: Clone + Send>(_: T) {} // Breaks: bound
 pub fn unnameable() -> private::Unnameable {}
 
-pub type Alias<T> = Result<T, new::Moved>;
+pub type Alias<T> = Result<T, new::Moved>; // Adds: type_alias Alias
 pub const fn unchanged<T>(renamed: new::Moved, _: T) -> Alias<u8>
 where
     T: Clone,
