@@ -7,11 +7,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_lite::future::block_on;
-use ringmain::base::ShardId;
-use ringmain::io::disk::{Disk, DiskFile, OpenMode, Space};
-use ringmain::io::sim_disk::SimDisk;
-use ringmain::io::splice::SpliceSource;
-use ringmain::storage::checkpoint::{self, CoreCheckpoint, core_dir};
+use ringmain_base::ShardId;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode, Space};
+use ringmain_io::sim_disk::SimDisk;
+use ringmain_io::splice::SpliceSource;
+use ringmain_storage::checkpoint::{self, CoreCheckpoint, core_dir};
 
 pub fn data_dir() -> &'static Path {
     Path::new("/data")

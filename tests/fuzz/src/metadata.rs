@@ -6,9 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use ringmain::cluster::MetadataImage;
-use ringmain::cluster::entries::MetadataEntry;
-use ringmain::cluster::store::{MetadataFile, MetadataFiles};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::entries::MetadataEntry;
+use ringmain_cluster::store::{MetadataFile, MetadataFiles};
 use serde_json::json;
 
 pub const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";

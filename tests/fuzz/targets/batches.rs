@@ -5,19 +5,19 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use ringmain::base::limits::BATCH_HEADER_BYTES;
-use ringmain::base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
-use ringmain::protocol::batch::{BatchHeader, Compression, LOG_OVERHEAD_BYTES};
-use ringmain::protocol::builder::BatchBuilder;
-use ringmain::protocol::compaction::{Markers, Remains, compact, compact_marker};
-use ringmain::protocol::compression::{compress_at, decompressor};
-use ringmain::protocol::contents::{BatchContents, RecordContents};
-use ringmain::protocol::fuzzing::ingest;
-use ringmain::protocol::marker::{EndMarker, TransactionResult};
-use ringmain::protocol::records::{ValidationRules, for_each_record, validate};
-use ringmain::storage::BatchView;
-use ringmain::storage::log::fuzzing::compact_by_key;
+use ringmain_base::limits::BATCH_HEADER_BYTES;
+use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain_fuzz::{RAW, put_crc, put_u32};
+use ringmain_protocol::batch::{BatchHeader, Compression, LOG_OVERHEAD_BYTES};
+use ringmain_protocol::builder::BatchBuilder;
+use ringmain_protocol::compaction::{Markers, Remains, compact, compact_marker};
+use ringmain_protocol::compression::{compress_at, decompressor};
+use ringmain_protocol::contents::{BatchContents, RecordContents};
+use ringmain_protocol::fuzzing::ingest;
+use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_protocol::records::{ValidationRules, for_each_record, validate};
+use ringmain_storage::BatchView;
+use ringmain_storage::log::fuzzing::compact_by_key;
 
 ringmain_fuzz::target!(check, seeds);
 

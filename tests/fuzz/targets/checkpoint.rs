@@ -2,12 +2,12 @@
 #![no_main]
 
 use futures_lite::future::block_on;
-use ringmain::base::{FilePosition, Offset, ShardId, TopicId};
-use ringmain::storage::checkpoint::{
-    CheckpointEntry, CoreCheckpoint, PartitionCheckpoint, core_dir, read_all,
-};
+use ringmain_base::{FilePosition, Offset, ShardId, TopicId};
 use ringmain_fuzz::disk::{checkpoint_file, data_dir, disk_with};
 use ringmain_fuzz::{RAW, piece, pieces, put_crc};
+use ringmain_storage::checkpoint::{
+    CheckpointEntry, CoreCheckpoint, PartitionCheckpoint, core_dir, read_all,
+};
 
 ringmain_fuzz::target!(check, seeds);
 

@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_lite::future::block_on;
-use ringmain::base::limits::DISK_BLOCK_BYTES;
-use ringmain::base::{LeaderEpoch, Offset, ShardId, TopicId};
-use ringmain::storage::checkpoint::{self, CoreCheckpoint, core_dir};
-use ringmain::storage::commit::files::{FILE_COUNT, file_path};
-use ringmain::storage::commit::format::{
-    Entry, EntryKind, EntryPlace, FileHeader, GroupHeader, Reference, decode_entries, encode_group,
-};
-use ringmain::storage::commit::fuzzing::{check_backlog_table, salvage};
-use ringmain::storage::commit::{LoggedEntries, replay};
-use ringmain::storage::{KEPT_ENTRIES, read_kept};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::{LeaderEpoch, Offset, ShardId, TopicId};
 use ringmain_fuzz::disk::{checkpoint_file, data_dir, disk_with};
 use ringmain_fuzz::{RAW, piece, pieces, put_crc, put_u32};
+use ringmain_storage::checkpoint::{self, CoreCheckpoint, core_dir};
+use ringmain_storage::commit::files::{FILE_COUNT, file_path};
+use ringmain_storage::commit::format::{
+    Entry, EntryKind, EntryPlace, FileHeader, GroupHeader, Reference, decode_entries, encode_group,
+};
+use ringmain_storage::commit::fuzzing::{check_backlog_table, salvage};
+use ringmain_storage::commit::{LoggedEntries, replay};
+use ringmain_storage::{KEPT_ENTRIES, read_kept};
 
 ringmain_fuzz::target!(check, seeds);
 

@@ -1,10 +1,10 @@
 //! Input: a byte that selects versions and rules, and what a link's source may send: a response, or record batches.
 #![no_main]
 
-use ringmain::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
-use ringmain::mirror_fuzzing::source_bytes;
-use ringmain::protocol::batch::{Compression, assign};
-use ringmain::protocol::builder::BatchBuilder;
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_node::mirror::fuzzing::source_bytes;
+use ringmain_protocol::batch::{Compression, assign};
+use ringmain_protocol::builder::BatchBuilder;
 
 ringmain_fuzz::target!(source_bytes, seeds);
 

@@ -2,11 +2,11 @@
 //! postcard message, or with `RAW` the bytes on the wire. A second piece is the batches behind the message.
 #![no_main]
 
-use ringmain::io::sim_disk::SimRandom;
-use ringmain::node_fuzzing;
-use ringmain::shard::fuzzing::CODECS;
+use ringmain_engine::shard::fuzzing::CODECS;
 use ringmain_fuzz::metadata::{entries, image_of};
 use ringmain_fuzz::{RAW, framed, piece, pieces};
+use ringmain_io::sim_disk::SimRandom;
+use ringmain_node::fuzzing as node_fuzzing;
 
 ringmain_fuzz::target!(check, seeds);
 

@@ -5,11 +5,11 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{self, ApiKey, TopicName, fetch_request, produce_request};
 use kafka_protocol::protocol::StrBytes;
-use ringmain::protocol::fetch::FetchRequest;
-use ringmain::protocol::frame::RequestHeader;
-use ringmain::protocol::produce::{ProduceRequest, TopicRef};
-use ringmain::protocol::versions;
 use ringmain_fuzz::requests::{encode, populated};
+use ringmain_protocol::fetch::FetchRequest;
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::produce::{ProduceRequest, TopicRef};
+use ringmain_protocol::versions;
 use uuid::Uuid;
 
 ringmain_fuzz::target!(check, seeds);

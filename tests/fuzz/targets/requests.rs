@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Request};
-use ringmain::protocol::api_versions::ClientSoftware;
-use ringmain::protocol::frame::RequestHeader;
-use ringmain::protocol::versions::{self, APIS};
-use ringmain::protocol::{self, fetch, fuzzing, guard, produce};
 use ringmain_fuzz::requests::{encode, populated};
+use ringmain_protocol::api_versions::ClientSoftware;
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::versions::{self, APIS};
+use ringmain_protocol::{self as protocol, fetch, fuzzing, guard, produce};
 
 ringmain_fuzz::target!(check, seeds);
 

@@ -3,8 +3,8 @@
 #![no_main]
 
 use kafka_protocol::messages::{ApiKey, ShareAcknowledgeRequest, ShareFetchRequest};
-use ringmain::protocol::fuzzing::{check_share_request, check_share_response};
 use ringmain_fuzz::requests::populated;
+use ringmain_protocol::fuzzing::{check_share_request, check_share_response};
 
 ringmain_fuzz::target!(check, seeds);
 

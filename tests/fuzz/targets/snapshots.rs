@@ -4,15 +4,15 @@
 
 use std::path::PathBuf;
 
-use ringmain::base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
-use ringmain::cluster::MetadataImage;
-use ringmain::cluster::fuzzing::{read_log, write_log};
-use ringmain::cluster::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
-use ringmain::partition::{AppendedBatch, ProducerStates};
-use ringmain::storage::aborted::{AbortedTransaction, encode_aborted};
+use ringmain_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use ringmain_cluster::MetadataImage;
+use ringmain_cluster::fuzzing::{read_log, write_log};
+use ringmain_cluster::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
+use ringmain_engine::partition::{AppendedBatch, ProducerStates};
 use ringmain_fuzz::disk::data_dir;
 use ringmain_fuzz::metadata::{CLUSTER_ID, MemoryFiles, entries, image_of};
 use ringmain_fuzz::{RAW, framed, piece, pieces, put_crc, put_u32};
+use ringmain_storage::aborted::{AbortedTransaction, encode_aborted};
 
 ringmain_fuzz::target!(check, seeds);
 
@@ -186,7 +186,7 @@ fn open(files: &MemoryFiles) -> Option<(LocalMetadataStore<MemoryFiles>, Metadat
     reason = "only the retired writer makes directories of format 1"
 )]
 fn format_1_seed(in_snapshot: usize) -> Vec<u8> {
-    use ringmain::cluster::store::MetadataStore;
+    use ringmain_cluster::store::MetadataStore;
 
     let (files, entries) = (MemoryFiles::default(), entries());
     let (snapshot, log) = entries.split_at(in_snapshot);
