@@ -9,12 +9,12 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use ringmain::client::partitioner::partition_of_key;
 use serde_json::Value;
 
-use crate::support::{Broker, RINGMAIN, temp_dir, unique_topic};
+use crate::support::{Broker, broker_binary, temp_dir, unique_topic};
 
 /// The JSON object of `ringmain bench` with these words.
 #[track_caller]
 fn bench(words: &[&str]) -> Value {
-    let output = Command::new(RINGMAIN)
+    let output = Command::new(broker_binary())
         .arg("bench")
         .args(words)
         .arg("--json")
@@ -28,7 +28,10 @@ fn bench(words: &[&str]) -> Value {
 /// The one line of a run that fails.
 #[track_caller]
 fn refused(words: &[&str]) -> String {
-    let output = Command::new(RINGMAIN).arg("bench").args(words).output();
+    let output = Command::new(broker_binary())
+        .arg("bench")
+        .args(words)
+        .output();
     let output = output.expect("it runs");
     assert_eq!(output.status.code(), Some(2), "{words:?}");
     assert!(output.stdout.is_empty());
@@ -46,7 +49,7 @@ fn assert_latencies(latency: &Value, count: u64) {
 
 fn end_offsets(at: &str, topic: &str) -> Vec<u64> {
     let words = ["topic", "describe", topic, "--json", "--bootstrap", at];
-    let output = Command::new(RINGMAIN).args(words).output();
+    let output = Command::new(broker_binary()).args(words).output();
     let described = output.expect("it runs").stdout;
     let described: Value = serde_json::from_slice(&described).expect("JSON on stdout");
     let partitions = described["partitions"].as_array().expect("partitions");
@@ -217,7 +220,7 @@ fn the_disk_is_tried_with_each_size_and_depth() {
 
 #[test]
 fn the_network_is_measured_between_two_processes() {
-    let mut server = Command::new(RINGMAIN)
+    let mut server = Command::new(broker_binary())
         .args(["bench", "net", "--serve", "127.0.0.1:0"])
         .stderr(Stdio::piped())
         .spawn()

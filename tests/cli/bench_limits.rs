@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use crate::network::{Network, SUBNET};
 use crate::support::{
-    Broker, RINGMAIN, Ready, Settings, http_get, skip, temp_dir, two_cores, wait_equal, wait_for,
-    wait_until,
+    Broker, Ready, Settings, broker_binary, http_get, skip, temp_dir, two_cores, wait_equal,
+    wait_for, wait_until,
 };
 
 const QUICK_DISK: &str = "bench disk --seconds 0.01 --block-bytes 4KiB --depth 1";
@@ -36,7 +36,7 @@ fn json_of(output: &Output) -> Value {
 
 #[track_caller]
 fn ringmain(words: &str) -> Value {
-    json_of(&run(&format!("{RINGMAIN} {words} --json")))
+    json_of(&run(&format!("{} {words} --json", broker_binary())))
 }
 
 fn stderr(output: &Output) -> String {
@@ -54,7 +54,10 @@ struct Server(Child);
 impl Server {
     /// `bench net --serve`, once it listens.
     fn of_bench(wrapper: &str, address: &str) -> Self {
-        let mut command = command(&format!("{wrapper} {RINGMAIN} bench net --serve {address}"));
+        let mut command = command(&format!(
+            "{wrapper} {} bench net --serve {address}",
+            broker_binary()
+        ));
         let mut server = Self(command.stderr(Stdio::piped()).spawn().expect("it starts"));
         let mut line = String::new();
         let stderr = server.0.stderr.as_mut().expect("stderr is piped");
@@ -276,7 +279,8 @@ fn only_a_measurement_against_a_second_host_becomes_the_limit_of_the_nic() {
     let _own_server = Server::of_bench("", &format!("{own}:5210"));
     for connect in [String::new(), format!("--connect {own}:5210")] {
         let output = run(&format!(
-            "{RINGMAIN} bench net --seconds 0.01 {connect} {save}"
+            "{} bench net --seconds 0.01 {connect} {save}",
+            broker_binary()
         ));
         let found = json_of(&output);
         assert_eq!(found["loopback"], true, "{connect}");
@@ -297,7 +301,10 @@ fn only_a_measurement_against_a_second_host_becomes_the_limit_of_the_nic() {
 
     let server = format!("{}:5210", host.address);
     let _server = Server::of_bench(&host.wrapper, &server);
-    let line = format!("{RINGMAIN} bench net --seconds 0.2 --connect {server} {save}");
+    let line = format!(
+        "{} bench net --seconds 0.2 --connect {server} {save}",
+        broker_binary()
+    );
     let limit = &json_of(&run(&line))["limit"];
     let [send, receive] =
         ["send", "receive"].map(|it| number(&limit[format!("{it}_megabytes_per_second")]));
@@ -318,8 +325,10 @@ fn each_directory_is_swept_and_keeps_its_own_limit() {
     let text = format!("log.dirs={first},{second}\nringmain.commit.log.bytes=16777216\n");
     fs::write(&config, text).unwrap();
     let config = config.display();
-    let serve =
-        format!("{RINGMAIN} serve --config {config} --listen 127.0.0.1:0 --admin 127.0.0.1:0");
+    let serve = format!(
+        "{} serve --config {config} --listen 127.0.0.1:0 --admin 127.0.0.1:0",
+        broker_binary()
+    );
     let mut serve = command(&format!("{serve} --cores {}", two_cores()));
     let mut broker = Server(serve.stdout(Stdio::piped()).spawn().expect("it starts"));
     let mut line = String::new();
@@ -331,7 +340,10 @@ fn each_directory_is_swept_and_keeps_its_own_limit() {
         serde_json::from_str::<Value>(&page).expect("JSON")["nodes"][0].take()
     };
 
-    let quick = format!("{RINGMAIN} {QUICK_DISK} --bytes 4MiB --json --save");
+    let quick = format!(
+        "{} {QUICK_DISK} --bytes 4MiB --json --save",
+        broker_binary()
+    );
     let twice = run(&format!("{quick} --data-dir {first} --data-dir {first}/."));
     assert!(stderr(&twice).contains("the same directory"), "{twice:?}");
     let missing = run(&format!(
@@ -400,7 +412,10 @@ fn a_small_disk_or_one_in_memory_is_explained() {
     let dir = temp_dir();
     let dir = dir.path().display();
     let on = |mount: &str, words: &str| {
-        let bench = format!("{RINGMAIN} {QUICK_DISK} --json --data-dir {dir} {words}");
+        let bench = format!(
+            "{} {QUICK_DISK} --json --data-dir {dir} {words}",
+            broker_binary()
+        );
         let script = format!("mount -t {mount} none {dir} && exec {bench}");
         let output = command("unshare --mount sh -c").arg(script).output();
         output.expect("it runs")
@@ -428,7 +443,10 @@ fn a_small_disk_or_one_in_memory_is_explained() {
 fn an_interrupted_measurement_leaves_no_file() {
     let dir = temp_dir();
     let path = dir.path().canonicalize().unwrap();
-    let line = format!("{RINGMAIN} bench disk --bytes 4MiB --seconds 60 --data-dir");
+    let line = format!(
+        "{} bench disk --bytes 4MiB --seconds 60 --data-dir",
+        broker_binary()
+    );
     let mut bench = Server(command(&line).arg(&path).spawn().expect("it starts"));
     let pid = bench.0.id();
     wait_until("the scratch file has data", || {

@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use crate::support::calls::create_topic;
-use crate::support::{Broker, RINGMAIN, lacks_own_process, wait_equal, wait_for, wait_until};
+use crate::support::{Broker, broker_binary, lacks_own_process, wait_equal, wait_for, wait_until};
 
 const TOPIC: &str = "ringmain-bench";
 const FILL: &str = "produce --records 60 --batch-bytes 1";
@@ -49,7 +49,7 @@ struct Bench(Option<Child>);
 
 impl Bench {
     fn start(at: &str, words: &str) -> Self {
-        let mut command = Command::new(RINGMAIN);
+        let mut command = Command::new(broker_binary());
         command.arg("bench").args(words.split(' '));
         command.args(["--bootstrap", at, "--json"]);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -10,7 +10,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, fetch_all, produce_ok};
-use crate::support::{RINGMAIN, Settings, run_to_end, temp_dir};
+use crate::support::{Settings, broker_binary, run_to_end, temp_dir};
 
 const METADATA_LOG: &str = "metadata/quorum.log";
 
@@ -36,7 +36,7 @@ fn create(dir: &Path, file: &str) {
 fn assert_refused(watched: &Path, data_dir: &Path, reason: &str) {
     let before = snapshot(watched);
     let serve = Settings::default().command_without_config(data_dir);
-    let mut profile = Command::new(RINGMAIN);
+    let mut profile = Command::new(broker_binary());
     profile
         .args(["tune", "profile", "--data-dir"])
         .arg(data_dir);
@@ -187,7 +187,7 @@ fn measuring_the_disk_leaves_a_kafka_directory_unchanged() {
     create(home.path(), "meta.properties");
     let before = snapshot(home.path());
     for words in ["bench disk --bytes 4MiB --seconds 0.01", "tune check"] {
-        let mut command = Command::new(RINGMAIN);
+        let mut command = Command::new(broker_binary());
         command
             .args(words.split(' '))
             .args(["--json", "--data-dir"]);

@@ -7,7 +7,7 @@ use std::thread;
 use serde_json::Value;
 
 pub use crate::support::waiting::PATIENCE;
-use crate::support::{self, RINGMAIN};
+use crate::support::{self, broker_binary};
 
 pub struct Ended {
     pub code: Option<i32>,
@@ -34,7 +34,7 @@ impl Ended {
 }
 
 pub fn command(bootstrap: &str, words: &[&str]) -> Command {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command
         .args(words)
         .env("RINGMAIN_BOOTSTRAP", bootstrap)

@@ -20,7 +20,7 @@ use crate::support::calls::{
 };
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{
-    Broker, Ended, RINGMAIN, Settings, lacks_own_process, run_to_end, temp_dir, unique_topic,
+    Broker, Ended, Settings, broker_binary, lacks_own_process, run_to_end, temp_dir, unique_topic,
     wait_for, wait_until,
 };
 
@@ -329,7 +329,7 @@ fn an_idle_broker_uses_no_cpu() {
 #[test]
 fn a_bad_command_line_is_one_line_and_exit_code_2() {
     let run = |words: &[&str]| {
-        let mut command = Command::new(RINGMAIN);
+        let mut command = Command::new(broker_binary());
         command.args(words);
         run_to_end(command)
     };

@@ -10,7 +10,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use crate::clients::{self, Deliveries};
 use crate::support::calls::create_topic;
 use crate::support::skip::{self, current_test};
-use crate::support::{Broker, RINGMAIN, Settings, lacks_own_process, temp_dir};
+use crate::support::{Broker, Settings, broker_binary, lacks_own_process, temp_dir};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;
@@ -144,7 +144,8 @@ fn too_little_locked_memory_for_the_shards_names_the_limit_needed() {
     let mut tune = Command::new(&wrapper[0]);
     let output = tune
         .args(&wrapper[1..])
-        .args([RINGMAIN, "tune", "check", "--config"])
+        .arg(broker_binary())
+        .args(["tune", "check", "--config"])
         .arg(config)
         .output();
     let report = String::from_utf8(output.unwrap().stdout).unwrap();
@@ -223,7 +224,7 @@ fn the_memory_setting_bounds_the_process_under_load_and_in_recovery() {
         "--topic small --bytes 150MiB --batch-bytes 16KiB --partitions 200 --connections 16",
     ];
     for load in loads {
-        let mut bench = Command::new(RINGMAIN);
+        let mut bench = Command::new(broker_binary());
         bench.args(["bench", "produce", "--bootstrap", &broker.bootstrap()]);
         let output = bench.args(load.split(' ')).output().unwrap();
         assert!(output.status.success(), "{output:?}");

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::confine::{EPERM, Rule, deny, with_filter};
 use crate::hosts::{check, with_memlock, with_shards, write};
 use crate::support::skip::{current_test, lacks_io_uring};
-use crate::support::{Broker, RINGMAIN, Settings, lacks_own_process, run_to_end, temp_dir};
+use crate::support::{Broker, Settings, broker_binary, lacks_own_process, run_to_end, temp_dir};
 
 /// Through the commit log, and straight to the segment.
 const LENGTHS: [usize; 4] = [100, 900_000, 3_000, 700_000];
@@ -158,7 +158,7 @@ fn every_report_names_the_backend() {
             ("bench produce --bytes 1MiB --json", in_json),
             ("bench consume --json", in_json),
         ] {
-            let mut command = Command::new(RINGMAIN);
+            let mut command = Command::new(broker_binary());
             command
                 .args(words.split(' '))
                 .current_dir(&home)

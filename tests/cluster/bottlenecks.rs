@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::harness::Cluster;
 use crate::harness::network::{Network, SUBNET};
 use crate::power::filesystem::{Kind, Mounted, is_unavailable};
-use crate::support::{Broker, RINGMAIN, Settings, pair_of_cores, skip, temp_dir};
+use crate::support::{Broker, Settings, broker_binary, pair_of_cores, skip, temp_dir};
 use cgroup::Cgroup;
 
 const TAIL_CACHE_BYTES: &str = "16777216";
@@ -45,7 +45,7 @@ fn bench(wrapper: &[String], broker: &Broker, options: &str) -> Value {
     let line = format!(
         "bench all --json --seconds 5 --rate 50 --bootstrap {at} --admin {admin} {options}"
     );
-    let all = [wrapper, &[RINGMAIN.to_owned()], &words(&line)].concat();
+    let all = [wrapper, &[broker_binary()], &words(&line)].concat();
     let output = command(&all).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice::<Value>(&output.stdout).expect("JSON")["run"].take()
@@ -176,7 +176,9 @@ fn a_slow_link() {
     let broker = settings.listen(&any_port).admin(&any_port).start();
     let address = format!("{SUBNET}.1:5210");
     let mut serve = command(&words(&enter));
-    serve.args([RINGMAIN, "bench", "net", "--serve", &address]);
+    serve
+        .arg(broker_binary())
+        .args(["bench", "net", "--serve", &address]);
     let mut server = Server(serve.stderr(Stdio::piped()).spawn().unwrap());
     let mut log = BufReader::new(server.0.stderr.take().unwrap());
     log.read_line(&mut String::new()).unwrap();

@@ -15,7 +15,7 @@ use crate::support::batch::{Batch, now_ms, read_batches};
 use crate::support::calls::{self, LATEST, create_topic, delete_topic, list_offsets, pin};
 use crate::support::waiting::PATIENCE;
 use crate::support::{
-    Broker, Ended, RINGMAIN, Settings, lacks_own_process, pair_of_cores, run_to_end, skip,
+    Broker, Ended, Settings, broker_binary, lacks_own_process, pair_of_cores, run_to_end, skip,
     temp_dir, transactions, two_cores, wait_until,
 };
 
@@ -52,7 +52,7 @@ fn node_metric(broker: &Broker, name: &str) -> u64 {
 }
 
 fn log(words: &str, path: &Path) -> Ended {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command.arg("log").args(words.split(' ')).arg(path);
     run_to_end(command)
 }

@@ -17,7 +17,8 @@ use crate::support::batch::{Batch, Received};
 use crate::support::log_dirs::{MOVE_RATE, move_to, places, wait_settled};
 use crate::support::waiting::PATIENCE;
 use crate::support::{
-    Broker, RINGMAIN, Settings, calls, groups, lacks_own_process, skip, transactions, wait_until,
+    Broker, Settings, broker_binary, calls, groups, lacks_own_process, skip, transactions,
+    wait_until,
 };
 
 const TOPIC: &str = "orders";
@@ -140,7 +141,7 @@ fn moves_there_and_back_under_load_and_kills_lose_nothing() {
         load.stop_and_check(&mut broker);
         broker.stop();
         assert!(!dirs.iter().any(|dir| has_entry(dir, "-stray")));
-        let mut verify = Command::new(RINGMAIN);
+        let mut verify = Command::new(broker_binary());
         let verified = verify.args(["log", "verify"]).args(&dirs).output().unwrap();
         assert!(verified.status.success(), "{verified:?}");
     }
@@ -246,7 +247,7 @@ fn a_compacted_log_moves_with_its_gaps_and_is_compacted_again() {
 }
 
 fn disk(broker: &Broker, words: &[&str]) -> Output {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command.arg("disk").args(words);
     let output = command.args(["--bootstrap", &broker.bootstrap()]).output();
     output.unwrap()
@@ -387,7 +388,7 @@ fn a_cancelled_drain_leaves_the_replicas_and_lifts_the_cordon() {
     let (wire, path) = (&mut broker.wire(), b.to_str().unwrap());
     create_in(&broker, &b, &[]);
     fill(&broker, 2);
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command.args(["disk", "drain", path, "--throttle", "2kB"]);
     command.args(["--bootstrap", &broker.bootstrap()]);
     let draining = command.stderr(Stdio::piped()).spawn().unwrap();

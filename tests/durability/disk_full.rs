@@ -284,7 +284,7 @@ fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
         }
         let ballast = full.fill_up(0);
         while logs[0].append(&mut wire, (4, 10_000)) {}
-        let mut create = std::process::Command::new(crate::support::RINGMAIN);
+        let mut create = std::process::Command::new(crate::support::broker_binary());
         create.args([
             "topic",
             "create",

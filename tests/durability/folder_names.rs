@@ -11,7 +11,7 @@ use ringmain::storage::commit::format::FileHeader;
 
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, create_topics, delete_topic, fetch_all, produce_ok};
-use crate::support::{Broker, RINGMAIN, Settings, two_cores, wait_until};
+use crate::support::{Broker, Settings, broker_binary, two_cores, wait_until};
 
 fn one_core() -> String {
     two_cores().split(',').next().unwrap().to_owned()
@@ -40,7 +40,7 @@ fn assert_readable(broker: &Broker, topic: &str, partition: i32) {
 }
 
 fn assert_verifies(broker: &Broker, partitions: usize) {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command
         .args(["log", "verify", "--json"])
         .arg(broker.data_dir());

@@ -12,7 +12,8 @@ use crate::clients::{self, Deliveries};
 use crate::support::backlog::format;
 use crate::support::waiting::PATIENCE;
 use crate::support::{
-    Broker, RINGMAIN, Settings, calls, lacks_own_process, pair_of_cores, skip, temp_dir, wait_until,
+    Broker, Settings, broker_binary, calls, lacks_own_process, pair_of_cores, skip, temp_dir,
+    wait_until,
 };
 
 const PARTITIONS: i32 = 12;
@@ -58,7 +59,7 @@ fn counts(broker: &Broker, disks: &[&str], prefix: &str) -> Vec<usize> {
 }
 
 fn verify(dirs: impl IntoIterator<Item = PathBuf>) -> serde_json::Value {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     let output = command
         .args(["log", "verify", "--json"])
         .args(dirs)
@@ -194,7 +195,7 @@ fn a_pooled_topic_goes_to_the_disk_of_its_cores() {
     quotes.reverse();
     assert!(bulk == quotes && bulk.contains(&4), "{bulk:?} {quotes:?}");
 
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command.args(["topic", "alter", "bulk", "--config", "ringmain.pool=fast"]);
     let status = command
         .args(["--bootstrap-server", &broker.bootstrap()])
@@ -263,7 +264,7 @@ fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
         assert!(ended.stderr.contains(expected), "{disks:?}: {ended:?}");
         assert_eq!(listing(&home), before, "{disks:?}");
     }
-    let recovered = Command::new(RINGMAIN)
+    let recovered = Command::new(broker_binary())
         .args(["cluster", "recover", "--dry-run", "--data-dir"])
         .arg(home.join("b"))
         .output();

@@ -20,7 +20,7 @@ use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::power::workload::{KnownTopic, Model};
 use crate::support::backlog::{Load, RUN_BYTES, backlog_files};
 use crate::support::{
-    Broker, RINGMAIN, Settings, lacks_own_process, run_to_end, two_cores, wait_until,
+    Broker, Settings, broker_binary, lacks_own_process, run_to_end, two_cores, wait_until,
 };
 
 const DEVICE_BYTES: usize = 192 << 20;
@@ -196,7 +196,7 @@ fn a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back() {
         let mounted = Mounted::new(&device.file(), Kind::Used, true);
         let began = clock.now();
         for words in [["log", "verify"], ["log", "write-back"]] {
-            let mut command = Command::new(RINGMAIN);
+            let mut command = Command::new(broker_binary());
             command.args(words).arg(mounted.path().join("data"));
             let ended = run_to_end(command);
             assert_eq!(ended.code, Some(0), "{ended:?}");

@@ -14,7 +14,7 @@ use std::process::Command;
 use crate::support::backlog::{backlog_files, files, format};
 use crate::support::batch::HEADER_BYTES;
 use crate::support::{
-    RINGMAIN, Settings, lacks_own_process, pair_of_cores, skip, temp_dir, two_cores,
+    Settings, broker_binary, lacks_own_process, pair_of_cores, skip, temp_dir, two_cores,
 };
 use manifest::Manifest;
 
@@ -158,7 +158,9 @@ fn open(home: &Path, cores: &str) {
             false => vec![data.clone()],
         };
         dirs.retain(|it| it.exists());
-        run(Command::new(RINGMAIN).args(["log", "verify"]).args(dirs));
+        run(Command::new(broker_binary())
+            .args(["log", "verify"])
+            .args(dirs));
     };
     verify();
     let mut manifest = Manifest::load(home);

@@ -13,7 +13,7 @@ use crate::support::calls::{
     create_topic, create_topic_with, fetch, fetch_all, init_producer_id, produce_ok,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, RINGMAIN, Settings, eventually, lacks_own_process, temp_dir};
+use crate::support::{Broker, Settings, broker_binary, eventually, lacks_own_process, temp_dir};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Without the backlog, which would take records from the segments if the machine is busy.
@@ -464,7 +464,7 @@ fn damage_of_every_kind_is_found_and_nothing_that_a_start_loses_is_called_sound(
 }
 
 fn verify(dir: &Path) -> Value {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     command.args(["log", "verify", "--json"]).arg(dir);
     let output = command.output().expect("it runs");
     let found: Value =

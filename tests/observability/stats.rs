@@ -9,7 +9,7 @@ use crate::harness::security::{ADMIN, APP, Operation, Peers, Resource};
 use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::http::Http;
 use crate::support::calls::LATEST;
-use crate::support::{Broker, RINGMAIN, groups, temp_dir};
+use crate::support::{Broker, broker_binary, groups, temp_dir};
 use crate::workload::{LAG, RECORD_BYTES, Workload, fall_behind};
 
 fn list(value: &Value) -> &[Value] {
@@ -41,7 +41,7 @@ fn wait_page(http: &Http, path: &str, is_ready: impl Fn(&Value) -> bool) -> Valu
 }
 
 fn ringmain(line: &str) -> Output {
-    Command::new(RINGMAIN)
+    Command::new(broker_binary())
         .args(line.split(' '))
         .output()
         .unwrap()

@@ -128,7 +128,7 @@ fn the_newest_record_of_each_key_stays() {
         // Apache Kafka 4.1 can return no offset (-1) for this lookup.
         assert_eq!(Some(found.offset), next.map(|row| row.offset));
         broker.kill();
-        let mut verify = Command::new(env!("CARGO_BIN_EXE_ringmain"));
+        let mut verify = Command::new(crate::support::broker_binary());
         verify.args(["log", "verify"]).arg(broker.data_dir());
         let verified = verify.output().expect("it runs");
         assert!(verified.status.success(), "{verified:?}");

@@ -20,7 +20,7 @@ use crate::support::calls::{
     produce_request, text,
 };
 use crate::support::wire::Wire;
-use crate::support::{Broker, RINGMAIN, Settings, foreign_bootstrap, unique_topic};
+use crate::support::{Broker, Settings, broker_binary, foreign_bootstrap, unique_topic};
 
 /// Before version 12 the broker takes no partition into a transaction by itself.
 const PRODUCE: i16 = 11;
@@ -214,7 +214,7 @@ fn read_committed_stops_at_the_first_open_transaction_and_leaves_out_aborted_one
 
 /// What a command prints that succeeds.
 fn ringmain(words: &[&str]) -> String {
-    let done = Command::new(RINGMAIN)
+    let done = Command::new(broker_binary())
         .args(words)
         .output()
         .expect("it runs");

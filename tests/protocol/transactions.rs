@@ -23,7 +23,7 @@ use crate::support::transactions::{
 };
 use crate::support::wire::Wire;
 use crate::support::{
-    Broker, RINGMAIN, Settings, eventually, lacks_own_process, unique_topic, wait_until,
+    Broker, Settings, broker_binary, eventually, lacks_own_process, unique_topic, wait_until,
 };
 
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -228,7 +228,7 @@ fn the_settings_of_transactions_have_their_effect() {
 
 /// What a command prints with `--json`.
 fn ringmain(broker: &Broker, words: &[&str]) -> Value {
-    let mut command = Command::new(RINGMAIN);
+    let mut command = Command::new(broker_binary());
     let output = command
         .args(words)
         .env("RINGMAIN_BOOTSTRAP", broker.bootstrap());

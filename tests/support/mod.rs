@@ -39,11 +39,10 @@ const READY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a clean stop may take.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
 
-pub const RINGMAIN: &str = env!("CARGO_BIN_EXE_ringmain");
-
-/// The built broker, or the one that `RINGMAIN_TEST_BINARY` names, such as an earlier release.
+/// For brokers and commands: the built binary, or the one that `RINGMAIN_TEST_BINARY` names, such as a release build.
 pub fn broker_binary() -> String {
-    std::env::var("RINGMAIN_TEST_BINARY").unwrap_or_else(|_| RINGMAIN.to_owned())
+    std::env::var("RINGMAIN_TEST_BINARY")
+        .unwrap_or_else(|_| env!("CARGO_BIN_EXE_ringmain").to_owned())
 }
 
 /// The address of the broker that the person wants tested, if not the built one.

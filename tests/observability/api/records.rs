@@ -280,7 +280,7 @@ fn compacted_and_deleted_records(broker: &Broker, http: &Http) {
     assert_eq!(values(&read(http, "compacted", "from=2")), names([6, 7]));
 
     let old = cursor(&read(http, "codecs", "from=start&limit=1"));
-    let mut delete = std::process::Command::new(crate::support::RINGMAIN);
+    let mut delete = std::process::Command::new(crate::support::broker_binary());
     delete.args([
         "topic",
         "delete-records",
