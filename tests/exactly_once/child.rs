@@ -81,7 +81,12 @@ impl Child {
     pub fn start(mut role: Role, seed: u64) -> Self {
         role.seed = seed;
         let mut process = Command::new(std::env::current_exe().expect("this binary"))
-            .args(["--exact", "child_process", "--nocapture"])
+            .args([
+                "--exact",
+                "child_process",
+                "--include-ignored",
+                "--nocapture",
+            ])
             .env(VARIABLE, role.words())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -21,6 +21,7 @@ pub mod wire;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +30,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use tempfile::TempDir;
 
 #[allow(unused_imports)]
@@ -38,6 +40,7 @@ pub use waiting::{eventually, poll, wait_equal, wait_for, wait_until};
 const READY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a clean stop may take.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(30);
+const ANY_PORT: &str = "127.0.0.1:0";
 
 /// For brokers and commands: the built binary, or the one that `RINGMAIN_TEST_BINARY` names, such as a release build.
 pub fn broker_binary() -> String {
@@ -73,6 +76,22 @@ pub fn unique_topic(prefix: &str) -> String {
 pub fn temp_dir() -> TempDir {
     TempDir::with_prefix_in("ringmain-", env!("CARGO_TARGET_TMPDIR"))
         .expect("a temporary directory")
+}
+
+/// A free loopback port that the kernel gives to no other test while the socket lives. It refuses connections until a
+/// broker listens on it.
+fn reserve_port() -> (OwnedFd, SocketAddr) {
+    let socket = net::socket_with(
+        AddressFamily::INET,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )
+    .expect("a socket");
+    net::sockopt::set_socket_reuseaddr(&socket, true).expect("SO_REUSEADDR");
+    net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).expect("a free port");
+    let address = net::getsockname(&socket).expect("the socket's address");
+    (socket, address.try_into().expect("an IP address"))
 }
 
 /// The first two cores of the affinity mask, as `--cores` takes them; one where there is only one.
@@ -132,8 +151,8 @@ impl Default for Settings {
             profile: None,
             data_dir: None,
             disks: Vec::new(),
-            listen: "127.0.0.1:0".to_owned(),
-            admin: "127.0.0.1:0".to_owned(),
+            listen: ANY_PORT.to_owned(),
+            admin: ANY_PORT.to_owned(),
             cores: two_cores(),
             wrapper: Vec::new(),
         }
@@ -219,7 +238,15 @@ impl Settings {
     }
 
     /// The same, or what a broker says that does not start.
-    pub fn try_start(self) -> Result<Broker, String> {
+    pub fn try_start(mut self) -> Result<Broker, String> {
+        let mut reserved_ports = Vec::new();
+        for address in [&mut self.listen, &mut self.admin] {
+            if address == ANY_PORT {
+                let (socket, reserved) = reserve_port();
+                *address = reserved.to_string();
+                reserved_ports.push(socket);
+            }
+        }
         let home = temp_dir();
         let data_dir = self
             .data_dir
@@ -232,6 +259,7 @@ impl Settings {
             data_dir,
             process: Some(process),
             foreign: None,
+            reserved_ports,
         })
     }
 
@@ -303,6 +331,8 @@ pub struct Broker {
     data_dir: PathBuf,
     process: Option<Process>,
     foreign: Option<String>,
+    /// So that a restart finds its ports free.
+    reserved_ports: Vec<OwnedFd>,
 }
 
 impl Broker {
@@ -318,6 +348,7 @@ impl Broker {
             home,
             process: None,
             foreign: Some(bootstrap),
+            reserved_ports: Vec::new(),
         }
     }
 
