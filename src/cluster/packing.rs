@@ -18,7 +18,6 @@ pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Between two [rounds](Packing::round).
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
-const WINDOW_MIN: Duration = Duration::from_secs(10);
 const WINDOW_MAX: Duration = Duration::from_secs(20 * 60);
 /// It can take so many windows to pack a node, since each pack lowers the load.
 const PACKING_WINDOWS: u32 = 4;
@@ -104,6 +103,7 @@ pub struct Limits {
     /// By shard. Only cores of the same class are packed together.
     pub classes: Vec<usize>,
     pub in_use_min: usize,
+    pub window_min: Duration,
 }
 
 /// A host, which comes first, and its guests.
@@ -160,8 +160,8 @@ impl Packing {
         let shards = (0..).map(ShardId).take(limits.classes.len());
         Self {
             groups: shards.map(|it| (it, Group::new(vec![it]))).collect(),
+            window: limits.window_min,
             limits,
-            window: WINDOW_MIN,
             window_start: now,
             ..Self::default()
         }
@@ -243,7 +243,8 @@ impl Packing {
             };
             self.start_window(now);
         }
-        round.is_calm |= self.has_packed && now >= self.calm_at.max(self.window_start) + WINDOW_MIN;
+        round.is_calm |=
+            self.has_packed && now >= self.calm_at.max(self.window_start) + self.limits.window_min;
         if round.is_calm {
             self.calm_at = now;
         }
@@ -277,7 +278,8 @@ impl Packing {
                 .replace(now)
                 .map(|at| now - at)
                 .filter(|it| *it <= RECURRENCE_MAX + PACKING_WINDOWS * self.window);
-            self.window = interval.map_or(WINDOW_MIN, |it| (2 * it).clamp(WINDOW_MIN, WINDOW_MAX));
+            let window = (2 * interval.unwrap_or_default()).min(WINDOW_MAX);
+            self.window = window.max(self.limits.window_min);
         }
     }
 

@@ -78,6 +78,12 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// A setting in milliseconds that has a default and cannot be negative.
+    #[doc(hidden)]
+    pub fn duration(&self, name: &str) -> Duration {
+        Duration::from_millis(Reader(|name: &str| self.settings.value(name)).unsigned(name))
+    }
+
     /// Derives everything from checked layers. The problems that remain are those of settings
     /// that do not fit each other.
     pub fn from_settings(settings: BrokerSettings) -> Result<Self, Vec<Problem>> {

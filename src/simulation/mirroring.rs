@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
@@ -384,7 +385,8 @@ impl Linked {
                         high_watermark,
                     };
                     // Faster than in life, so that the faults meet the later steps too.
-                    if drain.observe(&[ends], 10 * world.clock.now()).is_ok() {
+                    let (now, quiet_time) = (10 * world.clock.now(), Duration::from_secs(5));
+                    if drain.observe(&[ends], now, quiet_time).is_ok() {
                         let topics = [(self.key.topic_id, 1)].into();
                         self.command(LinkCommand::Drained { request, topics });
                     }

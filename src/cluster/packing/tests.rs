@@ -6,6 +6,7 @@ use super::*;
 use ringmain_io::sim_disk::SimRandom;
 
 const CORES: usize = 64;
+const WINDOW_MIN: Duration = Duration::from_secs(10);
 /// What a core costs just for being in use.
 const OVERHEAD: f64 = 0.02;
 
@@ -27,6 +28,7 @@ impl Node {
         let limits = Limits {
             classes: (0..CORES).map(class).collect(),
             in_use_min,
+            window_min: WINDOW_MIN,
         };
         Self {
             packing: Packing::new(limits, Duration::ZERO),

@@ -40,6 +40,11 @@ pub(super) const ROWS: &[Setting] = settings! {
        without it. A running broker reports the backend in use."],
     ["ringmain.links.enable", Boolean, "true", Any, Medium, ReadOnly, Effective,
       "Whether this node takes part in links. If false, it refuses `ringmain link create` and connects to no source."],
+    ["ringmain.links.promote.quiet.ms", Int, "5000", AtLeast(500), Low, ReadOnly, Effective,
+      "How long nothing must be written at a link's source before a promotion completes, in milliseconds. \
+       A producer that pauses for longer is taken to have stopped."],
+    ["ringmain.links.sync.interval.ms", Int, "5000", Between(250, 5000), Low, ReadOnly, Effective,
+      "How often a link polls its source for topics, leaders, group offsets, ACLs and quotas, in milliseconds."],
     ["ringmain.log.dir.io.timeout.ms", Int, "30000", AtLeast(1000), Low, ReadOnly, Effective,
       "One of several data directories fails when an operation on it takes longer than this, in milliseconds. Unless this is set, a frozen file system does not fail."],
     ["ringmain.log.dirs.cordoned", Boolean, "false", Any, Low, PerBroker, Effective,
@@ -73,6 +78,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.placement.pinned", List, "", PinnedPartitions, Medium, PerBroker, Effective,
       "Partitions pinned to a core and excluded from rebalancing, each as TOPIC-PARTITION:CORE, \
        such as `orders-3:1`."],
+    ["ringmain.placement.window.ms", Int, "10000", Between(2000, 1200000), Low, ReadOnly, Effective,
+      "How long the load must stay low before a node uses fewer cores, in milliseconds. \
+       The window grows if bursts recur."],
     ["ringmain.poll.us", Long, "0", Between(0, 1000), Low, ClusterWide, Effective,
       "How long an idle core busy-polls before sleeping, in microseconds. Lowers latency at the \
        cost of CPU time. `ringmain tune profile` recommends a value."],

@@ -10,7 +10,6 @@ use super::source::{NO_LEADER, Source, SourceMetadata, refusal};
 use ringmain_base::TopicId;
 use ringmain_client::TopicInfo;
 
-const INTERVAL: Duration = Duration::from_secs(5);
 /// While nothing suggests a change.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// After a fetcher has asked, or the source has failed.
@@ -108,13 +107,13 @@ pub(super) fn run(runner: &Runner) {
             continue;
         }
         if !is_stale && Instant::now() < expiry && seems_current(runner, &mut source) {
-            due = Instant::now() + INTERVAL;
+            due = Instant::now() + runner.host.sync_interval;
             continue;
         }
         let names: Vec<&str> = topics.iter().map(|it| &**it).collect();
         match source.metadata(Some(&names)) {
             Ok(directory) => {
-                due = Instant::now() + INTERVAL;
+                due = Instant::now() + runner.host.sync_interval;
                 expiry = Instant::now() + INTERVAL_MAX;
                 runner.set_problem(SUBJECT, None);
                 runner.shared().directory = Arc::new(directory);

@@ -15,7 +15,7 @@ use ringmain_base::{Offset, TopicId};
 use ringmain_client::topics::LATEST;
 use ringmain_cluster::controller::links::LinkCommand;
 use ringmain_cluster::links::Phase;
-use ringmain_engine::partition::mirror::drain::{Drain, Ends, STILL_TIME, Wait};
+use ringmain_engine::partition::mirror::drain::{Drain, Ends, Wait};
 
 /// Before the whole source is surveyed again.
 const RETRY_TIME: Duration = Duration::from_millis(500);
@@ -171,7 +171,7 @@ fn observe(
                 .ok_or_else(|| format!("{} has no leader here that answers", label(at)))?,
         });
     }
-    match drain.observe(&ends, monotonic_now()) {
+    match drain.observe(&ends, monotonic_now(), runner.host.quiet_time) {
         Ok(()) => Ok(counts),
         Err(Wait::Writes(at)) => Err(format!(
             "{} still gets records at the source; stop its producers",
@@ -184,7 +184,7 @@ fn observe(
         )),
         Err(Wait::Stillness) => Err(format!(
             "the source to stay still for {} s",
-            STILL_TIME.as_secs()
+            runner.host.quiet_time.as_secs_f64()
         )),
     }
 }

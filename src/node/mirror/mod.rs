@@ -40,6 +40,7 @@ mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_lite::future::block_on;
 
@@ -72,6 +73,10 @@ struct Host {
     shards: MirrorPort,
     is_enabled: bool,
     has_authorizer: bool,
+    /// From the start of one poll of the source to that of the next.
+    sync_interval: Duration,
+    /// How long a promotion waits for further writes at the source.
+    quiet_time: Duration,
 }
 
 impl Host {
@@ -97,6 +102,8 @@ impl Mirrors {
                 shards: MirrorPort(shards),
                 is_enabled: setting != Some(Value::Boolean(false)),
                 has_authorizer,
+                sync_interval: config.duration("ringmain.links.sync.interval.ms"),
+                quiet_time: config.duration("ringmain.links.promote.quiet.ms"),
             },
             runners: Mutex::new(Some(BTreeMap::new())),
         });

@@ -19,8 +19,6 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::links::Link;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// From the start of one pass to that of the next.
-const INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const FAILURE_INTERVAL: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_millis(250);
@@ -49,6 +47,7 @@ pub(super) fn run(runner: &Runner) {
         (Source::new(access), Drains::default(), Instant::now());
     let (mut spec, mut catch_up) = (None, CatchUp::default());
     let mut checked = CheckedTopics::default();
+    let interval = runner.host.sync_interval;
     while runner.sleep(TICK) {
         let image = runner.host.state.image();
         let first = image
@@ -70,7 +69,9 @@ pub(super) fn run(runner: &Runner) {
             let result = follow(runner, &mut source, link, &mut checked, None);
             due = Instant::now()
                 + if result.is_ok() {
-                    INTERVAL.saturating_sub(started.elapsed()).max(PAUSE_MIN)
+                    interval
+                        .saturating_sub(started.elapsed())
+                        .max(PAUSE_MIN.min(interval))
                 } else {
                     FAILURE_INTERVAL
                 };

@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use ringmain_base::Offset;
 
-/// The protocol cannot fence the source's producers, so their silence stands in for that.
-pub const STILL_TIME: Duration = Duration::from_secs(5);
-
 /// Of one partition, at about the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ends {
@@ -33,14 +30,21 @@ pub struct Drain {
 
 impl Drain {
     /// `ends` has the same partitions in the same order each time, unless some were added.
-    pub fn observe(&mut self, ends: &[Ends], now: Duration) -> Result<(), Wait> {
+    ///
+    /// The protocol cannot fence the source's producers, so their silence for `quiet_time` stands in for that.
+    pub fn observe(
+        &mut self,
+        ends: &[Ends],
+        now: Duration,
+        quiet_time: Duration,
+    ) -> Result<(), Wait> {
         let source_ends: Vec<Offset> = ends.iter().map(|it| it.source_high_watermark).collect();
         if source_ends != self.source_ends {
             let mut pairs = source_ends.iter().zip(&self.source_ends);
             self.changed = (now, pairs.position(|(new, old)| new != old));
             self.source_ends = source_ends;
         }
-        let is_still = now >= self.changed.0 + STILL_TIME;
+        let is_still = now >= self.changed.0 + quiet_time;
         let find = |test: fn(&Ends) -> bool| ends.iter().position(test);
         if let Some(written) = self.changed.1.filter(|_| !is_still) {
             Err(Wait::Writes(written))

@@ -348,7 +348,7 @@ fn a_drain_ends_when_both_sides_are_level_and_still() {
             high_watermark: Offset(own),
         };
         assert_eq!(
-            drain.observe(&[ends], Duration::from_secs(second)),
+            drain.observe(&[ends], Duration::from_secs(second), Duration::from_secs(5)),
             expected,
             "{second}"
         );

@@ -121,6 +121,7 @@ impl Balancer {
             Limits {
                 classes: classes.collect(),
                 in_use_min,
+                window_min: config.duration("ringmain.placement.window.ms"),
             },
             &mut memory.packer,
         );
