@@ -1069,7 +1069,7 @@ fn a_dumped_segment_has_every_record_and_can_be_produced_again() {
 
 #[test]
 fn a_group_reads_everything_once_until_its_offsets_are_set_back() {
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();
     let (topic, group) = (unique_topic("read"), unique_topic("group"));
     let (topic, group) = (topic.as_str(), group.as_str());
@@ -1235,7 +1235,7 @@ fn members_of_a_group_share_its_partitions_and_take_over_from_each_other() {
 
 #[test]
 fn a_group_that_began_at_the_end_misses_nothing_between_two_members() {
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();
     let (topic, group) = (unique_topic("ends"), unique_topic("members"));
     run(&at, &["topic", "create", &topic, "-p", "1"], b"").ok();
@@ -1255,7 +1255,7 @@ fn a_group_that_began_at_the_end_misses_nothing_between_two_members() {
 
 #[test]
 fn members_of_a_group_read_partitions_that_come_later() {
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();
     let (topic, group) = (unique_topic("grows"), unique_topic("members"));
     run(&at, &["topic", "create", &topic, "-p", "1"], b"").ok();

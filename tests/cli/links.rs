@@ -8,6 +8,8 @@ mod stalls;
 mod tombstones;
 mod traffic;
 
+use std::time::{Duration, Instant};
+
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -26,6 +28,9 @@ const SETTINGS: &str = "\
 \"offsets.topic.num.partitions\" = 2
 \"transaction.state.log.num.partitions\" = 2
 \"log.cleaner.backoff.ms\" = 100
+\"group.initial.rebalance.delay.ms\" = 0
+\"ringmain.links.promote.quiet.ms\" = 500
+\"ringmain.links.sync.interval.ms\" = 500
 ";
 
 struct Pair {
@@ -125,7 +130,18 @@ fn transact(broker: &Broker, id: &str, topic: &str, value: &str, commits: bool) 
 
 impl Pair {
     fn start(topics: &[&str]) -> Self {
-        let [source, target] = [(); 2].map(|()| Settings::default().config(SETTINGS).start());
+        Self::start_with(SETTINGS, topics)
+    }
+
+    /// For tests that count polls, or must get ahead of the next one.
+    fn with_default_timers(topics: &[&str]) -> Self {
+        let lines = SETTINGS.split_inclusive('\n');
+        let settings: String = lines.filter(|it| !it.contains("ringmain.links.")).collect();
+        Self::start_with(&settings, topics)
+    }
+
+    fn start_with(settings: &str, topics: &[&str]) -> Self {
+        let [source, target] = [(); 2].map(|()| Settings::default().config(settings).start());
         for topic in topics {
             calls::create_topic(&mut source.wire(), topic, 1);
         }
@@ -182,7 +198,7 @@ impl Pair {
 
 #[test]
 fn a_migration_keeps_batches_transactions_settings_and_offsets() {
-    let mut pair = Pair::start(&["t", "left-out"]);
+    let mut pair = Pair::with_default_timers(&["t", "left-out"]);
     let source = &pair.source;
     output(
         source,
@@ -242,10 +258,12 @@ fn a_migration_keeps_batches_transactions_settings_and_offsets() {
     write(source, "new", &Batch::of(&["n"]));
     write(source, "t", &Batch::of(&["last"]));
     commit(source, "g", "t", 12);
+    let promoted_at = Instant::now();
     assert_has(
         &output(target, "link promote l --yes --keep-local-offsets"),
         &["2 topics with 3 partitions", "group own"],
     );
+    assert!(promoted_at.elapsed() >= Duration::from_secs(5));
 
     assert_eq!(batches(target, "t"), batches(source, "t"));
     assert_has(
@@ -517,7 +535,7 @@ fn offsets_that_the_source_deletes_go_here_too_unless_the_group_has_committed_he
 
 #[test]
 fn groups_in_use_here_with_other_offsets_cancel_the_promotion_of_their_topic() {
-    let pair = Pair::start(&["t", "other"]);
+    let pair = Pair::with_default_timers(&["t", "other"]);
     let (source, target) = (&pair.source, &pair.target);
     for topic in ["t", "other"] {
         write(source, topic, &Batch::of(&["a", "b"]));

@@ -119,7 +119,7 @@ fn committed(broker: &Broker, topic: &str) -> Vec<Offset> {
 
 #[test]
 fn two_members_share_a_topic_and_go_on_after_sigkill() {
-    let mut broker = Broker::start();
+    let mut broker = Broker::start_without_join_delay();
     let topic = unique_topic("shared");
     create_topic(&mut broker.wire(), &topic, PARTITIONS);
     produce(&broker, &topic, 1000);

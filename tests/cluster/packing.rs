@@ -129,7 +129,8 @@ fn packs_and_spreads(nodes: i32, shards: u32) {
     let fsyncs_alone = alone.count("flushes_total");
     drop(alone);
 
-    let mut application = Application::start(nodes, shards, &[]);
+    let window = ("ringmain.placement.window.ms", "2000");
+    let mut application = Application::start(nodes, shards, &[window]);
     application.run_until(|it| it.runs_on(1));
     // Connections and replication streams follow.
     application.run_until(|it| it.count("cross_core_messages_total") == 0.0);

@@ -72,7 +72,7 @@ fn survive_a_kill(mut broker: Broker, topic: &str, groups: &[&str]) {
 
 #[test]
 fn each_refusal_has_kafkas_code() {
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let mut wire = broker.wire();
     let group = unique_topic("refusals");
     let topic = &group;
@@ -176,7 +176,7 @@ fn each_refusal_has_kafkas_code() {
 
 #[test]
 fn groups_are_listed_and_described() {
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let mut wire = broker.wire();
     let group = unique_topic("described");
     create_topic(&mut wire, &group, 1);
@@ -239,7 +239,7 @@ fn members_and_offsets_survive_a_killed_broker() {
     if lacks_own_process("members_and_offsets_survive_a_killed_broker") {
         return;
     }
-    let mut broker = Broker::start();
+    let mut broker = Broker::start_without_join_delay();
     let mut wire = broker.wire();
     let topic = unique_topic("survivor");
     create_topic(&mut wire, &topic, 3);
@@ -299,7 +299,7 @@ fn members_and_offsets_survive_a_killed_broker() {
 /// As cooperative members do (KIP-429): what stays with them, they need not give up.
 #[test]
 fn a_member_reads_and_commits_while_its_group_waits_for_it() {
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let (mut wire, mut other) = (broker.wire(), broker.wire());
     let topic = unique_topic("cooperative");
     create_topic(&mut wire, &topic, 1);

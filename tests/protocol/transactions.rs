@@ -331,7 +331,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
         return;
     }
     const PATIENCE: Duration = Duration::from_secs(60);
-    let broker = Broker::start();
+    let broker = Broker::start_without_join_delay();
     let topic = unique_topic("isolated");
     create_topic(&mut broker.wire(), &topic, 1);
     let producer: BaseProducer = clients::config(&broker.bootstrap())

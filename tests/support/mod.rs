@@ -352,6 +352,16 @@ impl Broker {
         }
     }
 
+    /// The same, but ours does not make a new group wait for more members.
+    pub fn start_without_join_delay() -> Self {
+        match foreign_bootstrap() {
+            Some(_) => Self::start(),
+            None => Settings::default()
+                .config("group.initial.rebalance.delay.ms = 0\n")
+                .start(),
+        }
+    }
+
     pub fn bootstrap(&self) -> String {
         match &self.foreign {
             Some(bootstrap) => bootstrap.clone(),

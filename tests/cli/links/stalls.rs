@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_link_that_the_sources_quota_stalls_reports_its_lag_and_its_failover_the_loss() {
-    let pair = Pair::start(&["t"]);
+    let pair = Pair::with_default_timers(&["t"]);
     let (source, target) = (&pair.source, &pair.target);
     pair.create("");
     output(

@@ -79,7 +79,7 @@ fn a_restart_does_not_stop_a_mirror_that_was_quiet_for_longer_than_tombstones_ar
 
 #[test]
 fn a_mirror_among_many_stops_compacting_with_the_next_pass() {
-    let pair = Pair::start(&[]);
+    let pair = Pair::with_default_timers(&[]);
     let (source, target) = (&pair.source, &pair.target);
     let wire = &mut source.wire();
     for number in 0..64 {

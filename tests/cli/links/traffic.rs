@@ -32,7 +32,7 @@ fn a_pass_over_600_groups_takes_two_offset_requests() {
 
 #[test]
 fn idle_partitions_add_nothing_to_the_cost_of_records() {
-    let pair = Pair::start(&["t"]);
+    let pair = Pair::with_default_timers(&["t"]);
     let (source, target) = (&pair.source, &pair.target);
     calls::create_topic(&mut source.wire(), "idle", 499);
     pair.create("");
