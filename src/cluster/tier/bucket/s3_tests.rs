@@ -52,7 +52,7 @@ fn serve(mut stream: &TcpStream, respond: impl FnOnce(&str) -> (u16, String)) ->
     let mut reader = BufReader::new(stream);
     let lines = (&mut reader).lines().map_while(Result::ok);
     let mut head = Vec::from_iter(lines.take_while(|it| !it.is_empty())).join("\n");
-    let pause = Duration::from_millis(if head.contains("/slow ") { 4 } else { 0 });
+    let pause = Duration::from_millis(if head.contains("/slow ") { 8 } else { 0 });
     let length = head
         .lines()
         .find_map(|it| it.strip_prefix("content-length: "));
@@ -271,15 +271,17 @@ fn an_upload_that_the_store_has_forgotten_counts_only_if_its_object_is_whole() {
 
 #[test]
 fn a_request_times_out_only_when_it_is_silent() {
-    let (url, _) = mock(|head, _| match head.contains("/slow ") {
-        true if head.starts_with("GET") => (200, "x".repeat(400 << 10)),
-        true => stored(),
-        false => (SILENCE, String::new()),
+    // Each transfer has one attempt, so that no retry hides a timeout.
+    let (url, heads) = mock(|_, number| match number {
+        0 => stored(),
+        1 => (200, "x".repeat(400 << 10)),
+        _ => (SILENCE, String::new()),
     });
-    // Each transfer takes at least 1.6 s.
-    let bucket = s3(&url, &format!("{KEYS} request.timeout.ms=1000"));
-    block_on(bucket.put_with_retries("slow".to_owned(), vec![0_u8; 25 << 20].into())).unwrap();
+    // Each transfer takes at least 3.2 s.
+    let bucket = s3(&url, &format!("{KEYS} request.timeout.ms=2000"));
+    block_on(bucket.put("slow".to_owned(), vec![0_u8; 25 << 20].into())).unwrap();
     assert_eq!(read(&bucket, "slow", None).unwrap().len(), 400 << 10);
+    assert_eq!([count(&heads, "PUT "), count(&heads, "GET ")], [1, 1]);
     let bucket = s3(&url, &format!("{KEYS} request.timeout.ms=100"));
     let error = upload(&bucket, 1).unwrap_err().to_string();
     assert!(error.contains("no byte was sent or received"), "{error}");
