@@ -9,6 +9,9 @@ mod clients;
 #[path = "../support/confine.rs"]
 mod confine;
 
+#[path = "../support/power/mod.rs"]
+mod power;
+
 mod consumers;
 mod cross_core;
 mod hosts;

@@ -1,17 +1,17 @@
 //! What the broker reads for librdkafka's consumers, against what they get.
 
-use std::collections::VecDeque;
 use std::fs::File;
 
 use rdkafka::consumer::BaseConsumer;
 use rustix::fs::{Advice, AtFlags, StatxFlags, fadvise, statx};
 
 use crate::clients;
+use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, produce_ok};
 use crate::support::skip::current_test;
 use crate::support::waiting::PATIENCE;
-use crate::support::{Broker, Settings, lacks_own_process};
+use crate::support::{Broker, Settings, lacks_own_process, temp_dir};
 
 fn consumer(broker: &Broker, topic: &str, partitions: i32, fetch_bytes: u64) -> BaseConsumer {
     let mut config = clients::config(&broker.bootstrap());
@@ -38,24 +38,29 @@ fn has_small_sectors(broker: &Broker) -> bool {
     status.is_ok_and(|it| it.stx_dio_offset_align == 512)
 }
 
-/// What the whole machine has read again because the kernel had reclaimed it. Pages dropped by `fadvise` do not count.
-fn refaulted_bytes() -> u64 {
-    let text = std::fs::read_to_string("/proc/vmstat").unwrap();
-    let pages = text
-        .lines()
-        .find_map(|it| it.strip_prefix("workingset_refault_file "));
-    pages.map_or(0, |it| it.parse::<u64>().unwrap() * 4096)
+/// A disk that only the broker's data is on. The process's own counter also includes the pages of its executable, which
+/// the kernel may reclaim at any time.
+fn own_disk() -> Option<Mounted> {
+    if lacks_own_process(&current_test()) || is_unavailable(&current_test(), false) {
+        return None;
+    }
+    // The loop device keeps the image after its folder is removed.
+    let home = temp_dir();
+    let image = home.path().join("image");
+    File::create(&image).unwrap().set_len(4 << 30).unwrap();
+    Some(Mounted::new(&image, Kind::Fresh, false))
 }
 
 #[test]
 fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
     const PARTITIONS: i32 = 64;
     const RECORDS: usize = 4 * PARTITIONS as usize;
-    if lacks_own_process(&current_test()) {
-        return;
-    }
+    let Some(disk) = own_disk() else { return };
     let config = "ringmain.scrub.bytes.per.second = 0\nringmain.backlog.bytes = 0\nringmain.shards = 16\nringmain.commit.log.bytes = 4194304";
-    let mut broker = Settings::default().config(config).start();
+    let mut broker = Settings::default()
+        .config(config)
+        .data_dir(&disk.path().join("data"))
+        .start();
     let (mut wire, batch) = (broker.wire(), Batch::sized(1, 200_000).build());
     create_topic(&mut wire, "t", PARTITIONS);
     for number in 0..RECORDS as i32 {
@@ -63,16 +68,15 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
     }
     let delivered = (RECORDS * batch.len()) as u64;
     // The first size takes all partitions in one response.
-    let (mut sizes, mut repeats_left) = (VecDeque::from([50 << 20, 1 << 20]), 4);
-    while let Some(fetch_bytes) = sizes.pop_front() {
+    for fetch_bytes in [50 << 20, 1 << 20] {
         broker.restart();
         for partition in 0..PARTITIONS {
             fadvise(segment(&broker, partition), 0, None, Advice::DontNeed).unwrap();
         }
-        let (refaulted_before, before) = (refaulted_bytes(), broker.io_counter("read_bytes"));
+        let before = disk.read_bytes();
         let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
         clients::consume(&consumer, RECORDS, PATIENCE, |_| {});
-        let read = broker.io_counter("read_bytes") - before;
+        let read = disk.read_bytes() - before;
         let located = broker.metric("fetch_located_bytes_total");
         println!("{delivered} bytes delivered, {located} located, {read} read");
         assert!((delivered..=delivered / 5 * 6).contains(&located));
@@ -83,18 +87,6 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
             PARTITIONS as u64 * 4096
         };
         let excess_max = delivered.div_ceil(fetch_bytes) * (256 << 10) + headers;
-        let over = read.saturating_sub(delivered + excess_max);
-        // The kernel adds up its per-CPU counts once a second.
-        if over > 0 && repeats_left > 0 {
-            std::thread::sleep(std::time::Duration::from_secs(2));
-            let refaulted = refaulted_bytes() - refaulted_before;
-            if refaulted >= over {
-                println!("measuring again: {refaulted} bytes were read after reclaim");
-                repeats_left -= 1;
-                sizes.push_back(fetch_bytes);
-                continue;
-            }
-        }
         assert!(read <= delivered + excess_max);
         assert!(read >= delivered / 10 * 9, "the page cache has served it");
     }
@@ -104,11 +96,12 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
 #[test]
 fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {
     const PARTITIONS: i32 = 500;
-    if lacks_own_process(&current_test()) {
-        return;
-    }
+    let Some(disk) = own_disk() else { return };
     let config = "ringmain.scrub.bytes.per.second = 0\nringmain.backlog.bytes = 0";
-    let mut broker = Settings::default().config(config).start();
+    let mut broker = Settings::default()
+        .config(config)
+        .data_dir(&disk.path().join("data"))
+        .start();
     let (mut wire, batch) = (broker.wire(), Batch::sized(1, 30_000).build());
     create_topic(&mut wire, "t", PARTITIONS);
     for partition in 0..PARTITIONS {
@@ -116,10 +109,10 @@ fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {
     }
     for fetch_bytes in [50 << 20, 1 << 20] {
         broker.restart();
-        let before = broker.io_counter("read_bytes");
+        let before = disk.read_bytes();
         let consumer = consumer(&broker, "t", PARTITIONS, fetch_bytes);
         clients::consume(&consumer, PARTITIONS as usize, PATIENCE, |_| {});
-        let read = (broker.io_counter("read_bytes") - before) / PARTITIONS as u64;
+        let read = (disk.read_bytes() - before) / PARTITIONS as u64;
         let excess = (read.checked_sub(batch.len() as u64)).expect("the page cache has served it");
         println!("fetches of {fetch_bytes}: {excess} bytes more per partition");
         let sector = if has_small_sectors(&broker) {

@@ -130,6 +130,15 @@ impl Mounted {
         std::fs::read_to_string(flag).is_ok_and(|flag| flag.trim() == "1")
     }
 
+    /// What has been read from the device so far.
+    pub fn read_bytes(&self) -> u64 {
+        let name = self.device.path.file_name().expect("a device name");
+        let stat =
+            std::fs::read_to_string(Path::new("/sys/block").join(name).join("stat")).unwrap();
+        let sectors = stat.split_whitespace().nth(2).expect("the sectors read");
+        sectors.parse::<u64>().unwrap() * 512
+    }
+
     /// Holds all changes until the result is dropped.
     #[allow(dead_code)] // not every test binary freezes
     pub fn freeze(&self) -> Frozen<'_> {
