@@ -33,11 +33,10 @@ pub fn with_memlock(settings: Settings, bytes: u64) -> Settings {
 }
 
 fn value(partition: i32, number: usize, len: usize) -> Vec<u8> {
-    format!("{partition}/{number} ")
-        .bytes()
-        .cycle()
-        .take(len)
-        .collect()
+    let word = format!("{partition}/{number} ");
+    let mut bytes = word.repeat(len.div_ceil(word.len())).into_bytes();
+    bytes.truncate(len);
+    bytes
 }
 
 /// Writes one record of each length to every partition.

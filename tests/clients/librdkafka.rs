@@ -1,4 +1,4 @@
-//! An unmodified librdkafka against the broker: a million records in each compression, look-ups,
+//! An unmodified librdkafka against the broker: up to a million records in each compression, look-ups,
 //! metadata and administration.
 
 use std::collections::HashMap;
@@ -22,9 +22,8 @@ use sha2::{Digest, Sha256};
 use crate::clients;
 use crate::clients::{Deliveries, admin, consume, consumer, producer, send};
 use crate::support::calls::{code, text};
-use crate::support::{Broker, eventually, unique_topic, wait_until};
+use crate::support::{Broker, eventually, sized, unique_topic, wait_until};
 
-const RECORDS: usize = 1_000_000;
 const PARTITIONS: i32 = 12;
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -66,7 +65,9 @@ fn digest(hash: &mut Sha256, offset: i64, timestamp_ms: i64, parts: [&[u8]; 3]) 
     }
 }
 
-fn a_million_records_survive(compression: &str) {
+fn many_records_survive(compression: &str) {
+    // Either way, a partition gets more than two full batches hold.
+    let records: usize = sized(100_000, 1_000_000);
     let broker = Broker::start();
     let bootstrap = broker.bootstrap();
     let topic = unique_topic(&format!("million-{compression}"));
@@ -85,7 +86,7 @@ fn a_million_records_survive(compression: &str) {
     );
     let base_ms = now_ms() - 3_600_000;
     let mut expected = vec![Sha256::new(); PARTITIONS as usize];
-    for number in 0..RECORDS {
+    for number in 0..records {
         let parts = Parts::of(number, base_ms);
         let headers = OwnedHeaders::new()
             .insert(Header {
@@ -119,7 +120,7 @@ fn a_million_records_survive(compression: &str) {
             "{:?}",
             &it.failed[..it.failed.len().min(5)]
         );
-        assert_eq!(it.acknowledged.len(), RECORDS);
+        assert_eq!(it.acknowledged.len(), records);
         for &(number, partition, offset) in &it.acknowledged {
             let place = (
                 number as i32 % PARTITIONS,
@@ -132,7 +133,7 @@ fn a_million_records_survive(compression: &str) {
     let consumer = consumer(&bootstrap, &topic, PARTITIONS);
     let mut got = vec![Sha256::new(); PARTITIONS as usize];
     let mut next = vec![0; PARTITIONS as usize];
-    consume(&consumer, RECORDS, PATIENCE, |message| {
+    consume(&consumer, records, PATIENCE, |message| {
         let partition = message.partition() as usize;
         assert_eq!(
             message.offset(),
@@ -168,7 +169,7 @@ fn a_million_records_survive(compression: &str) {
         let ends = consumer
             .fetch_watermarks(&topic, partition, PATIENCE)
             .expect("watermarks");
-        let count = (RECORDS as i64 - i64::from(partition) + 11) / 12;
+        let count = (records as i64 - i64::from(partition) + 11) / 12;
         assert_eq!(ends, (0, count), "partition {partition}");
     }
 }
@@ -179,28 +180,28 @@ fn now_ms() -> i64 {
 }
 
 #[test]
-fn a_million_records_survive_uncompressed() {
-    a_million_records_survive("none");
+fn many_records_survive_uncompressed() {
+    many_records_survive("none");
 }
 
 #[test]
-fn a_million_records_survive_gzip() {
-    a_million_records_survive("gzip");
+fn many_records_survive_gzip() {
+    many_records_survive("gzip");
 }
 
 #[test]
-fn a_million_records_survive_snappy() {
-    a_million_records_survive("snappy");
+fn many_records_survive_snappy() {
+    many_records_survive("snappy");
 }
 
 #[test]
-fn a_million_records_survive_lz4() {
-    a_million_records_survive("lz4");
+fn many_records_survive_lz4() {
+    many_records_survive("lz4");
 }
 
 #[test]
-fn a_million_records_survive_zstd() {
-    a_million_records_survive("zstd");
+fn many_records_survive_zstd() {
+    many_records_survive("zstd");
 }
 
 fn options() -> AdminOptions {

@@ -18,7 +18,7 @@ use crate::support::calls::{
     code, create_topic, create_topic_with, fetch_all, name, pin, produce_ok,
 };
 use crate::support::{
-    Broker, Settings, eventually, lacks_own_process, pair_of_cores, unique_topic,
+    Broker, Settings, eventually, lacks_own_process, pair_of_cores, sized, unique_topic,
 };
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -50,8 +50,9 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
     }
     const PARTITIONS: usize = 4;
     const PRODUCERS: usize = 3;
-    const ROUNDS: usize = 24;
     const RECORDS_A_ROUND: usize = 1_500;
+    // Every eighth has a kill.
+    let rounds: usize = sized(10, 24);
     let mut broker = Settings::default()
         .config("ringmain.placement.interval.ms = 0\n")
         .start();
@@ -76,7 +77,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
             );
             let (topic, allowed) = (topic.clone(), Arc::clone(&allowed));
             thread::spawn(move || {
-                for record in 0..ROUNDS * RECORDS_A_ROUND {
+                for record in 0..rounds * RECORDS_A_ROUND {
                     while record >= allowed.load(Ordering::Relaxed) {
                         producer.poll(Duration::from_millis(1));
                     }
@@ -105,7 +106,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
             let mut next: Vec<usize> = (0..PRODUCERS * PARTITIONS)
                 .map(|at| at % PARTITIONS)
                 .collect();
-            let count = PRODUCERS * ROUNDS * RECORDS_A_ROUND;
+            let count = PRODUCERS * rounds * RECORDS_A_ROUND;
             consume(&consumer, count, 5 * PATIENCE, |message| {
                 let partition = message.partition() as usize;
                 assert_eq!(message.offset(), next_offsets[partition], "of {partition}");
@@ -120,7 +121,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
             });
         })
     };
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         allowed.fetch_add(RECORDS_A_ROUND, Ordering::Relaxed);
         let core = cores[round % 2];
         pin(&mut broker.wire(), &topic, &[core; PARTITIONS]);
@@ -149,7 +150,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
     let mut wire = broker.wire();
     let kept = fetch_all(&mut wire, &topic, 0, 0);
     let records: usize = kept.iter().map(|batch| batch.values().len()).sum();
-    assert_eq!(records, PRODUCERS * ROUNDS * RECORDS_A_ROUND / PARTITIONS);
+    assert_eq!(records, PRODUCERS * rounds * RECORDS_A_ROUND / PARTITIONS);
 }
 
 #[test]

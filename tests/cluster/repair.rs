@@ -176,12 +176,8 @@ fn a_damaged_commit_log_has_replicas_rebuilt_and_single_copies_kept() {
         cluster.write("t", value);
     }
     cluster[2].kill();
-    let position_in = |path, value: &str| {
-        fs::read(path)
-            .unwrap()
-            .windows(value.len())
-            .position(|it| it == value.as_bytes())
-    };
+    let position_in =
+        |path, value: &str| memchr::memmem::find(&fs::read(path).unwrap(), value.as_bytes());
     let data_dir = cluster[2].data_dir.clone();
     let position = position_in(data_dir.join("core-000/commit-1.log"), values[1]);
     cluster[2].damage_commit_log(position.unwrap() as u64);

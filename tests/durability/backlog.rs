@@ -76,13 +76,8 @@ pub fn assert_fails(words: &str, path: &Path, reason: &str) {
 pub fn files_with_known(data: &Path) -> Vec<(PathBuf, u64)> {
     let find = |path: PathBuf| {
         let bytes = fs::read(&path).ok()?;
-        let at = String::from_utf8_lossy(&bytes)
-            .contains("known/0/")
-            .then(|| {
-                let mut windows = bytes.windows(8);
-                windows.position(|it| it == b"known/0/").unwrap()
-            });
-        Some((path, at? as u64))
+        let at = memchr::memmem::find(&bytes, b"known/0/")?;
+        Some((path, at as u64))
     };
     backlog_files(data).into_iter().filter_map(find).collect()
 }

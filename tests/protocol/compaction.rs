@@ -36,7 +36,12 @@ struct Row {
 /// What does not become smaller by compression.
 fn noise(seed: usize, len: usize) -> Bytes {
     let mut random = SimRandom::new(seed as u64);
-    (0..len).map(|_| random.next_u64() as u8).collect()
+    let mut bytes = Vec::with_capacity(len + 8);
+    while bytes.len() < len {
+        bytes.extend_from_slice(&random.next_u64().to_le_bytes());
+    }
+    bytes.truncate(len);
+    bytes.into()
 }
 
 fn batch(nth: usize) -> Batch {

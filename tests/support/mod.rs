@@ -48,6 +48,14 @@ pub fn broker_binary() -> String {
         .unwrap_or_else(|_| env!("CARGO_BIN_EXE_ringmain").to_owned())
 }
 
+/// `full` with `RINGMAIN_LONG=1`, as in `.ci/long`.
+pub fn sized<T>(small: T, full: T) -> T {
+    match std::env::var("RINGMAIN_LONG").is_ok_and(|it| it == "1") {
+        true => full,
+        false => small,
+    }
+}
+
 /// The address of the broker that the person wants tested, if not the built one.
 pub fn foreign_bootstrap() -> Option<String> {
     std::env::var("RINGMAIN_TEST_BOOTSTRAP").ok()

@@ -448,5 +448,5 @@ impl Recording {
 
 /// Whether `needle` is somewhere in `bytes`.
 pub fn holds(bytes: &[u8], needle: &[u8]) -> bool {
-    bytes.windows(needle.len()).any(|window| window == needle)
+    memchr::memmem::find(bytes, needle).is_some()
 }

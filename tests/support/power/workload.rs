@@ -158,10 +158,7 @@ impl Known {
 fn value(topic: &str, partition: i32, offset: i64, bytes: usize) -> String {
     let mut value = format!("{topic}/{partition}/{offset}/{bytes}/");
     let filler = (b'a' + (offset % 26) as u8) as char;
-    value.extend(std::iter::repeat_n(
-        filler,
-        bytes.saturating_sub(value.len()),
-    ));
+    value.push_str(&filler.to_string().repeat(bytes.saturating_sub(value.len())));
     value
 }
 
