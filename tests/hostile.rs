@@ -480,6 +480,7 @@ fn large_requests_do_not_wait_for_each_other_s_memory() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_peer_that_never_reads_its_answers_costs_bounded_memory() {
     beside_a_good_client(|broker| {
         let topic = unique_topic("unread");
@@ -513,6 +514,7 @@ fn a_peer_that_never_reads_its_answers_costs_bounded_memory() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn small_batches_that_unpack_to_much_cost_bounded_memory() {
     beside_a_good_client(|broker| {
         let topic = unique_topic("bomb");

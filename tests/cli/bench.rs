@@ -58,6 +58,7 @@ fn end_offsets(at: &str, topic: &str) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn every_batch_is_followed_from_its_due_time_to_the_consumer() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -93,6 +94,7 @@ fn every_batch_is_followed_from_its_due_time_to_the_consumer() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_warm_up_is_sent_and_not_counted() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -105,6 +107,7 @@ fn a_warm_up_is_sent_and_not_counted() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn skewed_keys_fill_the_first_partitions_most() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -120,6 +123,7 @@ fn skewed_keys_fill_the_first_partitions_most() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn every_connection_writes_to_all_partitions() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -133,6 +137,7 @@ fn every_connection_writes_to_all_partitions() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn keyed_records_go_to_the_partitions_of_their_keys_in_uneven_batches() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -189,6 +194,7 @@ fn loads_that_make_no_sense_are_refused() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_disk_is_tried_with_each_size_and_depth() {
     let dir = temp_dir();
     let path = dir.path().to_str().expect("UTF-8");
@@ -219,6 +225,7 @@ fn the_disk_is_tried_with_each_size_and_depth() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_network_is_measured_between_two_processes() {
     let mut server = Command::new(broker_binary())
         .args(["bench", "net", "--serve", "127.0.0.1:0"])

@@ -29,6 +29,7 @@ fn list(value: &Value) -> &[Value] {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn each_load_has_its_steps_shares_and_verdict() {
     let broker = start();
     let admin = &broker.ready().admin;
@@ -109,6 +110,7 @@ fn each_load_has_its_steps_shares_and_verdict() {
 
 /// All steps read the same records, within the time for which the broker keeps their pages for other readers.
 #[test]
+#[ignore = "gate, release"]
 fn every_catch_up_step_reads_from_the_disk_whichever_directory_is_measured() {
     let (broker, elsewhere) = (start(), temp_dir());
     let line = format!(
@@ -129,6 +131,7 @@ fn every_catch_up_step_reads_from_the_disk_whichever_directory_is_measured() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_existing_topic_is_kept_and_progress_goes_to_standard_error() {
     let broker = start();
     ringmain(&broker, "topic create mine --partitions 2").ok();
@@ -153,6 +156,7 @@ fn an_existing_topic_is_kept_and_progress_goes_to_standard_error() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn ctrl_c_deletes_the_topic() {
     let broker = start();
     let words = ["bench", "all", "--bytes", "16MiB"];

@@ -195,6 +195,7 @@ fn check_shaped_link(megabits: u64, seconds: u64, checks_verdicts: bool) {
 /// Holds on a busy machine too: a rate is no more than the link allows, and no less than what crossed it while the
 /// command ran.
 #[test]
+#[ignore = "gate, release"]
 fn the_rates_over_a_slow_link_agree_with_its_counters() {
     let Some(host) = SecondHost::start(40, 40) else {
         return;
@@ -251,13 +252,13 @@ fn the_rates_over_a_slow_link_agree_with_its_counters() {
 }
 
 #[test]
-#[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
+#[ignore = "long: limits"] // It needs an idle machine.
 fn a_slow_link_is_measured_and_filled() {
     check_shaped_link(40, 1, false);
 }
 
 #[test]
-#[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
+#[ignore = "long: limits"] // It needs an idle machine.
 fn a_gigabit_link_is_measured_and_filled() {
     check_shaped_link(1000, 3, true);
 }
@@ -268,6 +269,7 @@ fn cores_page(broker: &Broker) -> Value {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn only_a_measurement_against_a_second_host_becomes_the_limit_of_the_nic() {
     let Some(host) = SecondHost::start(40, 160) else {
         return;
@@ -317,6 +319,7 @@ fn only_a_measurement_against_a_second_host_becomes_the_limit_of_the_nic() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn each_directory_is_swept_and_keeps_its_own_limit() {
     let home = temp_dir();
     let dirs = ["a", "b"].map(|it| home.path().join(it));
@@ -405,6 +408,7 @@ fn each_directory_is_swept_and_keeps_its_own_limit() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_small_disk_or_one_in_memory_is_explained() {
     if !run("unshare --mount true").status.success() {
         return skip::unsupported(&skip::current_test(), "mount namespaces need root");
@@ -440,6 +444,7 @@ fn a_small_disk_or_one_in_memory_is_explained() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_interrupted_measurement_leaves_no_file() {
     let dir = temp_dir();
     let path = dir.path().canonicalize().unwrap();
@@ -575,7 +580,7 @@ fn assert_within_15_percent_of_fio(file_mebibytes: u64, limits: &[&str]) {
 }
 
 #[test]
-#[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
+#[ignore = "long: limits"] // It needs an idle machine.
 fn the_disk_limits_are_within_15_percent_of_fio() {
     assert_within_15_percent_of_fio(256, &LIMITS);
 }
@@ -583,7 +588,7 @@ fn the_disk_limits_are_within_15_percent_of_fio() {
 /// At this size, a virtual disk's writes without fsync can fall to a third of their rate at any moment, as when the host
 /// starts to write back its cache. Two runs of fio then disagree by more than the bound.
 #[test]
-#[ignore = "a benchmark, which needs an idle machine: .ci/long limits"]
+#[ignore = "long: limits"] // It needs an idle machine.
 fn reads_and_durable_writes_of_a_larger_file_are_within_15_percent_of_fio() {
     assert_within_15_percent_of_fio(512, &["read", "durable_write"]);
 }

@@ -29,6 +29,7 @@ fn bench(bootstrap: &str, dir: &Path, line: &str) -> Ended {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn runs_get_a_page_and_compare_with_each_other_and_with_a_released_version() {
     let (broker, temp) = (Broker::start(), temp_dir());
     let (at, dir) = (broker.bootstrap(), temp.path());

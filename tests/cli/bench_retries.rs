@@ -149,6 +149,7 @@ fn a_keyed_request_is_split_among_the_leaders_and_retried_in_part() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_retried_batch_counts_once_with_the_latency_of_all_attempts() {
     // Small requests are coalesced, and large ones are written directly.
     for size in ["100", "100KiB"] {
@@ -174,6 +175,7 @@ fn a_retried_batch_counts_once_with_the_latency_of_all_attempts() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn only_the_batches_of_a_moved_or_leaderless_partition_are_repeated() {
     let (mock, at, bench) = paused_run(cluster, "--batches-per-request 3");
     mock.partition_leader(TOPIC, 0, Some(2)).unwrap();
@@ -192,6 +194,7 @@ fn only_the_batches_of_a_moved_or_leaderless_partition_are_repeated() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_run_outlives_its_bootstrap_broker() {
     let (mock, _, bench) = paused_run(cluster, "--producers 3 --consumers 3");
     mock.broker_down(1).unwrap();
@@ -207,6 +210,7 @@ fn a_run_outlives_its_bootstrap_broker() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_run_outlives_a_broker_restart() {
     if lacks_own_process("a_run_outlives_a_broker_restart") {
         return;

@@ -28,6 +28,7 @@ fn words<'a>(dir: &'a Path, cores: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn load_grows_with_the_cores_and_a_shared_core_is_reported() {
     let Some([first, second]) = pair_of_cores() else {
         return;
@@ -91,6 +92,7 @@ fn load_grows_with_the_cores_and_a_shared_core_is_reported() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn ctrl_c_ends_broker_and_generator_and_removes_their_files() {
     let (data, cores) = (temp_dir(), two_cores());
     let words = words(data.path(), &cores, &["--seconds=60"]);

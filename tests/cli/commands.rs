@@ -458,6 +458,7 @@ fn a_failure_says_which_lines_did_not_arrive() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn much_input_arrives_once_and_in_order() {
     const LINES: usize = 200_000;
     let broker = Broker::start();
@@ -488,6 +489,7 @@ fn much_input_arrives_once_and_in_order() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn what_cannot_be_compressed_arrives_all_the_same() {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let broker = Broker::start();
@@ -578,6 +580,7 @@ fn a_person_who_types_is_heard_at_once_and_ctrl_c_ends_both_sides() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_closed_pipe_is_a_quiet_end() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -653,6 +656,7 @@ fn a_producer_that_has_failed_waits_for_no_more_input() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_restart_of_the_broker_neither_loses_nor_repeats_records() {
     const LINES: usize = 30_000;
     if lacks_own_process("a_restart_of_the_broker_neither_loses_nor_repeats_records") {
@@ -881,6 +885,7 @@ fn fill(at: &str, topic: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_data_directory_is_verified_offline_and_damage_is_found() {
     if lacks_own_process("a_data_directory_is_verified_offline_and_damage_is_found") {
         return;

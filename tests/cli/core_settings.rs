@@ -69,6 +69,7 @@ fn produce_to_both(wire: &mut Wire, batches: usize, value_bytes: usize) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_smaller_cache_evicts_on_its_core_and_fills_again_when_unset() {
     const KEY: &str = "ringmain.core.1.tail.cache.bytes";
     let (broker, mut wire) = start("ringmain.tail.cache.bytes = '64MiB'");
@@ -113,6 +114,7 @@ fn open_partitions_follow_the_write_threshold_of_their_core() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn requests_that_exceed_a_lowered_budget_are_completed() {
     let (broker, _) = start("");
     let request = produce_request(TOPIC, 0, -1, Batch::sized(1, 1_000_000).build());
@@ -189,6 +191,7 @@ fn the_budgets_for_groups_and_producers_change_at_run_time() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn only_the_core_that_is_told_to_polls() {
     let (broker, mut wire) = start("");
     // Both cores go idle after each batch. Their times are compared with each other, so the host's speed cancels out.

@@ -221,6 +221,7 @@ fn users_acls_and_quotas_are_managed_and_take_effect() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn long_running_commands_reauthenticate() {
     let secured = Secured::start("connections.max.reauth.ms = 2000");
     secured.as_admin("topic create slow", "");

@@ -111,6 +111,7 @@ fn a_signal_stops_it_cleanly_and_quickly() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_signal_stops_it_at_any_point_of_its_start() {
     if foreign() {
         return;
@@ -309,6 +310,7 @@ fn each_core_of_the_list_has_a_pinned_thread() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_idle_broker_uses_no_cpu() {
     if foreign() {
         return;

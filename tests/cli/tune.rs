@@ -183,11 +183,13 @@ fn assert_profile_is_what_was_tried(goal: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_profile_for_throughput_is_what_was_tried() {
     assert_profile_is_what_was_tried("throughput");
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_profile_for_latency_is_what_was_tried() {
     assert_profile_is_what_was_tried("latency");
 }

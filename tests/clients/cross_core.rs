@@ -23,6 +23,7 @@ fn counts(broker: &Broker) -> [u64; 2] {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_record_takes_at_most_five_messages_and_six_wakeups_on_any_number_of_shards() {
     if lacks_own_process(&current_test()) {
         return;

@@ -77,6 +77,7 @@ pub fn check(broker: &Broker, topic: &str, partitions: i32, lengths: &[usize]) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
     if lacks_own_process(&current_test()) {
         return;
@@ -117,6 +118,7 @@ fn sixty_four_shards_run_within_the_usual_locked_memory_and_all_can_splice() {
 }
 
 #[test]
+#[ignore = "gate, release, alone"]
 fn too_little_locked_memory_for_the_shards_names_the_limit_needed() {
     if lacks_own_process(&current_test()) || skip::lacks_io_uring() {
         return;
@@ -156,6 +158,7 @@ fn too_little_locked_memory_for_the_shards_names_the_limit_needed() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_startup_reads_each_commit_log_once_and_none_after_a_clean_stop() {
     if lacks_own_process(&current_test()) {
         return;
@@ -210,6 +213,7 @@ fn a_clean_stop_of_many_small_partitions_writes_only_their_segments() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_memory_setting_bounds_the_process_under_load_and_in_recovery() {
     const LIMIT_BYTES: u64 = 256 * MIB;
     if lacks_own_process(&current_test()) {

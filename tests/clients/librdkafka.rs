@@ -180,26 +180,31 @@ fn now_ms() -> i64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn many_records_survive_uncompressed() {
     many_records_survive("none");
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn many_records_survive_gzip() {
     many_records_survive("gzip");
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn many_records_survive_snappy() {
     many_records_survive("snappy");
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn many_records_survive_lz4() {
     many_records_survive("lz4");
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn many_records_survive_zstd() {
     many_records_survive("zstd");
 }

@@ -42,6 +42,7 @@ fn moved(broker: &Broker) -> BTreeMap<String, (usize, String)> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
     let test = "partitions_that_move_under_load_lose_nothing_and_keep_the_order";
     let Some(cores) = pair_of_cores() else { return };
@@ -190,6 +191,7 @@ fn a_topic_is_deleted_while_its_partitions_move() {
 }
 
 #[test]
+#[ignore = "gate, release, alone"]
 fn a_skewed_load_evens_out_by_itself() {
     if pair_of_cores().is_none() || lacks_own_process("a_skewed_load_evens_out_by_itself") {
         return;
@@ -230,6 +232,7 @@ fn a_skewed_load_evens_out_by_itself() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_set_moves_with_the_messages_of_one_partition() {
     let Some(cores) = pair_of_cores() else { return };
     if lacks_own_process("a_set_moves_with_the_messages_of_one_partition") {

@@ -52,6 +52,7 @@ fn own_disk() -> Option<Mounted> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
     const PARTITIONS: i32 = 64;
     const RECORDS: usize = 4 * PARTITIONS as usize;
@@ -94,6 +95,7 @@ fn owners_and_the_disk_read_what_fetches_deliver_on_many_shards() {
 
 /// A disk reads whole sectors and the kernel whole pages, so each range costs a little more, in whichever response it is.
 #[test]
+#[ignore = "gate, release"]
 fn each_cold_partition_of_a_wide_fetch_costs_a_few_sectors_more() {
     const PARTITIONS: i32 = 500;
     let Some(disk) = own_disk() else { return };

@@ -8,7 +8,7 @@
 //! - committed offsets never go back;
 //! - in the end all that was produced is committed.
 //!
-//! `cargo test` runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --test clients rebalance::`
+//! The gate runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --test clients rebalance:: -- --ignored`
 //! runs it longer. A failure prints its seed, which `RINGMAIN_REBALANCE_SEED` repeats: the choices, not
 //! the order of threads.
 
@@ -249,11 +249,13 @@ fn from_environment(name: &str, otherwise: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn no_rebalance_of_a_classic_group_breaks_a_promise() {
     run(|shared, random| classic::Member::new(shared, random).run());
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn no_rebalance_of_a_consumer_group_breaks_a_promise() {
     run(|shared, random| consumer::Member::new(shared, random).run());
 }

@@ -27,6 +27,7 @@ fn cached_bytes(segments: &[PathBuf]) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release, alone"]
 fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
     if lacks_own_process("five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages") {
         return;

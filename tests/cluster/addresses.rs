@@ -148,6 +148,7 @@ fn publish(names: &Names, cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn nodes_take_each_others_addresses_and_dns_follows_later() {
     let Some((names, mut cluster)) = with_names() else {
         return;
@@ -187,6 +188,7 @@ fn nodes_take_each_others_addresses_and_dns_follows_later() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn every_address_of_a_name_is_tried() {
     let Some((names, mut cluster)) = with_names() else {
         return;

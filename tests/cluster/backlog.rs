@@ -43,6 +43,7 @@ fn defer(cluster: &Cluster, load: &mut Load) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_replica_that_lacks_its_backlog_files_is_rebuilt_before_it_rejoins() {
     let (mut cluster, mut load) = start();
     let values = defer(&cluster, &mut load);
@@ -65,6 +66,7 @@ fn a_replica_that_lacks_its_backlog_files_is_rebuilt_before_it_rejoins() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_follower_catches_up_from_the_backlog_of_its_leader() {
     let (mut cluster, mut load) = start();
     cluster[3].pause();

@@ -98,7 +98,7 @@ fn on_slow_disk(bytes: u64, writes: u64, options: &str) -> Option<Value> {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn a_disk_with_little_bandwidth() {
     let Some(run) = on_slow_disk(
         20_000_000,
@@ -124,7 +124,7 @@ fn a_disk_with_little_bandwidth() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn a_disk_with_few_operations() {
     // With group commit, 100 operations a second are enough to fill a slow core.
     if let Some(run) = on_slow_disk(10_000_000_000, 30, "--loads small") {
@@ -136,7 +136,7 @@ fn a_disk_with_few_operations() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn catch_up_reads_come_from_the_disk_with_the_default_tail_cache() {
     let broker = Settings::default().start();
     let run = bench(&[], &broker, "--loads large,catch-up");
@@ -156,7 +156,7 @@ impl Drop for Server {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn a_slow_link() {
     let network = match Network::enter(1) {
         Ok(network) => network,
@@ -199,7 +199,7 @@ fn a_slow_link() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn a_broker_short_of_cpu() {
     let Some(group) = Cgroup::with_cpu_percent(5) else {
         return;
@@ -210,7 +210,7 @@ fn a_broker_short_of_cpu() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn a_generator_short_of_cpu() {
     let Some(group) = Cgroup::with_cpu_percent(5) else {
         return;
@@ -226,7 +226,7 @@ fn a_generator_short_of_cpu() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn a_generator_that_shares_the_broker_s_cpu() {
     let Some(group) = Cgroup::with_cpu_percent(10) else {
         return;
@@ -238,7 +238,7 @@ fn a_generator_that_shares_the_broker_s_cpu() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "long: bottlenecks"]
 fn replicas_count_towards_the_disk_that_they_share() {
     let cluster = Cluster::start(&[("ringmain.tail.cache.bytes", TAIL_CACHE_BYTES)]);
     let run = &cluster

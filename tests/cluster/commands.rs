@@ -74,6 +74,7 @@ fn commands_work_while_metadata_still_names_a_dead_controller() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn bench_follows_a_new_leader() {
     let mut cluster = Cluster::start(&[]);
     // The topic gets the default replication factor, or its partitions would not survive the kill.

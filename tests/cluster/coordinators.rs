@@ -172,6 +172,7 @@ fn a_coordinator_that_resumes_does_not_answer_with_the_former_topics_offset() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_transaction_times_out_after_the_death_of_a_coordinator_whose_clock_was_ahead() {
     let library = format!(
         "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::harness::{Cluster, wait_equal};
 
 #[test]
+#[ignore = "gate, release"]
 fn the_pings_of_followers_stay_on_their_cores() {
     let cluster = Cluster::start(&[
         ("ringmain.shards", "8"),

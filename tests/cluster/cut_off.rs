@@ -87,6 +87,7 @@ fn exchange(round: &str, producers: &[BaseProducer], consumer: &BaseConsumer) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
     let network = match Network::enter(3) {
         Ok(network) => network,

@@ -148,6 +148,7 @@ fn a_copy_follows_a_truncation_and_goes_when_its_replica_is_reassigned() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_replica_stays_if_its_target_fills_hangs_or_fails_and_can_leave_a_full_disk() {
     if is_unavailable(&current_test(), true) {
         return;

@@ -120,6 +120,7 @@ fn produce(node: &Node, topic: &str) -> i16 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_failed_disk_takes_only_its_replicas_offline_and_its_replacement_is_rebuilt() {
     let Some(mut cluster) = start(1, &[]) else {
         return;
@@ -177,6 +178,7 @@ fn a_failed_disk_takes_only_its_replicas_offline_and_its_replacement_is_rebuilt(
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_hung_disk_holds_up_neither_the_other_disk_of_its_core_nor_the_shutdown() {
     let Some(mut cluster) = start(2, &[]) else {
         return;
@@ -212,6 +214,7 @@ fn a_hung_disk_holds_up_neither_the_other_disk_of_its_core_nor_the_shutdown() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn frozen_disks_resume_with_the_topics_that_came_and_went_meanwhile() {
     if is_unavailable(&current_test(), true) {
         return;
@@ -266,6 +269,7 @@ fn frozen_disks_resume_with_the_topics_that_came_and_went_meanwhile() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn other_nodes_lead_the_new_replicas_of_a_frozen_disk() {
     let Some(cluster) = start(1, &[("replica.lag.time.max.ms", "600000")]) else {
         return;
@@ -284,6 +288,7 @@ fn other_nodes_lead_the_new_replicas_of_a_frozen_disk() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_dead_letter_waits_for_the_hung_disk_that_has_its_record() {
     let settings = [
         ("group.share.record.lock.duration.ms", "600000"),
@@ -326,6 +331,7 @@ fn a_dead_letter_waits_for_the_hung_disk_that_has_its_record() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_node_starts_beside_a_hung_disk() {
     let Some(mut cluster) = start(2, &[("ringmain.log.dir.io.timeout.ms", "6000")]) else {
         return;
@@ -347,6 +353,7 @@ fn a_node_starts_beside_a_hung_disk() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_full_disk_hands_over_only_its_replicas() {
     let Some(mut cluster) = start(2, &[("replica.lag.time.max.ms", "600000")]) else {
         return;
@@ -368,6 +375,7 @@ fn a_full_disk_hands_over_only_its_replicas() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_last_copies_on_an_unmounted_disk_are_given_up_only_by_force() {
     let Some(mut cluster) = start(1, &[]) else {
         return;
@@ -417,6 +425,7 @@ fn the_last_copies_on_an_unmounted_disk_are_given_up_only_by_force() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_node_exits_if_no_controller_hears_of_its_failed_disk() {
     let Some(mut cluster) = start(1, &[("log.dir.failure.timeout.ms", "500")]) else {
         return;
@@ -431,6 +440,7 @@ fn a_node_exits_if_no_controller_hears_of_its_failed_disk() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_node_that_loses_its_metadata_directory_exits_and_is_rebuilt_once_its_disks_are_empty() {
     let Some(mut cluster) = start(2, &[]) else {
         return;

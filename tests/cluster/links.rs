@@ -86,6 +86,7 @@ fn a_first_copy_skips_deleted_records_after_elections_on_both_sides() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
     let network = match Network::enter(3) {
         Ok(network) => network,

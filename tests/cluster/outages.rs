@@ -166,6 +166,7 @@ fn with_own_hosts(node: &mut Node, home: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_waits_for_its_names() {
     let probe = Command::new("unshare").args(["--mount", "true"]).output();
     if !probe.is_ok_and(|it| it.status.success()) {

@@ -158,16 +158,19 @@ fn packs_and_spreads(nodes: i32, shards: u32) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_light_load_on_32_shards_costs_the_fsyncs_of_one() {
     packs_and_spreads(1, 32);
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn so_does_one_with_three_replicas_on_8_shards() {
     packs_and_spreads(3, 8);
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn packing_keeps_pins_and_pools_and_refuses_no_producer() {
     // 400 producers for each core.
     let settings = [

@@ -83,6 +83,7 @@ fn rebuild_and_fail_over(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn expired_producers_stay_expired_on_a_rebuilt_node_and_after_its_crash() {
     // Their timestamps tell nothing.
     let mut cluster = start(now_ms() + 1_800_000);
@@ -112,6 +113,7 @@ fn expired_producers_stay_expired_on_a_rebuilt_node_and_after_its_crash() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_smaller_budget_than_the_leaders_holds_during_a_copy_and_keeps_the_newest_producers() {
     let old_ms = now_ms() - 7_200_000;
     let mut cluster = start(old_ms);
@@ -122,6 +124,7 @@ fn a_smaller_budget_than_the_leaders_holds_during_a_copy_and_keeps_the_newest_pr
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_restart_keeps_all_producers_that_fit_the_budget_whatever_their_timestamps() {
     let budget = BUDGET_BYTES.to_string();
     let mut cluster = Cluster::start(&[("min.insync.replicas", "1"), (BUDGET, budget.as_str())]);

@@ -228,6 +228,7 @@ fn damaged_metadata_is_copied_again_and_the_partitions_stay() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn full_disks_hand_over_and_stay_readable_and_return() {
     if is_unavailable(&current_test(), false) {
         return;

@@ -94,6 +94,7 @@ fn log_in_together(wires: &mut [Wire]) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_probe_is_answered_from_the_address_of_more_silent_sockets_than_fit() {
     if lacks_open_files(8192) {
         return;
@@ -116,6 +117,7 @@ fn a_probe_is_answered_from_the_address_of_more_silent_sockets_than_fit() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn clients_log_in_beside_more_silent_sockets_than_fit() {
     if lacks_open_files(4096) {
         return;
@@ -132,6 +134,7 @@ fn clients_log_in_beside_more_silent_sockets_than_fit() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_thousand_clients_of_one_address_connect_before_any_logs_in() {
     if lacks_open_files(8192) {
         return;

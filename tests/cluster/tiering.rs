@@ -333,7 +333,7 @@ fn deletion_frees_a_directory() {
 }
 
 #[test]
-#[ignore = "needs MinIO"]
+#[ignore = "gate"] // It needs MinIO.
 fn minio_is_freed_by_deletion() {
     deletion_frees_the_store(ObjectStore::minio);
 }
@@ -390,13 +390,13 @@ fn an_outage_of_a_directory_loses_nothing() {
 }
 
 #[test]
-#[ignore = "needs MinIO"]
+#[ignore = "gate"] // It needs MinIO.
 fn minio_is_killed_and_nothing_is_lost() {
     an_outage_loses_nothing(ObjectStore::minio);
 }
 
 #[test]
-#[ignore = "needs MinIO"]
+#[ignore = "gate"] // It needs MinIO.
 fn minio_refuses_a_wrong_secret_and_the_log_names_that() {
     let (mut cluster, _store) = start(1, ObjectStore::minio);
     cluster[1].stop();

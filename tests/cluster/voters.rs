@@ -43,6 +43,7 @@ pub fn assert_refused(cluster: &Cluster, line: &str, reason: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn three_voters_grow_to_five_and_shrink_under_load() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);

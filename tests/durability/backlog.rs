@@ -83,6 +83,7 @@ pub fn files_with_known(data: &Path) -> Vec<(PathBuf, u64)> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn librdkafka_reads_committed_records_from_the_backlog_after_a_kill() {
     let Some(mut broker) = start("") else { return };
     let (mut wire, mut load) = (broker.wire(), Load::create(&broker));
@@ -135,6 +136,7 @@ fn librdkafka_reads_committed_records_from_the_backlog_after_a_kill() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_partition_moves_with_its_backlog_and_an_idle_broker_writes_it_back() {
     let Some(cores) = pair_of_cores() else { return };
     let Some(mut broker) = start("") else { return };
@@ -162,6 +164,7 @@ fn a_partition_moves_with_its_backlog_and_an_idle_broker_writes_it_back() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_limit_of_zero_creates_no_backlog() {
     let Some(mut broker) = start("ringmain.backlog.bytes = 0\n") else {
         return;
@@ -175,6 +178,7 @@ fn a_limit_of_zero_creates_no_backlog() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_bytes_of_a_deleted_topic_leave_under_load() {
     let Some(broker) = start("") else { return };
     let mut load = Load::create(&broker);
@@ -190,6 +194,7 @@ fn the_bytes_of_a_deleted_topic_leave_under_load() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn write_back_completes_the_segments_after_a_stop_or_a_kill() {
     for is_clean in [true, false] {
         let Some(mut broker) = start("") else { return };
@@ -223,6 +228,7 @@ fn write_back_completes_the_segments_after_a_stop_or_a_kill() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn verify_and_dump_read_the_backlog_and_say_what_it_lacks() {
     let Some(mut broker) = start("") else { return };
     let data = &broker.data_dir().to_owned();

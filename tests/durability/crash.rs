@@ -45,6 +45,7 @@ fn announced_random(test: &str) -> SimRandom {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn no_acknowledged_record_is_lost_or_doubled_by_ten_kills() {
     if lacks_own_process("no_acknowledged_record_is_lost_or_doubled_by_ten_kills") {
         return;
@@ -392,6 +393,7 @@ fn a_kill_right_after_the_answer_keeps_topic_and_record() {
 /// Small batches on many partitions share the commit log's groups; its small files are used again
 /// many times in each round. The next start has another number of cores, and so other owners.
 #[test]
+#[ignore = "gate, release"]
 fn kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions() {
     if lacks_own_process(
         "kills_and_other_core_counts_lose_nothing_of_small_batches_on_many_partitions",

@@ -39,6 +39,7 @@ fn stalled(broker: &Broker, topic: &str, offsets: &[(i32, i64)]) -> (Wire, i32) 
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn lagging_consumers_share_the_descriptors_of_a_backlog_file() {
     if lacks_own_process(&skip::current_test()) {
         return;
@@ -62,6 +63,7 @@ fn lagging_consumers_share_the_descriptors_of_a_backlog_file() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn stalled_consumers_keep_segments_within_a_third_of_the_descriptors() {
     const PARTITIONS: i32 = 200;
     if lacks_own_process(&skip::current_test()) {

@@ -118,6 +118,7 @@ impl Load {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn moves_there_and_back_under_load_and_kills_lose_nothing() {
     // Both disks on one core, and two cores for each.
     for shards in [1, 4] {
@@ -148,6 +149,7 @@ fn moves_there_and_back_under_load_and_kills_lose_nothing() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_folder_left_by_an_interrupted_creation_does_not_block_a_move() {
     let Some((mut broker, [a, b])) = start("") else {
         return;
@@ -172,6 +174,7 @@ fn a_folder_left_by_an_interrupted_creation_does_not_block_a_move() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_log_that_is_written_faster_than_the_throttle_moves_all_the_same() {
     let Some((mut broker, [a, b])) = start(&format!("{MOVE_RATE} = 200000")) else {
         return;

@@ -238,6 +238,7 @@ fn is_skipped(test: &str) -> bool {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space() {
     if is_skipped("a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space") {
         return;
@@ -260,6 +261,7 @@ fn a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
     let test = "a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends";
     if is_skipped(test) || lacks_xfs(test) {
@@ -308,6 +310,7 @@ fn a_full_xfs_whose_blocks_a_copy_shares_only_refuses_appends() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_full_disk_is_emptied_by_deletions() {
     if is_skipped("a_full_disk_is_emptied_by_deletions") {
         return;
@@ -382,6 +385,7 @@ impl Keyed {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
     if is_skipped("a_disk_that_fills_up_gives_up_what_topics_need_not_keep") {
         return;
@@ -418,6 +422,7 @@ fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_kill_on_a_full_disk_loses_nothing() {
     if is_skipped("a_kill_on_a_full_disk_loses_nothing") {
         return;
@@ -442,6 +447,7 @@ fn a_kill_on_a_full_disk_loses_nothing() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_full_disk_refuses_offsets_and_takes_them_again_when_there_is_space() {
     if is_skipped("a_full_disk_refuses_offsets_and_takes_them_again_when_there_is_space") {
         return;
@@ -480,6 +486,7 @@ fn a_full_disk_refuses_offsets_and_takes_them_again_when_there_is_space() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back() {
     if is_skipped("offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back") {
         return;
@@ -511,6 +518,7 @@ fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back_after_a_restart() {
     if is_skipped("offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back_after_a_restart") {
         return;
@@ -543,6 +551,7 @@ fn offsets_of_a_topic_deleted_on_a_full_disk_do_not_come_back_after_a_restart() 
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn members_that_a_full_disk_refused_are_members_still() {
     if is_skipped("members_that_a_full_disk_refused_are_members_still") {
         return;

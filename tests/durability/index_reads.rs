@@ -18,6 +18,7 @@ fn bytes_read(broker: &Broker, work: impl FnOnce()) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_fetch_and_a_look_up_by_time_read_pages_instead_of_indexes() {
     if lacks_own_process(&skip::current_test()) {
         return;
@@ -70,6 +71,7 @@ fn a_fetch_and_a_look_up_by_time_read_pages_instead_of_indexes() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn consumers_that_resume_together_read_what_they_get() {
     if lacks_own_process(&skip::current_test()) {
         return;

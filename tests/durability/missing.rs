@@ -48,6 +48,7 @@ fn assert_offline(broker: &mut Broker, missing: &Path) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn what_was_absent_for_a_startup_is_noticed_and_can_be_put_back() {
     for is_clean in [true, false] {
         let Some(mut broker) = start("") else { return };
@@ -109,6 +110,7 @@ fn a_stored_inventory_entry_shows_that_a_new_folder_is_missing() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn segments_and_backlog_files_may_be_symbolic_links() {
     let Some(mut broker) = start("") else { return };
     let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());

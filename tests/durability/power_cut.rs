@@ -67,6 +67,7 @@ fn any_cores(random: &mut Random) -> String {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_flush_reaches_the_device_after_its_write_and_before_fdatasync_returns() {
     if is_skipped("a_flush_reaches_the_device_after_its_write_and_before_fdatasync_returns") {
         return;
@@ -116,6 +117,7 @@ fn a_flush_reaches_the_device_after_its_write_and_before_fdatasync_returns() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn no_acknowledged_record_is_lost_by_a_power_cut() {
     if is_skipped("no_acknowledged_record_is_lost_by_a_power_cut") {
         return;
@@ -148,6 +150,7 @@ fn no_acknowledged_record_is_lost_by_a_power_cut() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back() {
     if is_skipped("a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back") {
         return;

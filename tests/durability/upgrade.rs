@@ -37,6 +37,7 @@ fn released_directories_open_on_one_core() {
 
 /// Also the generator: with `RINGMAIN_FIXTURE_OUTPUT=DIR` it leaves a copy of both directories there.
 #[test]
+#[ignore = "gate, release"]
 fn freshly_written_directories_open() {
     write_and_open(&[]);
 }

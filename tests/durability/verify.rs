@@ -412,6 +412,7 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
+#[ignore = "gate, release"]
 fn damage_of_every_kind_is_found_and_nothing_that_a_start_loses_is_called_sound() {
     if lacks_own_process(
         "damage_of_every_kind_is_found_and_nothing_that_a_start_loses_is_called_sound",

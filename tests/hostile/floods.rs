@@ -77,6 +77,7 @@ fn open_files(broker: &Broker) -> usize {
 // --- connections -----------------------------------------------------------------------------
 
 #[test]
+#[ignore = "gate, release"]
 fn five_thousand_idle_connections_are_served_when_they_ask() {
     if lacks_open_files(4096) {
         return;
@@ -94,6 +95,7 @@ fn five_thousand_idle_connections_are_served_when_they_ask() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn more_connections_than_files_cost_the_silent_ones_their_place() {
     if lacks_own_process("more_connections_than_files_cost_the_silent_ones_their_place") {
         return;
@@ -122,6 +124,7 @@ fn more_connections_than_files_cost_the_silent_ones_their_place() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_name_that_is_repeated_is_not_described_each_time() {
     beside_a_good_client(|broker| {
         let described = |count| {
@@ -144,6 +147,7 @@ fn a_name_that_is_repeated_is_not_described_each_time() {
 // --- groups ----------------------------------------------------------------------------------
 
 #[test]
+#[ignore = "gate, release"]
 fn floods_of_joins_leave_other_groups_alone() {
     let broker = Settings::default().config(GROUPS).start();
     beside_a_good_group(broker, |broker| {
@@ -153,6 +157,7 @@ fn floods_of_joins_leave_other_groups_alone() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn members_that_went_away_while_they_joined_keep_no_connection() {
     if lacks_own_process("members_that_went_away_while_they_joined_keep_no_connection") {
         return;
@@ -203,6 +208,7 @@ fn members_that_never_ask_for_their_assignment_are_put_out() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on() {
     if lacks_own_process("groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on") {
         return;
@@ -229,6 +235,7 @@ fn groups_beyond_the_memory_for_them_are_refused_and_the_others_go_on() {
 // --- topics ----------------------------------------------------------------------------------
 
 #[test]
+#[ignore = "gate, release"]
 fn thousands_of_topics_come_and_go() {
     beside_a_good_client(|broker| come_and_go_with_topics(broker, flood(2000)));
 }

@@ -318,7 +318,7 @@ fn lag_has_escaped_labels_and_goes_with_its_group() {
 }
 
 #[test]
-#[ignore = "needs promtool"]
+#[ignore = "gate"] // It needs promtool.
 fn promtool_objects_only_to_deprecated_names() {
     let (_broker, http) = start_with_groups();
     let text = http.get("/metrics").text;

@@ -119,7 +119,7 @@ fn alert_expectations(prometheus: &Prometheus) -> Vec<Expectation> {
 }
 
 #[test]
-#[ignore = "needs prometheus and promtool"]
+#[ignore = "gate"] // It needs prometheus and promtool.
 fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
     let cluster = Cluster::start(&[]);
     let nodes: Vec<Http> = cluster.up().map(Http::of_node).collect();
@@ -172,7 +172,7 @@ fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
 }
 
 #[test]
-#[ignore = "needs prometheus and promtool"]
+#[ignore = "gate"] // It needs prometheus and promtool.
 fn the_alert_rules_are_valid_and_fire() {
     for arguments in [["check", "rules", ALERTS], ["test", "rules", ALERT_CASES]] {
         let (is_ok, output) = promtool(&arguments, "");

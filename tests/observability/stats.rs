@@ -221,6 +221,7 @@ fn pages_name_only_what_the_caller_may_describe() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn saved_limits_reach_a_running_node_and_a_damaged_file_is_ignored() {
     let mut broker = Broker::start();
     let dir = broker.data_dir().to_owned();

@@ -1,5 +1,5 @@
 //! Truncated, padded and concatenated streams of each codec. The verdicts are Apache Kafka's
-//! (`tests/interop/with-kafka cargo test --test protocol codecs::`), and librdkafka reads all that we accept.
+//! (`tests/interop/with-kafka cargo test --test protocol codecs:: -- --include-ignored`), and librdkafka reads all that we accept.
 
 use std::time::Duration;
 
@@ -144,6 +144,7 @@ fn encodings_that_java_cannot_read_are_refused() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_batch_expands_only_as_far_as_consumers_follow() {
     let broker = Settings::default().start();
     let mut wire = broker.wire();

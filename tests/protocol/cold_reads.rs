@@ -61,6 +61,7 @@ fn digest(wire: &mut Wire, topic: &str, count: i64, bytes_max: i32) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn cold_records_arrive_whole_in_fetches_of_any_size() {
     const BATCHES: usize = 160;
     let mut broker = Settings::default().config(TAIL_CACHE).start();
@@ -88,6 +89,7 @@ fn cold_records_arrive_whole_in_fetches_of_any_size() {
 /// Readers follow close behind a producer, so that blocks are read, and cached, which the next
 /// writes fill up.
 #[test]
+#[ignore = "gate, release"]
 fn a_reader_behind_the_tail_sees_every_byte_of_a_growing_segment() {
     const BATCHES: usize = 300;
     let broker = Settings::default()
@@ -122,6 +124,7 @@ fn a_reader_behind_the_tail_sees_every_byte_of_a_growing_segment() {
 /// A peer that asks for everything and reads nothing: others are served as before, and the broker's
 /// memory stays bounded.
 #[test]
+#[ignore = "gate, release"]
 fn a_peer_that_does_not_read_its_records_is_no_burden() {
     let broker = Settings::default().start();
     let mut wire = broker.wire();

@@ -79,6 +79,7 @@ fn a_fetch_starts_with_a_record_however_many_empty_batches_precede_it() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_deleted_key_stays_deleted_however_far_its_batch_expands() {
     let (_broker, mut wire) = start(&[
         ("delete.retention.ms", "0"),

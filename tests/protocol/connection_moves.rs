@@ -139,6 +139,7 @@ fn move_twice(broker: &Broker, wire: &mut Wire) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn pipelined_requests_keep_their_order_and_the_connection_counts_once() {
     let broker = start("max.connections.per.ip = 1");
     let mut wire = broker.wire();
@@ -150,6 +151,7 @@ fn pipelined_requests_keep_their_order_and_the_connection_counts_once() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn tls_and_the_log_in_move_along() {
     let authority = Authority::create();
     let broker = start(&format!(
@@ -168,6 +170,7 @@ fn tls_and_the_log_in_move_along() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_move_does_not_prolong_a_sasl_session() {
     let users = USERS.replace("PROTOCOL", "SASL_PLAINTEXT");
     let broker = start(&format!("{users}\nconnections.max.reauth.ms = 4000"));
@@ -188,6 +191,7 @@ fn a_move_does_not_prolong_a_sasl_session() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_throttled_connection_moves_and_keeps_to_its_quota() {
     const RATE: f64 = 200_000.0;
     let broker = start("quota.window.num = 1");
@@ -226,6 +230,7 @@ fn session_reader(partition: i32) -> impl FnMut(&mut Wire) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_fetch_session_moves_along_or_keeps_its_connection_from_a_core_without_a_slot() {
     let broker = start("max.incremental.fetch.session.cache.slots = 2");
     let mut first = broker.wire();
@@ -251,6 +256,7 @@ fn a_fetch_session_moves_along_or_keeps_its_connection_from_a_core_without_a_slo
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn requests_behind_a_parked_fetch_start_and_the_move_waits() {
     let broker = start("");
     let mut wire = broker.wire();
@@ -280,6 +286,7 @@ fn requests_behind_a_parked_fetch_start_and_the_move_waits() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_connection_stays_if_it_has_two_owners_or_moves_are_off() {
     let off = "ringmain.placement.connections.enable = false";
     for (config, owners) in [("", 2), (off, 1)] {
@@ -296,6 +303,7 @@ fn a_connection_stays_if_it_has_two_owners_or_moves_are_off() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_broker_stops_cleanly_while_connections_move() {
     let mut broker = start("");
     remote_partition(&broker, &mut broker.wire());
@@ -319,6 +327,7 @@ fn the_broker_stops_cleanly_while_connections_move() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn librdkafka_s_idempotent_producer_keeps_its_order_and_its_connection() {
     let broker = start(&USERS.replace("PROTOCOL", "SASL_PLAINTEXT"));
     let mut wire = broker.wire();

@@ -75,6 +75,7 @@ fn socket_bytes(broker: &Broker) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_thousand_lagging_consumers_and_large_producers_fit_a_memory_cap() {
     const CAP_BYTES: u64 = 512 * MIB;
     let group = Cgroup::with_memory(CAP_BYTES);
@@ -108,6 +109,7 @@ fn a_thousand_lagging_consumers_and_large_producers_fit_a_memory_cap() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn stalled_tls_consumers_of_old_records_stay_within_the_memory() {
     const MEMORY_BYTES: u64 = 256 * MIB;
     let authority = Authority::create();
@@ -128,6 +130,7 @@ fn stalled_tls_consumers_of_old_records_stay_within_the_memory() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn one_large_batch_reaches_a_thousand_waiting_consumers() {
     let broker = Settings::default().config(&config(512 * MIB, 2)).start();
     let mut producer = broker.wire();
@@ -149,6 +152,7 @@ fn one_large_batch_reaches_a_thousand_waiting_consumers() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn when_fetches_wait_for_memory_stalled_clients_go_and_a_slow_one_stays() {
     const BATCH_BYTES: usize = 4_000_000;
     let config = format!(
@@ -249,6 +253,7 @@ fn produce_and_fetch(wire: &mut Wire, topic: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
     let broker = Settings::default().config(&config(128 * MIB, 1)).start();
     let mut other = broker.wire();
@@ -266,6 +271,7 @@ fn slow_readers_of_large_listings_take_turns_and_hold_up_nobody() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn slow_readers_of_large_assignments_take_turns_and_stop_no_other_group() {
     let broker = Settings::default().config(&config(256 * MIB, 2)).start();
     let mut member = broker.wire();
@@ -291,6 +297,7 @@ fn slow_readers_of_large_assignments_take_turns_and_stop_no_other_group() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_full_core_holds_back_large_requests_but_not_producers_and_consumers() {
     let broker = Settings::default().config(&config(128 * MIB, 1)).start();
     let mut other = broker.wire();
@@ -324,6 +331,7 @@ fn a_full_core_holds_back_large_requests_but_not_producers_and_consumers() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_waiting_fetch_ends_when_the_responses_behind_it_take_scarce_memory() {
     let broker = Settings::default().config(&config(128 * MIB, 1)).start();
     let listing = large_listing(&mut broker.wire());
@@ -342,6 +350,7 @@ fn a_waiting_fetch_ends_when_the_responses_behind_it_take_scarce_memory() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_first_batch_that_must_be_copied_comes_while_memory_is_scarce() {
     let broker = Settings::default().config(&config(128 * MIB, 1)).start();
     let mut wire = broker.wire();

@@ -433,6 +433,7 @@ fn all_offsets_of_several_groups_come_at_once() {
 
 /// Ten offsets that move on for long take the room of ten offsets in the end, not of all that was.
 #[test]
+#[ignore = "gate, release"]
 fn the_log_of_the_offsets_topic_stays_short() {
     if lacks_own_process("the_log_of_the_offsets_topic_stays_short") {
         return;

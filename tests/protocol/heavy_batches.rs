@@ -74,6 +74,7 @@ fn overtake_heavy_batch(broker: &Broker, wire: &mut Wire) -> [i32; 2] {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn other_partitions_are_served_during_a_recompression() {
     let (broker, mut wire) = start();
     let sent = overtake_heavy_batch(&broker, &mut wire);
@@ -81,6 +82,7 @@ fn other_partitions_are_served_during_a_recompression() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_ordinary_compressed_batch_does_not_wait_for_heavy_ones() {
     let (broker, mut wire) = start();
     create_topic_with(&mut wire, "ordinary", 1, &[]);
@@ -99,6 +101,7 @@ fn an_ordinary_compressed_batch_does_not_wait_for_heavy_ones() {
 }
 
 #[test]
+#[ignore = "gate, release, alone"]
 fn gzip_that_is_slow_to_decode_leaves_the_executor() {
     let (broker, mut wire) = start();
     let slow = Batch::of(&["a"]).compression(GZIP).build_with(|plain| {
@@ -117,6 +120,7 @@ fn gzip_that_is_slow_to_decode_leaves_the_executor() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_broker_stops_cleanly_during_a_recompression() {
     let (mut broker, mut wire) = start();
     overtake_heavy_batch(&broker, &mut wire);

@@ -86,6 +86,7 @@ where
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_costly_pattern_does_not_hold_the_core() {
     let cores = two_cores().split(',').next().unwrap().to_owned();
     let broker = Settings {

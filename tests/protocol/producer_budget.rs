@@ -44,6 +44,7 @@ fn start(config: &str, producers: Range<i64>) -> (Broker, Wire) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_retry_is_recognised_after_many_other_producers() {
     let (mut broker, mut wire) = start("", 0..12_000);
     assert_eq!(produce_ok(&mut wire, TOPIC, 0, batch(0, 0)), 0);

@@ -63,6 +63,7 @@ fn miss_a_tombstone(first_retention_ms: i64) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_restart_does_not_stop_a_mirror_that_was_quiet_for_longer_than_tombstones_are_kept() {
     const RETENTION_MS: i64 = 15_000;
     let mut pair = compacted(RETENTION_MS, batch::now_ms());

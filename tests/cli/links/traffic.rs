@@ -7,6 +7,7 @@ pub(super) fn requests(broker: &Broker, api: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_pass_over_600_groups_takes_two_offset_requests() {
     let pair = Pair::start(&["t"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -31,6 +32,7 @@ fn a_pass_over_600_groups_takes_two_offset_requests() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn idle_partitions_add_nothing_to_the_cost_of_records() {
     let pair = Pair::with_default_timers(&["t"]);
     let (source, target) = (&pair.source, &pair.target);

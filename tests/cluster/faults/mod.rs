@@ -61,6 +61,7 @@ fn variable(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn clients_lose_nothing_while_nodes_fail() {
     let seed = variable("RINGMAIN_FAULT_SEED", rand::random::<u32>().into());
     let nodes = variable("RINGMAIN_FAULT_NODES", 3) as i32;

@@ -18,7 +18,7 @@ use crate::support::share::{ACCEPT, heartbeat_request, reset_request};
 const TOPICS: [&str; 3] = [EVENTS, "__consumer_offsets", "__transaction_state"];
 
 #[test]
-#[ignore = "needs the released binary; run `.ci/long upgrade`"]
+#[ignore = "long: upgrade"] // It needs the released binary.
 fn clients_lose_nothing_during_a_rolling_upgrade() {
     let released = std::env::var("RINGMAIN_RELEASED_BINARY").expect("RINGMAIN_RELEASED_BINARY");
     assert!(

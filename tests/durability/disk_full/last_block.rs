@@ -59,6 +59,7 @@ fn append_to_all(wire: &mut Wire, logs: &mut [Log]) -> bool {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn many_partitions_fill_the_disk_with_records_and_leave_the_reserve() {
     if is_skipped("many_partitions_fill_the_disk_with_records_and_leave_the_reserve") {
         return;
@@ -85,6 +86,7 @@ fn many_partitions_fill_the_disk_with_records_and_leave_the_reserve() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn idle_partitions_give_back_what_they_have_preallocated() {
     if is_skipped("idle_partitions_give_back_what_they_have_preallocated") {
         return;
@@ -109,6 +111,7 @@ fn idle_partitions_give_back_what_they_have_preallocated() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once() {
     if is_skipped("an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once") {
         return;
@@ -224,21 +227,25 @@ fn starts_and_deletes_without_a_free_block(kind: Kind, disk_count: usize) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn one_ext4_disk_starts_and_deletes_without_a_free_block() {
     starts_and_deletes_without_a_free_block(Kind::Fresh, 1);
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn two_ext4_disks_start_and_delete_without_a_free_block() {
     starts_and_deletes_without_a_free_block(Kind::Fresh, 2);
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn one_xfs_disk_starts_and_deletes_without_a_free_block() {
     starts_and_deletes_without_a_free_block(Kind::FreshXfs, 1);
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn two_xfs_disks_start_and_delete_without_a_free_block() {
     starts_and_deletes_without_a_free_block(Kind::FreshXfs, 2);
 }

@@ -177,6 +177,7 @@ pub fn produce_and_read(cluster: &Cluster, http: &Http) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn every_kind_of_log_is_read_within_limits() {
     let broker = Settings::default()
         .config("log.cleaner.backoff.ms = 50\n")
