@@ -7,6 +7,8 @@ pub mod ids;
 pub mod limits;
 pub mod log;
 pub mod placement;
+#[cfg(any(test, feature = "testing"))]
+pub mod seeds;
 pub mod shared_map;
 pub mod spares;
 pub mod sync;

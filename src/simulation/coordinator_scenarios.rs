@@ -11,18 +11,16 @@ use super::network::Kind;
 use super::plan::{Cleanup, Plan};
 use super::requests::{Acks, Request::Produce};
 use super::script::{assert_caught, plan};
-use super::seeds::outcome_of;
 use super::topics::CHANGING;
 use super::world::{CLIENTS, Cluster, Stop};
 use ringmain_base::NodeId;
+use ringmain_base::seeds::{assert_seeds_catch, outcome_of};
 use ringmain_coordinator::transaction::messages::EndTransaction;
 use ringmain_coordinator::transaction::{self, Request};
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 use ringmain_protocol::marker::TransactionResult::{Abort, Commit};
-
-const SEEDS_MAX: u64 = 100;
 
 pub fn start(seed: u64) -> Cluster {
     let mut plan = Plan {
@@ -68,6 +66,7 @@ fn fail_over(topic: &str, seed: u64) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn promises_outlast_the_failover_of_a_coordinator() {
     for seed in 0..3 {
         fail_over(OFFSETS_TOPIC, seed);
@@ -208,47 +207,61 @@ fn a_transaction_opens_only_in_a_topic_that_its_coordinator_knows() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_ledger_catches_broken_rules_of_coordinators() {
     use Flaw::{LoadBeforeCommit, NoResumeAfterLoad, OutputBeforeCommit};
     let rows = [
         (
-            OutputBeforeCommit,
-            OFFSETS_TOPIC,
-            "an acknowledged offset is lost",
+            0,
+            (
+                OutputBeforeCommit,
+                OFFSETS_TOPIC,
+                "an acknowledged offset is lost",
+            ),
         ),
         (
-            OutputBeforeCommit,
-            OFFSETS_TOPIC,
-            "a partition has two owners",
+            7,
+            (
+                OutputBeforeCommit,
+                OFFSETS_TOPIC,
+                "a partition has two owners",
+            ),
         ),
         (
-            OutputBeforeCommit,
-            TRANSACTIONS_TOPIC,
-            "a transaction has two outcomes",
+            6,
+            (
+                OutputBeforeCommit,
+                TRANSACTIONS_TOPIC,
+                "a transaction has two outcomes",
+            ),
         ),
         (
-            OutputBeforeCommit,
-            TRANSACTIONS_TOPIC,
-            "two producers have one epoch",
+            3,
+            (
+                OutputBeforeCommit,
+                TRANSACTIONS_TOPIC,
+                "two producers have one epoch",
+            ),
         ),
         (
-            LoadBeforeCommit,
-            OFFSETS_TOPIC,
-            "an acknowledged offset is lost",
+            1,
+            (
+                LoadBeforeCommit,
+                OFFSETS_TOPIC,
+                "an acknowledged offset is lost",
+            ),
         ),
         (
-            NoResumeAfterLoad,
-            TRANSACTIONS_TOPIC,
-            "no transaction hangs",
+            1,
+            (
+                NoResumeAfterLoad,
+                TRANSACTIONS_TOPIC,
+                "no transaction hangs",
+            ),
         ),
     ];
-    for (flaw, topic, violation) in rows {
-        let catches = |seed: &u64| {
-            flaw.during(|| outcome_of(|| fail_over(topic, *seed)))
-                .is_err_and(|message| message.contains(violation))
-        };
-        let seed = (0..SEEDS_MAX).find(catches);
-        println!("{flaw:?}: {violation:?} is reported by seed {seed:?}");
-        assert!(seed.is_some(), "no seed catches {flaw:?}: {violation}");
-    }
+    assert_seeds_catch(&rows, |seed, (flaw, topic, violation)| {
+        flaw.during(|| outcome_of(|| fail_over(topic, seed)))
+            .is_err_and(|message| message.contains(violation))
+    });
 }

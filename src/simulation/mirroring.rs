@@ -14,6 +14,8 @@ use super::records::{Batch, Content, NO_PRODUCER, Record, decode};
 use super::requests::{Acks, Request};
 use super::script::assert_caught;
 use super::world::{CLIENTS, Cluster, World};
+use ringmain_base::seeds::{outcome_of, seed_range};
+use ringmain_base::testing::sized;
 use ringmain_base::{
     LeaderEpoch, NodeId, Offset, ProducerId, ProducerSession, TimestampMs, TopicId,
 };
@@ -33,7 +35,6 @@ use ringmain_storage::log_manager::PartitionKey;
 pub const MIRROR: &str = "mirror";
 /// The first two write transactions. Clients use the same ids after the promotion.
 const PRODUCERS: i64 = 4;
-const SEEDS: u64 = 30;
 
 #[derive(Default)]
 struct Source {
@@ -480,10 +481,8 @@ impl Linked {
 
 #[test]
 fn a_mirror_is_a_prefix_of_its_source_through_faults_and_promotion() {
-    let count =
-        std::env::var("RINGMAIN_LINK_SEEDS").map_or(SEEDS, |it| it.parse().expect("a number"));
-    for seed in 0..count {
-        let outcome = super::seeds::outcome_of(move || {
+    for seed in seed_range("RINGMAIN_LINK", sized(2, 30)) {
+        let outcome = outcome_of(move || {
             let (cluster, linked) = Linked::start(seed);
             let is_failover = seed % 2 == 1;
             cluster.clients.spawn(

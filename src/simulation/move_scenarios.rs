@@ -6,12 +6,12 @@ use super::clients::Load;
 use super::disks::{FIRST, SECOND};
 use super::plan::{Cleanup, Plan};
 use super::script::{Script, assert_caught, plan};
-use super::seeds::{outcome_of, run_seeds};
+use super::seeds::{run_pinned, run_seeds};
 use super::world::Cluster;
+use ringmain_base::seeds::{assert_seeds_catch, outcome_of};
+use ringmain_base::testing::sized;
 use ringmain_base::{NodeId, ShardId};
 use ringmain_engine::partition::flaws::Flaw;
-
-const SEEDS: u64 = 30;
 
 /// One node has all partitions, moves them all the time, and crashes.
 fn run(seed: u64) -> Cluster {
@@ -61,6 +61,12 @@ fn run(seed: u64) -> Cluster {
 
 #[test]
 fn move_seeds_keep_the_invariants() {
+    run_seeds("move_seeds", sized(2, 30), run);
+}
+
+#[test]
+#[ignore = "gate"]
+fn pinned_seeds_reach_every_event() {
     let expected = [
         "core move",
         "core move of a set",
@@ -69,16 +75,22 @@ fn move_seeds_keep_the_invariants() {
         "interrupted disk move",
         "topic created again",
     ];
-    run_seeds("move_seeds", SEEDS, &expected, run);
+    run_pinned(&[1, 2, 7], &expected, run);
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_flaw_in_a_handover_fails_a_seed() {
-    for flaw in [Flaw::MoveWithoutCheckpoint, Flaw::HandoverWithoutInstall] {
-        let fails = |seed| flaw.during(|| outcome_of(|| drop(run(seed)))).is_err();
-        let seed = (0..SEEDS).find(|seed| fails(*seed));
-        // Without the flaw, that seed passes.
-        run(seed.unwrap_or_else(|| panic!("no seed catches {flaw:?}")));
+    let rows = [
+        (7, Flaw::MoveWithoutCheckpoint),
+        (1, Flaw::HandoverWithoutInstall),
+    ];
+    assert_seeds_catch(&rows, |seed, flaw| {
+        flaw.during(|| outcome_of(|| drop(run(seed)))).is_err()
+    });
+    // Without the flaws, these seeds pass.
+    for (seed, _) in rows {
+        run(seed);
     }
 }
 

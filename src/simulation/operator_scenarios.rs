@@ -8,16 +8,15 @@ use super::broker::{Broker, DATA_DIR};
 use super::clients::Load;
 use super::disks::FIRST;
 use super::plan::{Cleanup, Plan};
-use super::seeds::run_seeds;
+use super::seeds::{run_pinned, run_seeds};
 use super::world::{Cluster, Stop, World};
 use ringmain_base::NodeId;
+use ringmain_base::testing::sized;
 use ringmain_cluster::store::MetadataFiles;
 use ringmain_cluster::store::files::publish_file;
 use ringmain_cluster::store::sim::SimFiles;
 use ringmain_io::disk::Disk;
 use ringmain_io::sim_disk::SimDisk;
-
-const SEEDS: u64 = 30;
 
 /// Three nodes with one disk. Each partition is on the first `replicas` of them.
 fn start(seed: u64, replicas: i32) -> Cluster {
@@ -115,6 +114,12 @@ fn start_without_a_file(seed: u64) -> Cluster {
 
 #[test]
 fn absent_file_seeds_lose_nothing() {
+    run_seeds("absent_file_seeds", sized(2, 30), start_without_a_file);
+}
+
+#[test]
+#[ignore = "gate"]
+fn pinned_seeds_remove_every_kind_of_file() {
     let expected = [
         "absent folder",
         "absent segment",
@@ -122,7 +127,7 @@ fn absent_file_seeds_lose_nothing() {
         "offline replica",
         "exit",
     ];
-    run_seeds("absent_file_seeds", SEEDS, &expected, start_without_a_file);
+    run_pinned(&[2, 3, 12], &expected, start_without_a_file);
 }
 
 /// Copies a stopped node. The result puts the copy back.
@@ -178,10 +183,11 @@ fn restore_a_rolling_backup(seed: u64) -> Cluster {
 
 #[test]
 fn backup_seeds_lose_nothing() {
-    run_seeds(
-        "backup_seeds",
-        SEEDS / 3,
-        &["restored backup"],
-        restore_a_rolling_backup,
-    );
+    run_seeds("backup_seeds", sized(2, 10), restore_a_rolling_backup);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_pinned_seed_restores_a_backup() {
+    run_pinned(&[2], &["restored backup"], restore_a_rolling_backup);
 }

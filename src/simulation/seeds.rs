@@ -3,19 +3,18 @@
 //! `RINGMAIN_CLUSTER_SEEDS=10000` runs so many seeds, from `RINGMAIN_CLUSTER_FIRST_SEED` on. `RINGMAIN_CLUSTER_SEED=17`
 //! runs that one, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
 
-use std::panic::{UnwindSafe, catch_unwind};
-
 use super::clients::Load;
 use super::faults::Injector;
 use super::plan::Plan;
 use super::trace::Counters;
 use super::world::Cluster;
+use ringmain_base::seeds::{assert_seeds_catch, assert_seeds_reach, outcome_of, seed_range};
+use ringmain_base::testing::sized;
 use ringmain_engine::partition::flaws::Flaw;
 
-const SEEDS: u64 = 300;
 const FAULTS_MS: u64 = 10_000;
 
-/// Each occurs within [`SEEDS`] runs, or these prove less than they seem to.
+/// Each must occur, or the runs prove less than they seem to.
 const EXPECTED_EVENTS: &[&str] = &[
     "acks=1",
     "acks=all",
@@ -108,40 +107,31 @@ fn run(plan: Plan) -> Cluster {
     cluster
 }
 
-/// The error is the message of a panic.
-pub fn outcome_of<T>(run: impl FnOnce() -> T + UnwindSafe) -> Result<T, String> {
-    catch_unwind(run).map_err(|panic| match panic.downcast::<String>() {
-        Ok(message) => *message,
-        Err(panic) => panic
-            .downcast_ref::<&str>()
-            .copied()
-            .unwrap_or_default()
-            .to_owned(),
-    })
-}
-
-fn number_from(variable: &str) -> Option<u64> {
-    Some(std::env::var(variable).ok()?.parse().expect("a number"))
-}
-
 #[test]
 fn cluster_seeds_keep_the_invariants() {
-    run_seeds("cluster_seeds", SEEDS, EXPECTED_EVENTS, |seed| {
+    run_seeds("cluster_seeds", sized(2, 300), |seed| {
         run(Plan::random(seed))
     });
 }
 
-/// Each of the `expected` events must occur within `seeds` runs.
-pub fn run_seeds(test: &str, seeds: u64, expected: &[&str], run: fn(u64) -> Cluster) {
-    let (first, count) = match number_from("RINGMAIN_CLUSTER_SEED") {
-        Some(seed) => (seed, 1),
-        None => (
-            number_from("RINGMAIN_CLUSTER_FIRST_SEED").unwrap_or(0),
-            number_from("RINGMAIN_CLUSTER_SEEDS").unwrap_or(seeds),
-        ),
-    };
+#[test]
+#[ignore = "gate"]
+fn pinned_seeds_reach_every_event() {
+    let pinned = [0, 2, 4, 9, 19, 20, 30, 34, 36, 42, 45, 53, 72];
+    run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
+}
+
+pub fn run_pinned(pinned: &[u64], expected: &[&str], run: fn(u64) -> Cluster) {
+    assert_seeds_reach(pinned, expected, |seed| {
+        run(seed).trace.counters.take().into_keys().collect()
+    });
+}
+
+pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
+    let seeds = seed_range("RINGMAIN_CLUSTER", count);
+    let (first, count) = (seeds.start, seeds.end - seeds.start);
     let (mut totals, mut failed) = (Counters::new(), Vec::new());
-    for seed in first..first + count {
+    for seed in seeds {
         match outcome_of(|| run(seed).trace.counters.take()) {
             Ok(counters) => counters
                 .into_iter()
@@ -160,16 +150,10 @@ pub fn run_seeds(test: &str, seeds: u64, expected: &[&str], run: fn(u64) -> Clus
         "{} of {count} seeds failed: {failed:?}",
         failed.len()
     );
-    if count >= seeds {
-        let missing: Vec<_> = expected
-            .iter()
-            .filter(|event| !totals.contains_key(*event))
-            .collect();
-        assert!(missing.is_empty(), "no run had {missing:?}");
-    }
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {
         run(Plan {
@@ -182,7 +166,7 @@ fn the_same_seed_gives_the_same_trace() {
         .expect("it is kept")
         .take()
     };
-    for seed in 0..10 {
+    for seed in 0..sized(2, 10) {
         let (first, second) = (trace_of(seed), trace_of(seed));
         assert_eq!(
             first.iter().zip(&second).find(|(a, b)| a != b),
@@ -200,33 +184,24 @@ fn the_same_seed_gives_the_same_trace() {
 
 /// The flaws that need a rare order of events have their scenarios.
 #[test]
+#[ignore = "gate"]
 fn random_runs_catch_broken_rules() {
+    let lacks_records = "an electable replica lacks committed records";
     let rows = [
+        (0, (Flaw::ProgressBeforeFlush, lacks_records)),
+        (0, (Flaw::CommitBelowMinIsr, lacks_records)),
+        (14, (Flaw::ProposedMembersIgnored, lacks_records)),
+        (57, (Flaw::NoDivergenceCheck, "replicas disagree")),
+        (2, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (
-            Flaw::ProgressBeforeFlush,
-            "an electable replica lacks committed records",
+            2,
+            (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
         ),
-        (
-            Flaw::CommitBelowMinIsr,
-            "an electable replica lacks committed records",
-        ),
-        (
-            Flaw::ProposedMembersIgnored,
-            "an electable replica lacks committed records",
-        ),
-        (Flaw::NoDivergenceCheck, "replicas disagree"),
-        (Flaw::RoleFromSavedImage, "an epoch has two leaders"),
-        (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
-        (Flaw::LogStartNotNotified, "a wakeup is lost"),
-        (Flaw::RoleNotNotified, "a wakeup is lost"),
+        (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),
+        (0, (Flaw::RoleNotNotified, "a wakeup is lost")),
     ];
-    for (flaw, violation) in rows {
-        let catches = |seed: &u64| {
-            flaw.during(|| outcome_of(|| drop(run(Plan::random(*seed)))))
-                .is_err_and(|message| message.contains(violation))
-        };
-        let seed = (0..3 * SEEDS).find(catches);
-        println!("{flaw:?} is caught by seed {seed:?}");
-        assert!(seed.is_some(), "no seed catches {flaw:?}");
-    }
+    assert_seeds_catch(&rows, |seed, (flaw, violation)| {
+        flaw.during(|| outcome_of(|| drop(run(Plan::random(seed)))))
+            .is_err_and(|message| message.contains(violation))
+    });
 }

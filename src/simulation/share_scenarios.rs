@@ -19,9 +19,10 @@ use super::records::{Batch, Content};
 use super::requests::{Acks, Request};
 use super::runtime::running_broker;
 use super::script::assert_caught;
-use super::seeds::run_seeds;
+use super::seeds::{run_pinned, run_seeds};
 use super::shard::Shard;
 use super::world::{CLIENTS, Cluster, Stop, World, partition_in};
+use ringmain_base::testing::sized;
 use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey};
 use ringmain_coordinator::Text;
 use ringmain_coordinator::share::state::{StateRequest, StateResponse};
@@ -38,7 +39,6 @@ use ringmain_protocol::share::Acknowledgement;
 
 const TOPIC: &str = "t1";
 const GROUP: &str = "share";
-const SEEDS: u64 = 10;
 const FAULTS_MS: u64 = 10_000;
 
 /// What the members know.
@@ -367,8 +367,9 @@ fn fail_over(seed: u64) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn no_confirmed_record_comes_back_and_none_is_skipped() {
-    (0..4).for_each(fail_over);
+    (0..sized(1, 4)).for_each(fail_over);
 }
 
 /// Without unclean elections, which may lose the stored state.
@@ -396,5 +397,11 @@ fn run(seed: u64) -> Cluster {
 
 #[test]
 fn share_seeds_keep_the_invariants() {
-    run_seeds("share_seeds", SEEDS, &["share-partition loaded"], run);
+    run_seeds("share_seeds", sized(2, 10), run);
+}
+
+#[test]
+#[ignore = "gate"]
+fn pinned_seeds_reach_every_event() {
+    run_pinned(&[0], &["share-partition loaded"], run);
 }

@@ -9,13 +9,13 @@ use super::faults::Injector;
 use super::plan::{Cleanup, Plan};
 use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
-use super::seeds::run_seeds;
+use super::seeds::{run_pinned, run_seeds};
 use super::world::{Cluster, World};
+use ringmain_base::testing::sized;
 use ringmain_base::{LeaderEpoch, NodeId, ProducerId};
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
-const SEEDS: u64 = 80;
 const FAULTS_MS: u64 = 10_000;
 
 const EXPECTED_EVENTS: &[&str] = &[
@@ -66,7 +66,13 @@ async fn disturb_store(world: Rc<World>) {
 
 #[test]
 fn tiered_seeds_keep_the_invariants() {
-    run_seeds("tiered_seeds", SEEDS, EXPECTED_EVENTS, run);
+    run_seeds("tiered_seeds", sized(1, 80), run);
+}
+
+#[test]
+#[ignore = "gate"]
+fn pinned_seeds_reach_every_event() {
+    run_pinned(&[1, 5], EXPECTED_EVENTS, run);
 }
 
 fn start(replicas: i32, allows_unclean_election: bool) -> Script {

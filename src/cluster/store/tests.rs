@@ -14,6 +14,8 @@ use super::sim::{Faults, SimFiles};
 use super::*;
 use crate::MetadataRecord;
 use crate::entries::MetadataEntry;
+use ringmain_base::seeds::assert_seeds_catch;
+use ringmain_base::testing::sized;
 use ringmain_base::{NodeId, ProducerId, TopicId};
 use ringmain_io::sim_disk::SimRandom;
 
@@ -171,7 +173,7 @@ fn crash_everywhere(seeds: std::ops::Range<u64>, faults: &Faults) -> Result<(), 
 
 #[test]
 fn acknowledged_records_survive_a_crash_at_any_operation() {
-    crash_everywhere(0..8, &Faults::default()).unwrap();
+    crash_everywhere(0..sized(2, 8), &Faults::default()).unwrap();
 }
 
 #[test]
@@ -180,7 +182,9 @@ fn without_the_flush_of_files_acknowledged_records_are_lost() {
         loses_data_syncs: true,
         ..Faults::default()
     };
-    crash_everywhere(0..8, &faults).expect_err("the simulation does not see a missing flush");
+    assert_seeds_catch(&[(0, "a missing flush")], |seed, _| {
+        crash_everywhere(seed..seed + 1, &faults).is_err()
+    });
 }
 
 #[test]
@@ -189,7 +193,9 @@ fn without_the_flush_of_directories_acknowledged_records_are_lost() {
         loses_dir_syncs: true,
         ..Faults::default()
     };
-    crash_everywhere(0..8, &faults).expect_err("the simulation does not see a missing flush");
+    assert_seeds_catch(&[(0, "a missing flush")], |seed, _| {
+        crash_everywhere(seed..seed + 1, &faults).is_err()
+    });
 }
 
 /// A store with a snapshot at some version and a log of `batches` batches behind it; the image,

@@ -3,6 +3,7 @@
 
 use super::simulated::*;
 use super::*;
+use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
 
 #[derive(Debug, Clone, Copy)]
@@ -184,17 +185,21 @@ fn kills_lose_nothing_acknowledged_under_a_relaxed_flush_rule() {
     }
 }
 
-#[test]
-fn a_log_that_does_not_flush_is_caught() {
-    let caught = (0..3).any(|seed| {
+#[track_caller]
+fn assert_lying_flushes_are_caught(seed: u64, scenario: Scenario) {
+    assert_seeds_catch(&[(seed, "flushes that do nothing")], |seed, _| {
         let lying = Scenario {
             seed,
             flushes_lie: true,
-            ..STRICT
+            ..scenario
         };
         every_operation(lying).is_err()
     });
-    assert!(caught, "no seed showed that flushes did nothing");
+}
+
+#[test]
+fn a_log_that_does_not_flush_is_caught() {
+    assert_lying_flushes_are_caught(0, STRICT);
 }
 
 #[test]
@@ -222,15 +227,7 @@ fn kills_at_every_operation_lose_nothing_that_the_commit_log_has() {
 
 #[test]
 fn a_commit_log_that_does_not_flush_is_caught() {
-    let caught = (0..3).any(|seed| {
-        let lying = Scenario {
-            seed,
-            flushes_lie: true,
-            ..WITH_COMMIT_LOG
-        };
-        every_operation(lying).is_err()
-    });
-    assert!(caught, "no seed showed that flushes did nothing");
+    assert_lying_flushes_are_caught(0, WITH_COMMIT_LOG);
 }
 
 #[test]

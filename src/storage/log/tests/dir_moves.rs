@@ -6,7 +6,6 @@ use futures_lite::future::{poll_once, yield_now, zip};
 
 use super::compaction::{self, keyed_batch};
 use super::node::{Held, Node, Promise, folder, key};
-use super::seeds::number_from;
 use super::simulated::DATA_DIR;
 use super::*;
 use crate::dir_moves::{Listing, MovePaths, Repair, key_of_future, plan_repairs};
@@ -14,6 +13,8 @@ use crate::log::copy::LogCopy;
 use crate::names::is_folder_aside;
 use crate::partition_files::replace_file;
 use crate::truncation::TRUNCATION;
+use ringmain_base::seeds::{assert_seeds_reach, seed_range};
+use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
 use ringmain_io::sim_executor::SimExecutor;
 
@@ -343,22 +344,29 @@ fn crash_at_operations(seed: u64, step: usize) -> Reached {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_move_there_and_back_survives_a_crash_at_each_operation() {
-    crash_at_operations(0, 1);
+    crash_at_operations(0, sized(5, 1));
 }
 
 #[test]
 fn crash_seeds_of_moves_between_disks_lose_nothing_acknowledged() {
-    let first = number_from("RINGMAIN_CRASH_FIRST_SEED").unwrap_or(0) / 20;
-    let count = (number_from("RINGMAIN_CRASH_SEEDS").unwrap_or(300) / 20).max(15);
-    let reached = (1..=count).map(|seed| crash_at_operations(first + seed, 23));
-    let reached: Vec<_> = reached.collect();
-    assert!(
-        reached.iter().any(|it| it.had_runs),
-        "no move met the backlog"
-    );
-    assert!(
-        reached.iter().any(|it| it.compactions > 0),
-        "no move met a compaction"
-    );
+    // Each seed here is a sweep of many runs.
+    let seeds = seed_range("RINGMAIN_CRASH", sized(20, 300));
+    for seed in seeds.start / 20..seeds.end.div_ceil(20) {
+        crash_at_operations(seed + 1, 23);
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn pinned_seeds_move_beside_the_backlog_and_a_compaction() {
+    assert_seeds_reach(&[0, 2], &["backlog", "compaction"], |seed| {
+        let reached = crash_at_operations(seed, 23);
+        let events = [
+            reached.had_runs.then_some("backlog"),
+            (reached.compactions > 0).then_some("compaction"),
+        ];
+        events.into_iter().flatten().collect()
+    });
 }

@@ -7,12 +7,13 @@ use futures_lite::future::{poll_once, yield_now};
 
 use super::node::{Held, Node, Promise};
 use super::*;
+use ringmain_base::seeds::{assert_seeds_catch, seed_range};
+use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::{SimDisk, SimRandom, UNREADABLE};
 use ringmain_io::sim_executor::SimExecutor;
 
 const PARTITIONS_MAX: u64 = 6;
 const CORES_MAX: u64 = 3;
-const SEEDS: u64 = 300;
 
 /// How the disk breaks its word, for tests of the tests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -320,24 +321,13 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn number_from(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().expect("a number"))
-}
-
 #[test]
 fn crash_seeds_lose_nothing_acknowledged() {
-    let one = number_from("RINGMAIN_CRASH_SEED");
-    let first = one
-        .or_else(|| number_from("RINGMAIN_CRASH_FIRST_SEED"))
-        .unwrap_or(0);
-    let count = match one {
-        Some(_) => 1,
-        None => number_from("RINGMAIN_CRASH_SEEDS").unwrap_or(SEEDS),
-    };
+    let seeds = seed_range("RINGMAIN_CRASH", sized(10, 300));
+    let count = seeds.end - seeds.start;
     let mut failed = Vec::new();
-    for seed in first..first + count {
-        if number_from("RINGMAIN_CRASH_TRACE").is_some() {
+    for seed in seeds {
+        if std::env::var_os("RINGMAIN_CRASH_TRACE").is_some() {
             println!("seed {seed} begins");
         }
         let result = std::panic::catch_unwind(|| run(seed, Lie::None, Flaw::None));
@@ -359,49 +349,51 @@ fn crash_seeds_lose_nothing_acknowledged() {
     );
 }
 
-fn is_caught(lie: Lie, flaw: Flaw) -> bool {
-    (0..SEEDS).any(|seed| {
+#[track_caller]
+fn assert_caught(seed: u64, lie: Lie, flaw: Flaw) {
+    assert_seeds_catch(&[(seed, (lie, flaw))], |seed, (lie, flaw)| {
         // Damage may also show as an assertion.
         std::panic::catch_unwind(|| run(seed, lie, flaw)).map_or(true, |result| result.is_err())
-    })
+    });
+    run(seed, Lie::None, Flaw::None).unwrap();
 }
 
 #[test]
 fn flushes_that_lie_are_caught() {
-    assert!(is_caught(Lie::Flushes, Flaw::None));
+    assert_caught(0, Lie::Flushes, Flaw::None);
 }
 
 #[test]
 fn flushes_that_begin_before_their_writes_completed_are_caught() {
-    assert!(is_caught(Lie::Writes, Flaw::None));
+    assert_caught(0, Lie::Writes, Flaw::None);
 }
 
 #[test]
 fn direct_appends_without_their_pending_bytes_are_caught() {
-    assert!(is_caught(Lie::None, Flaw::DirectWithoutPending));
+    assert_caught(0, Lie::None, Flaw::DirectWithoutPending);
 }
 
 #[test]
 fn direct_appends_that_were_not_flushed_are_caught() {
-    assert!(is_caught(Lie::None, Flaw::DirectWithoutFlush));
+    assert_caught(0, Lie::None, Flaw::DirectWithoutFlush);
 }
 
 #[test]
 fn a_move_that_no_checkpoint_announced_is_caught() {
-    assert!(is_caught(Lie::None, Flaw::UnannouncedGuest));
+    assert_caught(0, Lie::None, Flaw::UnannouncedGuest);
 }
 
 #[test]
 fn a_commit_file_that_is_used_again_too_early_is_caught() {
-    assert!(is_caught(Lie::None, Flaw::ReleasedTooEarly));
+    assert_caught(2, Lie::None, Flaw::ReleasedTooEarly);
 }
 
 #[test]
 fn a_write_back_that_was_not_flushed_is_caught() {
-    assert!(is_caught(Lie::None, Flaw::WriteBackWithoutFlush));
+    assert_caught(0, Lie::None, Flaw::WriteBackWithoutFlush);
 }
 
 #[test]
 fn carried_batches_that_nothing_keeps_are_caught() {
-    assert!(is_caught(Lie::None, Flaw::CarriedUnkept));
+    assert_caught(54, Lie::None, Flaw::CarriedUnkept);
 }

@@ -6,6 +6,8 @@ use futures_lite::future::{block_on, poll_once};
 
 use super::*;
 use crate::partition::consumers::subscriptions::Subscriptions;
+use ringmain_base::seeds::assert_seeds_catch;
+use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::SimRandom;
 
 const PARTITIONS: usize = 3;
@@ -170,10 +172,15 @@ fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
 
 #[test]
 fn no_member_sleeps_beside_records() {
-    assert_eq!((0..10_000).find(|seed| loses_a_wakeup(*seed, true)), None);
+    assert_eq!(
+        (0..sized(1_000, 10_000)).find(|seed| loses_a_wakeup(*seed, true)),
+        None
+    );
 }
 
 #[test]
 fn the_seeds_notice_notifications_that_are_not_passed_on() {
-    assert!((0..10_000).any(|seed| loses_a_wakeup(seed, false)));
+    assert_seeds_catch(&[(16, "a lost wakeup")], |seed, _| {
+        loses_a_wakeup(seed, false)
+    });
 }

@@ -3,6 +3,8 @@
 use futures_lite::future::zip;
 
 use super::*;
+use ringmain_base::seeds::{assert_seeds_catch, seed_range};
+use ringmain_base::testing::sized;
 
 /// What the log should hold.
 #[derive(Debug, Clone, Default)]
@@ -309,8 +311,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
 
 #[test]
 fn a_crash_leaves_the_log_from_before_or_after_a_cut_with_its_epochs_and_producers() {
-    let seeds = std::env::var("RINGMAIN_TRUNCATION_SEEDS").map_or(60, |it| it.parse().unwrap());
-    let failures: Vec<_> = (0..seeds)
+    let failures: Vec<_> = seed_range("RINGMAIN_TRUNCATION", sized(4, 60))
         .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, None).err()?)))
         .take(8)
         .collect();
@@ -319,10 +320,10 @@ fn a_crash_leaves_the_log_from_before_or_after_a_cut_with_its_epochs_and_produce
 
 #[test]
 fn trusting_what_was_written_before_a_cut_is_noticed() {
-    for flaw in [Flaw::OldEntriesCount, Flaw::OldCheckpointCounts] {
-        assert!(
-            (0..30).any(|seed| run(seed, Some(flaw)).is_err()),
-            "{flaw:?}"
-        );
+    let rows = [(0, Flaw::OldEntriesCount), (0, Flaw::OldCheckpointCounts)];
+    assert_seeds_catch(&rows, |seed, flaw| run(seed, Some(flaw)).is_err());
+    // Without the flaws, these seeds pass.
+    for (seed, _) in rows {
+        run(seed, None).unwrap();
     }
 }
