@@ -193,7 +193,10 @@ impl World {
     }
 
     /// The offset of each key's value, for a read_committed consumer that reads all of `records`.
-    fn last_values<'a>(&self, records: impl Iterator<Item = &'a Record>) -> BTreeMap<u64, Offset> {
+    pub fn last_values<'a>(
+        &self,
+        records: impl Iterator<Item = &'a Record>,
+    ) -> BTreeMap<u64, Offset> {
         let mut values = BTreeMap::new();
         for record in records {
             if let Content::Data {

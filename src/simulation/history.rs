@@ -28,6 +28,8 @@ pub struct History {
     uncommitted: BTreeMap<(LeaderEpoch, Offset), LeaderEpoch>,
     /// The highest that a leader has had.
     pub log_start: Offset,
+    /// No replica has compacted from here on.
+    pub gaps_below: Offset,
     /// The newest leader's last answers to ListOffsets, for read_uncommitted and read_committed.
     pub latest: [Option<LogEnd>; 2],
     producers: BTreeMap<ProducerId, LastWrite>,
@@ -64,6 +66,7 @@ impl History {
             promised: BTreeMap::new(),
             uncommitted: BTreeMap::new(),
             log_start: Offset::ZERO,
+            gaps_below: Offset::ZERO,
             latest: [None; 2],
             producers: BTreeMap::new(),
             expired: BTreeSet::new(),

@@ -25,6 +25,7 @@ pub struct Observed {
     ownership: u64,
     epoch: LeaderEpoch,
     start: Offset,
+    gaps_below: Offset,
     high_watermark: Offset,
     end: Offset,
 }
@@ -35,6 +36,7 @@ impl Observed {
             ownership: replica.log().identity().ownership,
             epoch: replica.leader_epoch(),
             start: replica.log_start(),
+            gaps_below: replica.log().gaps_below(),
             high_watermark: replica.high_watermark(),
             end: replica.log_end(),
         }
@@ -63,6 +65,7 @@ impl World {
                 format_args!("{} {observed:?}", replica.log().dir().display()),
             );
             let mut history = self.history(key);
+            history.gaps_below = history.gaps_below.max(observed.gaps_below);
             if replica.is_leader() {
                 if self.was_single_replica(broker, key, observed.epoch) {
                     history.resume_epoch(observed.epoch, broker.incarnation, observed.end);

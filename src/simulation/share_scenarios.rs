@@ -13,9 +13,10 @@ use super::clients::Load;
 use super::coordinator_scenarios::start;
 use super::coordinators::{Call, Reply};
 use super::faults::Injector;
+use super::history::History;
 use super::network::Kind;
 use super::plan::{Cleanup, Plan};
-use super::records::{Batch, Content};
+use super::records::{Batch, Content, Record};
 use super::requests::{Acks, Request};
 use super::runtime::running_broker;
 use super::script::assert_caught;
@@ -215,14 +216,30 @@ impl Seen {
 }
 
 impl World {
-    /// Whether a member has accepted each of these records that is not deleted.
+    /// Whether a member has accepted each of these records that is neither deleted nor compacted away.
     fn has_accepted(&self, offsets: Range<Offset>) -> bool {
         let history = self.history(self.key_of(TOPIC));
         let offsets = offsets.start.max(history.log_start).0..offsets.end.0;
         let others = offsets.filter(|it| !history.accepted.contains(it));
         others
             .filter_map(|it| history.committed_at(Offset(it)))
-            .all(|it| matches!(it.content, Content::Marker(_)))
+            .all(|it| {
+                matches!(it.content, Content::Marker(_)) || self.may_be_compacted(&history, it)
+            })
+    }
+
+    /// Compaction keeps the last value of each key in the part of the log that it has reached.
+    fn may_be_compacted(&self, history: &History, record: Record) -> bool {
+        if history.cleanup != Cleanup::Compact || record.offset >= history.gaps_below {
+            return false;
+        }
+        let committed = history.committed.iter().map(|(it, _)| it);
+        let kept = self.last_values(committed.take_while(|it| it.offset < history.gaps_below));
+        let is_obsolete = !kept.values().any(|it| *it == record.offset);
+        if is_obsolete {
+            self.trace.count(CLIENTS, "compacted before its acceptance");
+        }
+        is_obsolete
     }
 }
 
@@ -378,10 +395,6 @@ fn run(seed: u64) -> Cluster {
         allows_unclean_election: false,
         ..Plan::random(seed)
     };
-    // A record that compaction has removed would count as skipped.
-    if plan.topics[0].cleanup == Cleanup::Compact {
-        plan.topics[0].cleanup = Cleanup::Never;
-    }
     if !plan.has_coordinators() {
         plan.add_coordinators(|| [3, 1, 2].map(NodeId).into());
     }
@@ -397,11 +410,12 @@ fn run(seed: u64) -> Cluster {
 
 #[test]
 fn share_seeds_keep_the_invariants() {
-    run_seeds("share_seeds", sized(2, 10), run);
+    run_seeds("share_seeds", sized(1, 10), run);
 }
 
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    run_pinned(&[0], &["share-partition loaded"], run);
+    let expected = ["share-partition loaded", "compacted before its acceptance"];
+    run_pinned(&[10], &expected, run);
 }
