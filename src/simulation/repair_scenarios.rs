@@ -27,6 +27,7 @@ impl Script {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
     let node = NodeId(1);
     for operation in 1.. {
@@ -136,6 +137,7 @@ fn a_full_disk_gives_up_a_damaged_copy_that_two_others_have() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn full_disks_keep_a_minimal_isr_and_do_not_flap() {
     let mut plan = plan(3, 2, Cleanup::Never);
     plan.returns_leaders = true;

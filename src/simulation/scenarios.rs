@@ -295,6 +295,7 @@ fn delete_a_key_behind_an_absent_replica() -> u64 {
 }
 
 #[test]
+#[ignore = "gate"]
 fn compaction_keeps_a_tombstone_for_an_absent_replica() {
     assert_eq!(delete_a_key_behind_an_absent_replica(), 0);
     assert!(
@@ -334,6 +335,7 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_invariants_catch_broken_rules_in_these_scenarios() {
     let lacks_records = "an electable replica lacks committed records";
     assert_caught(

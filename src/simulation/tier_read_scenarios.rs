@@ -230,6 +230,7 @@ fn run(scenario: impl Future<Output = ()> + 'static) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_consumer_of_any_pace_downloads_little_more_than_it_reads() {
     let batches: [&[usize]; 4] = [
         &[500],

@@ -157,10 +157,19 @@ impl<'a> BatchView<'a> {
 /// Makes batches for the tests of this folder.
 #[cfg(test)]
 pub(super) mod testing {
+    use std::sync::LazyLock;
+
     use rand::rngs::Xoshiro256PlusPlus;
     use rand::{Rng, SeedableRng};
 
     use super::*;
+
+    /// Without optimisation, copying random bytes is much faster than generating them.
+    static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut noise = vec![0; 1 << 18];
+        Xoshiro256PlusPlus::seed_from_u64(0).fill_bytes(&mut noise);
+        noise
+    });
 
     /// A batch of `records` offsets from `base` whose records are `payload_bytes` of a pattern
     /// drawn from `seed`.
@@ -182,7 +191,11 @@ pub(super) mod testing {
         bytes[35..43].copy_from_slice(&max_timestamp.0.to_be_bytes());
         bytes[43..51].copy_from_slice(&(-1i64).to_be_bytes());
         bytes[57..61].copy_from_slice(&records.to_be_bytes());
-        Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut bytes[BATCH_HEADER_BYTES..]);
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        for chunk in bytes[BATCH_HEADER_BYTES..].chunks_mut(512) {
+            let start = random.next_u64() as usize % (NOISE.len() - chunk.len());
+            chunk.copy_from_slice(&NOISE[start..][..chunk.len()]);
+        }
         let checksum = crc::crc32c(&bytes[CRC_START..]);
         bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
         bytes

@@ -11,6 +11,7 @@ use crate::identity::write_identity;
 use crate::records::MetadataRecord;
 use crate::store::sim::{Faults, SimFiles};
 use ringmain_base::ProducerId;
+use ringmain_base::testing::sized;
 use ringmain_config::cluster::ControllerListener;
 use ringmain_config::{BrokerConfig, Overrides};
 use ringmain_io::sim_disk::SimRandom;
@@ -238,7 +239,7 @@ impl Network {
 
 #[test]
 fn applied_proposals_survive_lost_messages_power_cuts_and_wipes() {
-    for seed in 1..=30 {
+    for seed in 1..=sized(3, 30) {
         println!("seed {seed}");
         let voters = if seed % 3 == 0 { 5 } else { 3 };
         let mut network = Network::new(seed);
@@ -358,7 +359,7 @@ fn a_migration_survives_a_crash_at_every_step() {
         cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".to_owned(),
         directory_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
     };
-    for seed in 1..=20 {
+    for seed in 1..=sized(4, 20) {
         for step in 0.. {
             let files = empty_files(seed);
             write_identity(&files, Path::new(DATA), &identity, 1).unwrap();
@@ -437,7 +438,7 @@ fn damage_is_refused_unless_it_could_be_a_torn_last_write() {
 #[test]
 fn no_altered_message_causes_a_panic() {
     let mut delivered = 0;
-    for seed in 1..=60 {
+    for seed in 1..=sized(15, 60) {
         let mut network = Network::new(seed);
         for node in 1..=3 {
             network.add(settings(node.into(), node, 3), empty_files(seed));

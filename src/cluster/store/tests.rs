@@ -172,6 +172,7 @@ fn crash_everywhere(seeds: std::ops::Range<u64>, faults: &Faults) -> Result<(), 
 }
 
 #[test]
+#[ignore = "gate"]
 fn acknowledged_records_survive_a_crash_at_any_operation() {
     crash_everywhere(0..sized(2, 8), &Faults::default()).unwrap();
 }
@@ -495,6 +496,7 @@ fn a_failed_flush_is_never_repeated() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_change_beyond_the_limit_is_refused_before_anything_is_written() {
     let files = SimFiles::new(0);
     let (mut store, _) = open(&files).unwrap();

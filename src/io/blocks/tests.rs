@@ -88,8 +88,9 @@ fn what_is_held_keeps_its_bytes_whatever_comes_and_goes() {
             let Some((fill, bytes)) = held.pop_front() else {
                 break;
             };
-            let used = bytes.iter().take_while(|byte| **byte == fill).count();
-            assert!(used + DISK_BLOCK_BYTES > bytes.len(), "round {round}");
+            // The rest of the last block may be padding.
+            let used = bytes.len() + 1 - DISK_BLOCK_BYTES;
+            assert!(bytes[..used] == vec![fill; used], "round {round}");
             held_bytes = held_bytes.saturating_sub(bytes.len());
         }
         if round % 7 == 0 {

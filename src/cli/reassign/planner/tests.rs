@@ -198,6 +198,7 @@ fn slight_growth_starts_no_second_rebalance() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn twenty_nodes_join_eighty_with_200_000_partitions() {
     let mut random = StdRng::seed_from_u64(1);
     let sizes: Vec<u64> = (0..200_000)

@@ -121,6 +121,7 @@ impl Network {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_large_cluster_fails_over() {
     let (nodes, count) = (
         size("RINGMAIN_SCALE_NODES", 20) as i32,
@@ -170,6 +171,7 @@ fn a_large_cluster_fails_over() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_large_failover_is_split_into_several_entries() {
     let mut network = Network::new(VOTERS);
     network.start_all(1..=OBSERVER);

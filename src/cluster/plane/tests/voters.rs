@@ -156,6 +156,7 @@ fn a_sole_voter_restarts_without_the_others_but_not_as_a_single_node() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_change_outlasts_the_death_of_the_controller_at_any_step() {
     for (node, is_voter) in [(5, true), (2, false), (3, false)] {
         for delay_ms in (0..160).step_by(10) {

@@ -26,6 +26,7 @@ fn cluster_ids(network: &Network) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn one_cluster_forms_and_lasts_through_lost_messages_power_cuts_and_wipes() {
     for seed in 1..=20 {
         println!("seed {seed}");

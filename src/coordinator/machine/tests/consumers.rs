@@ -10,6 +10,7 @@ use crate::consumer::{Partitions, Topic, Topics};
 use crate::embedded::{NamedPartitions, decode_assignment, encode_assignment};
 use crate::messages::{ConsumerBeat, ConsumerHeartbeat, GroupKind};
 use ringmain_base::TopicId;
+use ringmain_base::testing::sized;
 
 mod costs;
 
@@ -1081,7 +1082,7 @@ impl Crowd {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(100, 1000)))]
 
     #[test]
     fn no_partition_has_two_owners_and_in_the_end_all_have_one(

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::messages::Verification;
+use ringmain_base::testing::sized;
 
 /// What happens next; members are picked from those that the group has, or had.
 #[derive(Debug, Clone)]
@@ -177,7 +178,7 @@ fn request(run: &Run, step: &Step, new_id: u128) -> Option<Request> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(100, 1000)))]
 
     #[test]
     fn every_caller_gets_one_reply(steps in proptest::collection::vec(step(), 1..80)) {

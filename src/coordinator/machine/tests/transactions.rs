@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use super::offsets::{committed, delete, fetch, ok, to_commit};
 use super::*;
 use crate::messages::{Transaction, Verification};
+use ringmain_base::testing::sized;
 
 pub fn producer(id: i64) -> ProducerSession {
     ProducerSession::first(ProducerId(id))
@@ -267,7 +268,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(100, 1000)))]
 
     #[test]
     fn the_log_decides_which_offsets_count(steps in proptest::collection::vec(step(), 1..60)) {

@@ -8,6 +8,7 @@ use super::*;
 use crate::partition::mirror::MirrorAppend;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::producers::verification::Opening;
+use ringmain_base::testing::sized;
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TopicId};
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
 use ringmain_io::sim_executor::SimExecutor;
@@ -380,11 +381,12 @@ fn run(seed: u64, crash_at: Option<u64>) -> Result<(u64, usize, usize), String> 
 }
 
 #[test]
+#[ignore = "gate"]
 fn transactions_outlive_a_crash_at_any_moment_and_what_compaction_leaves_of_them_is_right() {
     for seed in 1..=6 {
         let (operations, left, all) = run(seed, None).unwrap();
         assert!(left < all / 2, "{left} of {all} batches are left");
-        for crash_at in (seed..=operations).step_by(23) {
+        for crash_at in (seed..=operations).step_by(sized(5 * 23, 23)) {
             if let Err(error) = run(seed, Some(crash_at)) {
                 panic!("seed {seed}, operation {crash_at}: {error}");
             }

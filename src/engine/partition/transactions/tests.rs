@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use crate::partition::producers::{AppendedBatch, NO_SEQUENCE, ProducerStates};
 use crate::partition::state::{Assignment, Isolation, LogRange, PartitionState};
+use ringmain_base::testing::sized;
 use ringmain_base::{
     LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ProducerSession, TimestampMs,
 };
@@ -210,7 +211,7 @@ fn apply(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(sized(100, 1000)))]
 
     #[test]
     fn read_committed_shows_what_was_committed_and_nothing_else(

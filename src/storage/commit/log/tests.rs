@@ -10,6 +10,7 @@ use futures_lite::future::yield_now;
 
 use super::*;
 use crate::checkpoint::{self, CoreCheckpoint};
+use ringmain_base::testing::sized;
 use ringmain_base::{LeaderEpoch, ShardId, TopicId};
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
@@ -408,6 +409,7 @@ fn four_groups_are_in_flight_and_are_acknowledged_in_order() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn groups_behind_a_gap_are_a_torn_tail() {
     let mut torn_groups = 0;
     for seed in 0..12 {
@@ -493,7 +495,7 @@ fn busy_world(seed: u64, prepare: impl FnOnce(&SimDisk)) -> Result<(u64, usize),
 
 #[test]
 fn what_was_acknowledged_survives_a_crash_at_any_operation() {
-    for seed in 0..12 {
+    for seed in 0..sized(2, 12) {
         let start = World::new(seed, 2).disk.operations();
         let (end, released) = busy_world(seed, |_| {}).unwrap();
         assert!(released >= 2, "seed {seed}: {released} times");

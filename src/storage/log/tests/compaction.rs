@@ -8,6 +8,7 @@ use futures_lite::future::yield_now;
 
 use super::simulated::*;
 use super::*;
+use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::{SimDisk, SimFile, SimRandom};
 use ringmain_protocol::batch::{Compression, assign};
 use ringmain_protocol::builder::BatchBuilder;
@@ -181,6 +182,7 @@ fn run(
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_newest_records_outlive_a_crash_at_any_moment_of_a_compaction() {
     for (seed, notes_keys, commit_log_bytes) in
         [(1, false, None), (2, true, Some(80 << 10)), (3, true, None)]
@@ -188,7 +190,7 @@ fn the_newest_records_outlive_a_crash_at_any_moment_of_a_compaction() {
         let run = |crash_at| run(seed, notes_keys, commit_log_bytes, crash_at);
         let (operations, left, all) = run(None).unwrap();
         assert!(left < all as usize / 2, "{left} of {all} records are left");
-        for crash_at in 1..=operations {
+        for crash_at in (sized(seed, 1)..=operations).step_by(sized(5, 1)) {
             if let Err(error) = run(Some(crash_at)) {
                 panic!("seed {seed}, operation {crash_at}: {error}");
             }
@@ -346,6 +348,7 @@ fn a_segment_whose_keys_were_noted_is_read_once() {
 
 /// The checkpoint's last segment becomes a part of the one before, of which it says that it is deleted.
 #[test]
+#[ignore = "gate"]
 fn a_segment_that_became_a_part_of_another_is_found_after_a_kill() {
     for batches in 1..40 {
         let disk = SimDisk::new(5);

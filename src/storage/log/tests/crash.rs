@@ -4,6 +4,7 @@
 use super::simulated::*;
 use super::*;
 use ringmain_base::seeds::assert_seeds_catch;
+use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
 
 #[derive(Debug, Clone, Copy)]
@@ -155,12 +156,13 @@ const WITH_COMMIT_LOG: Scenario = Scenario {
 
 #[test]
 fn power_losses_at_every_operation_lose_nothing_acknowledged() {
-    for seed in 0..24 {
+    for seed in 0..sized(1, 24) {
         every_operation(Scenario { seed, ..STRICT }).unwrap();
     }
 }
 
 #[test]
+#[ignore = "gate"]
 fn kills_at_every_operation_lose_nothing_acknowledged_even_when_the_power_fails_later() {
     for (seed, kills) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3)] {
         let scenario = Scenario {
@@ -173,6 +175,7 @@ fn kills_at_every_operation_lose_nothing_acknowledged_even_when_the_power_fails_
 }
 
 #[test]
+#[ignore = "gate"]
 fn kills_lose_nothing_acknowledged_under_a_relaxed_flush_rule() {
     for (seed, flush_messages) in [(1, 50), (2, 20), (3, u64::MAX)] {
         let scenario = Scenario {
@@ -203,8 +206,9 @@ fn a_log_that_does_not_flush_is_caught() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn power_losses_at_every_operation_lose_nothing_that_the_commit_log_has() {
-    for seed in 0..24 {
+    for seed in 0..sized(3, 24) {
         every_operation(Scenario {
             seed,
             ..WITH_COMMIT_LOG
@@ -214,6 +218,7 @@ fn power_losses_at_every_operation_lose_nothing_that_the_commit_log_has() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn kills_at_every_operation_lose_nothing_that_the_commit_log_has() {
     for (seed, kills) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3)] {
         let scenario = Scenario {
