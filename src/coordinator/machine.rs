@@ -88,7 +88,7 @@ pub struct GroupCoordinator {
     groups_by_topic: BTreeMap<Text, BTreeSet<Text>>,
     transactions: Transactions,
     unreturned: compat::Unreturned,
-    /// The monotonic time since the load began.
+    /// As of the last decision, whose records are replayed at this age.
     age: Duration,
 }
 
@@ -159,12 +159,6 @@ impl GroupCoordinator {
             unreturned: compat::Unreturned::default(),
             age: Duration::ZERO,
         }
-    }
-
-    /// A host calls this before each event.
-    #[doc(hidden)]
-    pub fn set_age(&mut self, age: Duration) {
-        self.age = age;
     }
 
     /// The topics from now on. Groups look at them with their next heartbeats.
@@ -276,9 +270,16 @@ impl GroupCoordinator {
     }
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next
-    /// event.
+    /// event. `age` is the monotonic time since the load began.
     #[doc(hidden)]
-    pub fn decide(&mut self, now: TimestampMs, event: Event, origin: Origin) -> Effects {
+    pub fn decide(
+        &mut self,
+        now: TimestampMs,
+        age: Duration,
+        event: Event,
+        origin: Origin,
+    ) -> Effects {
+        self.age = age;
         let mut out = Effects::default();
         match event {
             Event::Request { from, request } => {

@@ -81,3 +81,24 @@ fn replies_come_in_the_order_of_the_items_and_a_stopped_shard_is_an_error() {
         .and_then(ExecutorHandle::join)
         .unwrap();
 }
+
+#[test]
+fn the_released_handles_reach_the_coordinators_of_a_shard() {
+    let settings = ExecutorSettings {
+        core: core_affinity::get_core_ids().unwrap()[0].id,
+        ..ExecutorSettings::default()
+    };
+    let list = || async {
+        let (addresses, _inboxes) = mailboxes(1);
+        let shard = empty_shard(addresses);
+        let (groups, transactions) = (shard.coordinators(), shard.transactions());
+        groups.start(shard.image());
+        transactions.start(shard.image());
+        assert!(groups.list().unwrap().is_empty());
+        assert!(transactions.list().unwrap().is_empty());
+        assert!(std::ptr::eq(groups.kind(), groups.clone().kind()));
+    };
+    spawn_pinned(settings, list)
+        .and_then(ExecutorHandle::join)
+        .unwrap();
+}

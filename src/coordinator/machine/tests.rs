@@ -79,7 +79,10 @@ impl Scene {
 
     fn handle(&mut self, event: Event) -> Decision {
         let origin = std::mem::take(&mut self.next_origin);
-        let decision = self.machine.decide(self.now, event, origin).decision;
+        let decision = self
+            .machine
+            .decide(self.now, self.machine.age, event, origin)
+            .decision;
         for record in &decision.records {
             self.machine.replay(record);
             let (key, value) = record.encode();

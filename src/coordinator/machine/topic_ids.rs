@@ -4,6 +4,8 @@
 //! stored with the offset and compared with the metadata. An offset without one, from an earlier release, is valid
 //! for the topic that has its name, and is stored again with that topic's id.
 
+use std::time::Duration;
+
 use super::GroupCoordinator;
 use super::committing::forgotten;
 use crate::Text;
@@ -72,7 +74,8 @@ impl GroupCoordinator {
     /// Repeats the last record of each partition that lacks its topic's id; the replay adds it. Those of deleted
     /// topics must have been forgotten.
     #[doc(hidden)]
-    pub fn add_topic_ids(&self) -> Decision {
+    pub fn add_topic_ids(&mut self, age: Duration) -> Decision {
+        self.age = age;
         let mut out = Decision::default();
         for (id, group) in &self.groups {
             for (topic, partition, topic_id) in group.offsets.topic_ids() {

@@ -160,7 +160,9 @@ impl Fixture {
     }
 
     fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
-        let effects = self.machine.decide(now, event, Origin::Client);
+        let effects = self
+            .machine
+            .decide(now, std::time::Duration::ZERO, event, Origin::Client);
         self.out.share_records.extend(effects.share_records);
         effects.decision
     }

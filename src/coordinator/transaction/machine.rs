@@ -1,5 +1,7 @@
 //! All transactional ids of one partition of `__transaction_state`: events in, decisions out.
 
+mod compat;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -45,7 +47,7 @@ pub struct TransactionCoordinator {
     open: BTreeSet<(TimestampMs, Text)>,
     /// When unused ids were last looked for.
     expired_at: TimestampMs,
-    /// The monotonic time since the load began.
+    /// As of the last decision, whose records are replayed at this age.
     age: Duration,
 }
 
@@ -87,12 +89,6 @@ impl TransactionCoordinator {
         }
     }
 
-    /// A host calls this before each event.
-    #[doc(hidden)]
-    pub fn set_age(&mut self, age: Duration) {
-        self.age = age;
-    }
-
     /// Applies a record of the log: one just decided and appended, or one that is loaded.
     pub fn replay(&mut self, record: &Record) {
         let id = &record.transactional_id;
@@ -123,13 +119,10 @@ impl TransactionCoordinator {
     }
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next
-    /// event.
-    pub fn handle(&mut self, now: TimestampMs, event: Event) -> Decision {
-        self.decide(now, event).decision
-    }
-
+    /// event. `age` is the monotonic time since the load began.
     #[doc(hidden)]
-    pub fn decide(&mut self, now: TimestampMs, event: Event) -> Outcome {
+    pub fn decide(&mut self, now: TimestampMs, age: Duration, event: Event) -> Outcome {
+        self.age = age;
         let mut out = Outcome::default();
         match event {
             Event::Request { from, request } => {
@@ -198,7 +191,8 @@ impl TransactionCoordinator {
     /// Moves start times that lie in the future to `now`, so that the next coordinator does not grant these
     /// transactions their whole timeout again.
     #[doc(hidden)]
-    pub fn correct_start_times(&self, now: TimestampMs) -> Decision {
+    pub fn correct_start_times(&mut self, now: TimestampMs, age: Duration) -> Decision {
+        self.age = age;
         let newest_first = self.open.iter().rev();
         let future = newest_first.take_while(|(started_at, _)| *started_at > now);
         let corrected = future.filter_map(|(_, id)| {
@@ -230,7 +224,7 @@ impl TransactionCoordinator {
         // First, so that the record of an abort comes after it.
         out.decision
             .records
-            .extend(self.correct_start_times(now).records);
+            .extend(self.correct_start_times(now, self.age).records);
         let age = self.age;
         let ms_since = |then: Duration| age.saturating_sub(then).as_millis() as i128;
         let is_late = |known: &Known| {

@@ -101,9 +101,9 @@ pub async fn list_groups(broker: &Broker, request: ListGroupsRequest) -> ListGro
     };
     let response = ListGroupsResponse::default();
     let list = |shard: &Shard| {
-        let groups = shard.coordinators().list()?.into_iter();
+        let groups = shard.group_coordinators().list()?.into_iter();
         let groups = groups.map(|it| (it.group, it.kind.name(), it.protocol_type, it.state));
-        let shares = shard.coordinators().list_shares()?.into_iter();
+        let shares = shard.group_coordinators().list_shares()?.into_iter();
         let shares = shares.map(|(id, state)| (id, "share", Text::from("share"), state));
         Ok(groups.chain(shares).collect())
     };

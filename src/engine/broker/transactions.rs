@@ -317,7 +317,7 @@ pub async fn list_transactions(
 ) -> ListTransactionsResponse {
     let response = ListTransactionsResponse::default();
     let listed = broker.shard().list_on_all(
-        |it| it.transactions().list(),
+        |it| it.transaction_coordinators().list(),
         TransactionError::NotAvailable,
     );
     let mut transactions = match listed.await {

@@ -6,12 +6,10 @@ use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::calls::{Lane, PartitionCall, Pending, merge, retry_after_moves};
 use super::commits::deadline_after;
 use super::connections::{Acceptor, Connections, Places};
-use super::coordinators::{Coordinators, Kind};
 use super::core::Shard;
 use super::mailbox::{Router, Stopping};
 use super::markers::EndTransactions;
@@ -67,15 +65,6 @@ pub async fn accept<S: Service<<ShardDisk as Disk>::File>>(
         false,
     );
     acceptor.run(listener).await;
-}
-
-impl<K: Kind> Coordinators<K> {
-    /// Hosts nothing before [`Coordinators::start`]. `pause` is the least time between two writes of
-    /// this kind.
-    #[deprecated(note = "use `GroupCoordinators::new` or `TransactionCoordinators::new`")]
-    pub fn of_kind(kind: K, partitions: Partitions, _: Rc<Router>, pause: Duration) -> Self {
-        Self::in_environment(kind, Rc::new(partitions.replicas), pause)
-    }
 }
 
 impl Shards {
@@ -365,16 +354,16 @@ impl Shard {
                 Started::new(call.start(shard, keys), Reply::Producers)
             }
             Call::Coordinate { key, from, request } => {
-                self.coordinators().take(key, from, request);
+                self.group_coordinators().take(key, from, request);
                 Started::done(Reply::Coordinate)
             }
-            Call::ListGroups => Started::done(Reply::ListGroups(self.coordinators().list())),
+            Call::ListGroups => Started::done(Reply::ListGroups(self.group_coordinators().list())),
             Call::Transact { key, request } => {
                 Started::new(self.start_transact(key, request, &[]), Reply::Transact)
             }
-            Call::ListTransactions => {
-                Started::done(Reply::ListTransactions(self.transactions().list()))
-            }
+            Call::ListTransactions => Started::done(Reply::ListTransactions(
+                self.transaction_coordinators().list(),
+            )),
             Call::EndTransactions(it) => {
                 Started::new(EndTransactions.start(shard, it), Reply::EndTransactions)
             }

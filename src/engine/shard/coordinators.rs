@@ -1,6 +1,7 @@
 //! The coordinators of this shard: `replica_manager::coordinators` on its executor and its partitions. `subscriptions`
 //! matches the patterns of consumer groups, and `lag` measures the groups' lag.
 
+mod compat;
 mod lag;
 mod subscriptions;
 
@@ -9,21 +10,36 @@ use std::sync::Arc;
 
 use super::mailbox::Router;
 use super::partitions::Partitions;
-use ringmain_config::{GroupsConfig, TransactionsConfig};
+use crate::replica_manager::coordinators as live;
+use ringmain_config::GroupsConfig;
 use ringmain_coordinator::MemoryBudget;
 use ringmain_observability::ShardMetrics;
 
-pub use crate::replica_manager::coordinators::{
-    Condition, Coordinators, Decided, Hosted, Kind, groups, partition_of_group, transactions,
-};
+pub use crate::replica_manager::coordinators::{Condition, partition_of_group};
+pub(super) use compat::ReleasedHandles;
+pub use compat::{Coordinators, Decided, Hosted, Kind};
 pub use groups::{GroupCoordinators, OFFSETS_TOPIC};
 pub(super) use lag::publish_lag;
 pub(crate) use subscriptions::{Sender, TakeHeartbeat};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinators};
 
-impl GroupCoordinators {
-    /// Hosts nothing before [`Coordinators::start`].
-    pub fn new(
+/// The released interface of the group coordinators.
+pub mod groups {
+    pub use super::compat::GroupCoordinators;
+    pub use crate::replica_manager::coordinators::groups::{Groups, OFFSETS_TOPIC};
+}
+
+/// The released interface of the transaction coordinators.
+pub mod transactions {
+    pub use super::compat::{HostedEnding, TransactionCoordinators};
+    pub use crate::replica_manager::coordinators::transactions::{
+        TRANSACTIONS_TOPIC, Transactions,
+    };
+}
+
+impl live::groups::GroupCoordinators {
+    /// Hosts nothing before [`Self::start`].
+    pub(super) fn new(
         partitions: Partitions,
         router: Rc<Router>,
         metrics: Arc<ShardMetrics>,
@@ -38,18 +54,5 @@ impl GroupCoordinators {
             config,
             budget,
         )
-    }
-}
-
-impl TransactionCoordinators {
-    /// Hosts nothing before [`Coordinators::start`].
-    pub fn new(
-        partitions: Partitions,
-        _: Rc<Router>,
-        metrics: Arc<ShardMetrics>,
-        config: &TransactionsConfig,
-        budget: Rc<MemoryBudget>,
-    ) -> Self {
-        Self::of_transactions(Box::new(partitions.replicas), metrics, config, budget)
     }
 }

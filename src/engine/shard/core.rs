@@ -10,8 +10,7 @@ use super::appends::AppendQueues;
 use super::calls::{Jobs, Lane, Pending};
 use super::connections::Acceptors;
 use super::coordinators::{
-    GroupCoordinators, OFFSETS_TOPIC, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat,
-    TransactionCoordinators, partition_of_group,
+    OFFSETS_TOPIC, ReleasedHandles, Sender, TRANSACTIONS_TOPIC, TakeHeartbeat, partition_of_group,
 };
 use super::layout::Layout;
 use super::mailbox::Router;
@@ -23,6 +22,8 @@ use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::partition::tier::Tiering;
+use crate::replica_manager::coordinators::groups::GroupCoordinators;
+use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
 use crate::replica_manager::coordinators::verification::knows_partitions;
 use crate::replica_manager::share::Shares;
 use ringmain_base::{ShardId, TopicId};
@@ -54,6 +55,7 @@ pub struct Shard {
     partitions: Partitions,
     coordinators: GroupCoordinators,
     transactions: TransactionCoordinators,
+    pub(super) released: ReleasedHandles,
     openings: Openings,
     shares: Shares,
     append_queues: AppendQueues,
@@ -92,9 +94,8 @@ impl Shard {
             &config.groups,
             Rc::clone(&budget),
         );
-        let transactions = TransactionCoordinators::new(
-            partitions.clone(),
-            Rc::clone(&router),
+        let transactions = TransactionCoordinators::of_transactions(
+            Box::new(partitions.replicas.clone()),
             Arc::clone(&metrics),
             &config.transactions,
             Rc::clone(&budget),
@@ -102,6 +103,7 @@ impl Shard {
         let observer = RequestObserver::new(Arc::clone(&metrics), config.slow_request_threshold());
         let shard = Rc::new_cyclic(|this| Self {
             this: this.clone(),
+            released: ReleasedHandles::new(&coordinators, &transactions),
             coordinators,
             transactions,
             openings: Openings::default(),
@@ -220,11 +222,11 @@ impl Shard {
         &self.partitions.replicas
     }
 
-    pub fn coordinators(&self) -> &GroupCoordinators {
+    pub(crate) fn group_coordinators(&self) -> &GroupCoordinators {
         &self.coordinators
     }
 
-    pub fn transactions(&self) -> &TransactionCoordinators {
+    pub(crate) fn transaction_coordinators(&self) -> &TransactionCoordinators {
         &self.transactions
     }
 

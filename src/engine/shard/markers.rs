@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::calls::{Lane, PartitionCall, Replies};
-use super::coordinators::TransactionCoordinators;
 use super::core::Shard;
 use super::messages::PartitionKey;
 use super::replication::REQUEST_TIMEOUT;
@@ -14,6 +13,7 @@ use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, StampedMarker};
 use crate::replica_manager::coordinators::markers::{self, MarkerSender, confirm_marker};
+use crate::replica_manager::coordinators::transactions::TransactionCoordinators;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{NodeId, TimestampMs};
 use ringmain_cluster::MetadataImage;
@@ -29,7 +29,7 @@ impl MarkerSender for Shard {
     const MARKERS_PER_MESSAGE_MAX: usize = ITEMS_PER_MESSAGE_MAX;
 
     fn transactions(&self) -> &TransactionCoordinators {
-        Shard::transactions(self)
+        self.transaction_coordinators()
     }
 
     fn image(&self) -> Arc<MetadataImage> {
@@ -140,7 +140,7 @@ impl Shard {
     ) -> Result<MarkerCommit, PartitionError> {
         let partition = self.writable(key, true)?;
         // Offsets in a transaction are its group's.
-        let appended: MarkerCommit = match self.coordinators().end_transaction(key, marker) {
+        let appended: MarkerCommit = match self.group_coordinators().end_transaction(key, marker) {
             Some(committed) => Box::pin(committed),
             None => {
                 let admission = self.replicas().admission_cell();

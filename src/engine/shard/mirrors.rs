@@ -326,7 +326,8 @@ impl PartitionCall for ListLinked {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let list = |(key, after): Self::Item| shard.coordinators().linked_offsets(key, &after);
+        let list =
+            |(key, after): Self::Item| shard.group_coordinators().linked_offsets(key, &after);
         Box::pin(std::future::ready(items.into_iter().map(list).collect()))
     }
 

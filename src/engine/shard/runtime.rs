@@ -417,8 +417,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 self.shard.id(),
             )
         })?;
-        self.shard.coordinators().start(self.shard.image());
-        self.shard.transactions().start(self.shard.image());
+        self.shard.group_coordinators().start(self.shard.image());
+        self.shard
+            .transaction_coordinators()
+            .start(self.shard.image());
         let markers = send_markers(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(markers));
         let peer_listener = self.link.as_ref().and_then(|link| link.peer_listener);
@@ -492,8 +494,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.shard.stop_jobs().await;
         self.shard.peers().stop();
         self.connections.close_all();
-        self.shard.coordinators().stop();
-        self.shard.transactions().stop();
+        self.shard.group_coordinators().stop();
+        self.shard.transaction_coordinators().stop();
         let partitions = self.shard.replicas();
         let _lock = partitions.settle().await;
         let closed = partitions.close_all().await;

@@ -206,7 +206,7 @@ async fn progress(shard: &Shard, image: &MetadataImage) -> Vec<(String, Progress
         }
     }
     all.push((catalog::ends_key(cluster_id, node, shard.id()), ends));
-    for hosted in shard.coordinators().active() {
+    for hosted in shard.group_coordinators().active() {
         let (mut progress, mut last) = (Progress::default(), None);
         loop {
             let group = hosted.machine.borrow().progress_after(last.as_ref());

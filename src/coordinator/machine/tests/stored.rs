@@ -121,7 +121,7 @@ impl Host {
         if self.machine.has_stale_offsets() {
             self.handle(Event::TopicsDeleted(Vec::new()));
         }
-        let records = self.machine.add_topic_ids().records;
+        let records = self.machine.add_topic_ids(self.machine.age).records;
         self.append(&records);
     }
 
@@ -133,8 +133,7 @@ impl Host {
     /// Lets time pass, and looks for expired offsets.
     fn wait(&mut self, ms: u64) {
         self.now.0 += ms as i64;
-        self.machine
-            .set_age(self.machine.age + Duration::from_millis(ms));
+        self.machine.age += Duration::from_millis(ms);
         self.handle(Event::ExpireOffsets);
     }
 
@@ -208,7 +207,10 @@ fn offsets_of_an_earlier_release_stay_valid_and_get_their_topics_id() {
     let before = all_records(&host.machine);
     host.fail_over(5);
     assert_eq!(all_records(&host.machine), before);
-    assert_eq!(host.machine.add_topic_ids(), Decision::default());
+    assert_eq!(
+        host.machine.add_topic_ids(host.machine.age),
+        Decision::default()
+    );
     host.end(7);
     assert_eq!(host.offsets(), [100, 101, 102]);
     host.fail_over(6);

@@ -7,8 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::environment::Environment;
 use super::topics::TopicHistory;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
@@ -118,39 +116,20 @@ impl Kind for Groups {
         machine
     }
 
-    fn handle(machine: &mut GroupCoordinator, now: TimestampMs, event: Event) -> Decided<Self> {
-        decided(machine.handle(now, event))
-    }
-
     fn decide(
         machine: &mut GroupCoordinator,
         now: TimestampMs,
+        age: Duration,
         event: Event,
-    ) -> (Decided<Self>, Vec<Encoded>) {
-        logged(machine.decide(now, event, Origin::Client))
-    }
-
-    fn set_age(machine: &mut GroupCoordinator, age: Duration) {
-        machine.set_age(age);
+    ) -> Decided<Self> {
+        logged(machine.decide(now, age, event, Origin::Client))
     }
 
     fn replay(machine: &mut GroupCoordinator, record: &Record) {
         machine.replay(record);
     }
 
-    fn encode(record: &Record) -> (Bytes, Option<Bytes>) {
-        record.encode()
-    }
-
-    fn decode(
-        key: &[u8],
-        value: Option<&[u8]>,
-        transaction: Option<ProducerSession>,
-    ) -> Result<Option<Record>, String> {
-        Record::decode(key, value, transaction).map_err(|error| error.to_string())
-    }
-
-    fn encode_replayed(machine: &GroupCoordinator, record: &Record) -> (Bytes, Option<Bytes>) {
+    fn encode_replayed(machine: &GroupCoordinator, record: &Record) -> Encoded {
         machine.encode(record)
     }
 
@@ -164,11 +143,7 @@ impl Kind for Groups {
         loaded.map_err(|error| error.to_string())
     }
 
-    fn take_encoded(machine: &mut GroupCoordinator) -> Vec<(Bytes, Option<Bytes>)> {
-        machine.take_unreturned()
-    }
-
-    fn encoded_of(machine: &GroupCoordinator, id: &Text) -> Vec<(Bytes, Option<Bytes>)> {
+    fn encoded_of(machine: &GroupCoordinator, id: &Text) -> Vec<Encoded> {
         let records = machine
             .share_group(id)
             .into_iter()
@@ -291,9 +266,7 @@ impl Coordinators<Groups> {
             drop(deleted);
             for hosted in hosted.into_values() {
                 if hosted.is_active() && !self.refuses_appends(hosted.key()) {
-                    self.decide(&hosted, |it, _| {
-                        (decided(it.forget_offsets(&gone, &gone)), Vec::new())
-                    });
+                    self.decide(&hosted, |it, _, _| decided(it.forget_offsets(&gone, &gone)));
                 } else {
                     self.note_deleted_topics(&hosted, &gone);
                 }
@@ -373,7 +346,9 @@ impl Coordinators<Groups> {
                 if let Some(hosted) = hosted {
                     self.forget_deleted_topics(&hosted);
                     let event = Event::Request { from, request };
-                    self.decide(&hosted, |it, now| logged(it.decide(now, event, origin)));
+                    self.decide(&hosted, |it, now, age| {
+                        logged(it.decide(now, age, event, origin))
+                    });
                 }
                 return;
             }
@@ -420,22 +395,26 @@ impl Coordinators<Groups> {
         }
         if !self.refuses_appends(hosted.key()) {
             self.forget_deleted_topics(hosted);
-            self.decide(hosted, |it, _| (decided(it.add_topic_ids()), Vec::new()));
+            self.decide(hosted, |it, _, age| decided(it.add_topic_ids(age)));
         }
     }
 }
 
 /// Logs the rebalances, and returns the rest.
-pub(super) fn logged(effects: Effects) -> (Decided<Groups>, Vec<Encoded>) {
+pub(super) fn logged(effects: Effects) -> Decided<Groups> {
     (effects.rebalances.into_iter()).for_each(events::log_rebalance);
-    (decided(effects.decision), effects.share_records)
+    Decided {
+        encoded: effects.share_records,
+        ..decided(effects.decision)
+    }
 }
 
-fn decided(decision: Decision) -> Decided<Groups> {
+pub(crate) fn decided(decision: Decision) -> Decided<Groups> {
     let timers = decision.timers.into_iter();
     let timers = timers.map(|it| (it.timer, it.after_ms.map(Duration::from_millis)));
     Decided {
         records: decision.records,
+        encoded: Vec::new(),
         outputs: decision.replies,
         timers: timers.collect(),
     }

@@ -38,7 +38,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use ringmain_base::log::{debug, warn};
 
 use crate::partition::PartitionError;
@@ -76,55 +75,27 @@ pub trait Kind: Sized + 'static {
     /// A machine that knows nothing yet but the image that the host has, if any.
     fn new_machine(&self, image: Option<&Arc<MetadataImage>>) -> Self::Machine;
     /// The decision's records are replayed before the next event.
-    fn handle(machine: &mut Self::Machine, now: TimestampMs, event: Self::Event) -> Decided<Self>;
+    /// `age` is the monotonic time since the load began.
+    fn decide(
+        machine: &mut Self::Machine,
+        now: TimestampMs,
+        age: Duration,
+        event: Self::Event,
+    ) -> Decided<Self>;
     fn replay(machine: &mut Self::Machine, record: &Self::Record);
-    /// Key and value.
-    fn encode(record: &Self::Record) -> (Bytes, Option<Bytes>);
-    /// `None` for a record that is of no interest. `transaction` is whose batch it is in.
-    fn decode(
-        key: &[u8],
-        value: Option<&[u8]>,
-        transaction: Option<ProducerSession>,
-    ) -> Result<Option<Self::Record>, String>;
     /// What is appended for a record that has been replayed. The machine may add what the record has no field for.
-    fn encode_replayed(_: &Self::Machine, record: &Self::Record) -> (Bytes, Option<Bytes>) {
-        Self::encode(record)
-    }
-    /// Replays what [`Kind::encode_replayed`] has made.
+    fn encode_replayed(machine: &Self::Machine, record: &Self::Record) -> Encoded;
+    /// Replays what [`Kind::encode_replayed`] has made. `transaction` is whose batch it is in.
     fn load(
         machine: &mut Self::Machine,
         key: &[u8],
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,
-    ) -> Result<(), String> {
-        if let Some(record) = Self::decode(key, value, transaction)? {
-            Self::replay(machine, &record);
-        }
-        Ok(())
-    }
-    /// [`Kind::handle`], and the keys and values of replayed records that [`Kind::Record`] cannot express.
-    fn decide(
-        machine: &mut Self::Machine,
-        now: TimestampMs,
-        event: Self::Event,
-    ) -> (Decided<Self>, Vec<Encoded>) {
-        #[allow(deprecated)]
-        (
-            Self::handle(machine, now, event),
-            Self::take_encoded(machine),
-        )
-    }
-    /// Those that [`Kind::handle`] has left out.
-    #[deprecated(note = "use `decide`")]
-    fn take_encoded(_: &mut Self::Machine) -> Vec<(Bytes, Option<Bytes>)> {
+    ) -> Result<(), String>;
+    /// What [`Kind::records_after`] leaves out for `id`: see [`Decided::encoded`].
+    fn encoded_of(_: &Self::Machine, _id: &Text) -> Vec<Encoded> {
         Vec::new()
     }
-    /// Those among the records that stand for `id`: see [`Kind::records_after`].
-    fn encoded_of(_: &Self::Machine, _id: &Text) -> Vec<(Bytes, Option<Bytes>)> {
-        Vec::new()
-    }
-    /// Before each event: the monotonic time since the load began.
-    fn set_age(_: &mut Self::Machine, _: Duration) {}
     /// Whose transaction the record is a part of.
     fn transaction(_: &Self::Record) -> Option<ProducerSession> {
         None
@@ -159,6 +130,8 @@ pub trait Kind: Sized + 'static {
 /// What an event leads to.
 pub struct Decided<K: Kind> {
     pub records: Vec<K::Record>,
+    /// Records that [`Kind::Record`] cannot express. They are already replayed, and are appended after the others.
+    pub encoded: Vec<Encoded>,
     pub outputs: Vec<K::Output>,
     /// From now on; `None` cancels.
     pub timers: Vec<(K::Timer, Option<Duration>)>,
@@ -218,7 +191,6 @@ pub struct Hosted<K: Kind> {
     leader_epoch: LeaderEpoch,
     opened_at: Instant,
     condition: Cell<Condition>,
-    #[doc(hidden)]
     pub machine: RefCell<K::Machine>,
     outbox: RefCell<Outbox<K>>,
     is_writing: Cell<bool>,
@@ -233,7 +205,6 @@ impl<K: Kind> Hosted<K> {
         self.key
     }
 
-    #[doc(hidden)]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
@@ -322,7 +293,6 @@ impl<K: Kind> Coordinators<K> {
 
     /// Ends all coordinators before their partitions close. Pending records are appended, so the
     /// close flushes them; pending requests get NOT_COORDINATOR.
-    #[doc(hidden)]
     pub fn stop(&self) {
         self.0.is_stopped.set(true);
         let hosted = self.0.hosted.borrow().clone();
@@ -341,7 +311,6 @@ impl<K: Kind> Coordinators<K> {
         }
     }
 
-    #[doc(hidden)]
     pub fn hosted(&self, key: PartitionKey) -> Option<Rc<Hosted<K>>> {
         // Its partition changes its role a moment before the image is shown.
         self.0
@@ -487,25 +456,27 @@ impl<K: Kind> Coordinators<K> {
     }
 
     fn handle(&self, hosted: &Rc<Hosted<K>>, event: K::Event) {
-        self.decide(hosted, |machine, now| K::decide(machine, now, event));
+        self.decide(hosted, |machine, now, age| {
+            K::decide(machine, now, age, event)
+        });
     }
 
     /// Carries out what the machine decides.
     fn decide(
         &self,
         hosted: &Rc<Hosted<K>>,
-        decide: impl FnOnce(&mut K::Machine, TimestampMs) -> (Decided<K>, Vec<Encoded>),
+        decide: impl FnOnce(&mut K::Machine, TimestampMs, Duration) -> Decided<K>,
     ) {
         let now = self.environment().timestamp();
         let mut machine = hosted.machine.borrow_mut();
-        K::set_age(&mut machine, self.environment().now() - hosted.opened_at);
-        let (decided, encoded) = decide(&mut machine, now);
+        let age = self.environment().now() - hosted.opened_at;
+        let decided = decide(&mut machine, now, age);
         let mut outbox = hosted.outbox.borrow_mut();
         for record in &decided.records {
             K::replay(&mut machine, record);
             outbox.push(&machine, record, now);
         }
-        for encoded in encoded {
+        for encoded in decided.encoded {
             outbox.push_encoded(encoded, None, now);
         }
         let is_settled = outbox.batches.is_empty() && !hosted.is_writing.get();

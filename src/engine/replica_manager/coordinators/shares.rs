@@ -24,7 +24,7 @@ impl GroupCoordinators {
     {
         let started = self.share_host(key, may_write).map(|hosted| {
             let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
-            self.decide(&hosted, |machine, _| {
+            self.decide(&hosted, |machine, _, _| {
                 let mut effects = Effects::default();
                 outcome = decide(machine, &mut effects);
                 let has_records = !effects.share_records.is_empty();

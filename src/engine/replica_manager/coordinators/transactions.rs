@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use slab::Slab;
 
 use super::environment::Environment;
@@ -14,6 +13,7 @@ use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
 use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::TransactionsConfig;
+use ringmain_coordinator::share::records::Encoded;
 use ringmain_coordinator::transaction::messages::{
     Caller, Decision, Ending, ListedTransaction, Output,
 };
@@ -70,34 +70,35 @@ impl Kind for Transactions {
         TransactionCoordinator::new(Rc::clone(&self.settings), Rc::clone(&self.budget))
     }
 
-    fn handle(
+    fn decide(
         machine: &mut TransactionCoordinator,
         now: TimestampMs,
+        age: Duration,
         event: Event,
     ) -> Decided<Self> {
-        let outcome = machine.decide(now, event);
+        let outcome = machine.decide(now, age, event);
         outcome.fencings.into_iter().for_each(events::log_fencing);
         decided(outcome.decision)
-    }
-
-    fn set_age(machine: &mut TransactionCoordinator, age: Duration) {
-        machine.set_age(age);
     }
 
     fn replay(machine: &mut TransactionCoordinator, record: &Record) {
         machine.replay(record);
     }
 
-    fn encode(record: &Record) -> (Bytes, Option<Bytes>) {
+    fn encode_replayed(_: &TransactionCoordinator, record: &Record) -> Encoded {
         record.encode()
     }
 
-    fn decode(
+    fn load(
+        machine: &mut TransactionCoordinator,
         key: &[u8],
         value: Option<&[u8]>,
         _: Option<ProducerSession>,
-    ) -> Result<Option<Record>, String> {
-        Record::decode(key, value).map_err(|error| error.to_string())
+    ) -> Result<(), String> {
+        if let Some(record) = Record::decode(key, value).map_err(|error| error.to_string())? {
+            machine.replay(&record);
+        }
+        Ok(())
     }
 
     fn records_after(
@@ -116,8 +117,8 @@ impl Kind for Transactions {
         host.handle(hosted, Event::Loaded);
         // Otherwise the first tick does it.
         if !host.refuses_appends(hosted.key) {
-            host.decide(hosted, |machine, now| {
-                (decided(machine.correct_start_times(now)), Vec::new())
+            host.decide(hosted, |machine, now, age| {
+                decided(machine.correct_start_times(now, age))
             });
         }
     }
@@ -176,7 +177,6 @@ impl Kind for Transactions {
 
 impl Coordinators<Transactions> {
     /// Hosts nothing before [`Coordinators::start`].
-    #[doc(hidden)]
     pub fn of_transactions(
         environment: Box<dyn Environment>,
         metrics: Arc<ShardMetrics>,
@@ -303,6 +303,7 @@ fn decided(decision: Decision) -> Decided<Transactions> {
     let timers = decision.timers.into_iter();
     Decided {
         records: decision.records,
+        encoded: Vec::new(),
         outputs: decision.outputs,
         timers: timers
             .map(|(id, after_ms)| (id, after_ms.map(Duration::from_millis)))

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::Hosted;
-use super::groups::{GroupCoordinators, Groups};
+use crate::replica_manager::coordinators::Hosted;
+use crate::replica_manager::coordinators::groups::{GroupCoordinators, Groups};
 use crate::shard::core::Shard;
 use crate::shard::replication::messages::ReadableRange;
 use crate::shard::watermarks::ask_leaders;
@@ -102,7 +102,7 @@ pub(in crate::shard) async fn publish_lag(shard: Rc<Shard>) {
 }
 
 async fn measure(shard: &Rc<Shard>, topics: &mut HashMap<TopicId, TopicRanges>, started: Instant) {
-    let (coordinators, image) = (shard.coordinators(), shard.image());
+    let (coordinators, image) = (shard.group_coordinators(), shard.image());
     let mut progress = Vec::new();
     let mut read: HashMap<TopicId, &TopicImage> = HashMap::new();
     for hosted in coordinators.active() {

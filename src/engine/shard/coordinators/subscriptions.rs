@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use ringmain_base::log::warn;
 
-use super::groups::Groups;
-use super::{Coordinators, Hosted};
+use crate::replica_manager::coordinators::groups::Groups;
+use crate::replica_manager::coordinators::{Coordinators, Hosted};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::messages::PartitionKey;
 use crate::shard::{Shard, patterns};
@@ -56,7 +56,7 @@ impl PartitionCall for TakeHeartbeat {
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<bool> {
-        let (host, taken) = (shard.coordinators(), vec![true; items.len()]);
+        let (host, taken) = (shard.group_coordinators(), vec![true; items.len()]);
         for (key, heartbeat) in items {
             let rights = Some(host.rights_of(self.sender.clone()));
             match host.hosted(key).filter(|it| it.is_active()) {

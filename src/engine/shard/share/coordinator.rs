@@ -40,13 +40,11 @@ impl Shard {
         let key = self.partition_of(group).ok_or(GroupError::NotCoordinator)?;
         let group = group.clone();
         let start = move |shard: &Rc<Self>| -> Pending<Outcome<T>> {
-            Box::pin(
-                shard
-                    .coordinators()
-                    .decide_share(key, may_write, move |machine, out| {
-                        decide(machine, &group, out)
-                    }),
-            )
+            Box::pin(shard.group_coordinators().decide_share(
+                key,
+                may_write,
+                move |machine, out| decide(machine, &group, out),
+            ))
         };
         let callee = self.callee(self.owner_of(key), Lane::Commit).await;
         callee.call(start, || Err(GroupError::NotCoordinator)).await

@@ -80,7 +80,10 @@ impl Large {
             from: caller(1),
             request,
         };
-        let decision = self.machine.decide(self.now, event, origin).decision;
+        let decision = self
+            .machine
+            .decide(self.now, self.machine.age, event, origin)
+            .decision;
         for record in &decision.records {
             self.machine.replay(record);
             if let Record::Consumer {

@@ -8,8 +8,7 @@ impl Scene {
     /// Lets time pass, up to a tick.
     fn wait(&mut self, ms: i64) {
         self.now.0 += ms;
-        self.machine
-            .set_age(self.machine.age + Duration::from_millis(ms as u64));
+        self.machine.age += Duration::from_millis(ms as u64);
         self.handle(Event::Tick);
     }
 
@@ -17,7 +16,11 @@ impl Scene {
     fn fail_over(&mut self) -> Vec<(Text, Option<u64>)> {
         self.machine = self.replayed(&self.budget);
         let timers = self.handle(Event::Loaded).timers;
-        for record in self.machine.correct_start_times(self.now).records {
+        for record in self
+            .machine
+            .correct_start_times(self.now, Duration::ZERO)
+            .records
+        {
             self.machine.replay(&record);
             self.log.push(record);
         }
@@ -87,4 +90,13 @@ fn a_clock_that_was_ahead_does_not_keep_an_unused_id() {
         scene.wait(1);
         assert_eq!(scene.state(), "none");
     }
+}
+
+#[test]
+fn the_age_of_an_event_applies_to_the_records_replayed_after_it() {
+    let mut scene = Scene::new();
+    let age = Duration::from_secs(7);
+    scene.machine.decide(scene.now, age, Event::Tick);
+    scene.begun();
+    assert_eq!(scene.machine.ids[ID].changed_at_age, age);
 }
