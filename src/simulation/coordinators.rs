@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use super::broker::Broker;
 use super::network::Message;
 use super::requests::Request;
-use super::runtime::running_broker;
+use super::runtime::{SimRuntime, running_broker};
 use super::shard::{Replicas, Shard};
 use super::world::World;
 use ringmain_base::{LeaderEpoch, NodeId, ShardId, TopicId, TopicPartition};
@@ -57,8 +57,8 @@ pub enum Reply {
 }
 
 pub struct Coordinators {
-    pub groups: GroupCoordinators,
-    pub transactions: TransactionCoordinators,
+    pub groups: GroupCoordinators<SimRuntime>,
+    pub transactions: TransactionCoordinators<SimRuntime>,
     pub has_cut_off_changed: Cell<bool>,
     callers: Rc<RefCell<BTreeMap<Caller, OneshotSender<group::Reply>>>>,
 }
@@ -79,18 +79,17 @@ impl Coordinators {
             let sender = waiting.borrow_mut().remove(&caller);
             drop(sender.expect("a caller gets one reply").send(reply));
         };
-        let environment = || Box::new(replicas.clone());
         let budget = MemoryBudget::new(1 << 20);
         Self {
             groups: GroupCoordinators::of_groups(
-                environment(),
+                replicas.clone(),
                 Box::new(respond),
                 Arc::clone(metrics),
                 &CONFIG.groups,
                 Rc::clone(&budget),
             ),
             transactions: TransactionCoordinators::of_transactions(
-                environment(),
+                replicas.clone(),
                 Arc::clone(metrics),
                 &CONFIG.transactions,
                 budget,
@@ -252,9 +251,10 @@ impl Broker {
 }
 
 impl MarkerSender for Shard {
+    type Runtime = SimRuntime;
     const MARKERS_PER_MESSAGE_MAX: usize = 2;
 
-    fn transactions(&self) -> &TransactionCoordinators {
+    fn transactions(&self) -> &TransactionCoordinators<SimRuntime> {
         &self.coordinators.transactions
     }
 

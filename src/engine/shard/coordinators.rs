@@ -47,12 +47,6 @@ impl live::groups::GroupCoordinators {
         budget: Rc<MemoryBudget>,
     ) -> Self {
         let respond = Box::new(move |caller, reply| router.deliver(caller, reply));
-        Self::of_groups(
-            Box::new(partitions.replicas),
-            respond,
-            metrics,
-            config,
-            budget,
-        )
+        Self::of_groups(partitions.replicas, respond, metrics, config, budget)
     }
 }

@@ -95,7 +95,7 @@ impl Shard {
             Rc::clone(&budget),
         );
         let transactions = TransactionCoordinators::of_transactions(
-            Box::new(partitions.replicas.clone()),
+            partitions.replicas.clone(),
             Arc::clone(&metrics),
             &config.transactions,
             Rc::clone(&budget),

@@ -18,6 +18,7 @@ use ringmain_base::time::monotonic_now;
 use ringmain_base::{NodeId, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::executor;
+use ringmain_io::runtime::RealRuntime;
 use ringmain_protocol::marker::EndMarker;
 
 /// Runs as long as the shard does.
@@ -26,6 +27,7 @@ pub async fn send_markers(shard: Rc<Shard>) {
 }
 
 impl MarkerSender for Shard {
+    type Runtime = RealRuntime;
     const MARKERS_PER_MESSAGE_MAX: usize = ITEMS_PER_MESSAGE_MAX;
 
     fn transactions(&self) -> &TransactionCoordinators {

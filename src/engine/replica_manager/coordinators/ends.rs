@@ -5,11 +5,13 @@ use std::rc::Rc;
 use super::groups::Groups;
 use super::{Condition, Coordinators, Hosted, Kind};
 use crate::partition::PartitionError;
+use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_io::local::OneshotReceiver;
+use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::{EndMarker, MARKER_BYTES};
 use ringmain_storage::log_manager::PartitionKey;
 
-impl Coordinators<Groups> {
+impl<R: Runtime> Coordinators<Groups, R> {
     /// Ends a transaction behind all that was decided before: its offsets count from now on, or vanish.
     /// The future returned resolves when the marker is committed. `None` where the partition has no
     /// coordinator here.
@@ -17,7 +19,7 @@ impl Coordinators<Groups> {
         &self,
         key: PartitionKey,
         marker: &EndMarker,
-    ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<>> {
+    ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<R>> {
         let hosted = self.0.hosted.borrow().get(&key).cloned()?;
         let appended = match hosted.condition.get() {
             Condition::Active => self.append_marker(&hosted, marker),
@@ -35,7 +37,10 @@ impl Coordinators<Groups> {
         marker: &EndMarker,
     ) -> Result<OneshotReceiver<()>, PartitionError> {
         self.append_gathered(hosted)?;
-        let end = self.environment().append_marker(hosted.key, marker)?;
+        let replica = self.0.replicas.get(hosted.key)?;
+        let end = replica.end_transaction(marker, R::timestamp())?;
+        let event = ReplicaEvent::MarkerAppended(marker);
+        self.0.replicas.0.hooks.observe(hosted.key, event);
         self.note_growth(hosted, MARKER_BYTES);
         let mut machine = hosted.machine.borrow_mut();
         Groups::end_transaction(&mut machine, marker);

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::environment::Environment;
 use super::topics::TopicHistory;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
+use crate::replica_manager::ReplicaManager;
 use ringmain_base::{ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::{GroupsConfig, group_overrides};
@@ -23,6 +23,7 @@ use ringmain_coordinator::{
     Caller, ConsumerSettings, Decision, Event, GroupCoordinator, GroupError, GroupSettings,
     MemoryBudget, Record, Reply, Request, Text, Timer,
 };
+use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_observability::ShardMetrics;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
@@ -31,13 +32,14 @@ use ringmain_storage::log_manager::PartitionKey;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The group coordinators of this shard.
-pub type GroupCoordinators = Coordinators<Groups>;
+pub type GroupCoordinators<R = RealRuntime> = Coordinators<Groups, R>;
 
 /// Sends a reply to its caller.
 pub(crate) type Respond = Box<dyn Fn(Caller, Reply)>;
 
 pub struct Groups {
-    environment: Rc<dyn Environment>,
+    /// Reads the current `group.consumer.assignment.interval.ms`.
+    assignment_interval_ms: Rc<dyn Fn() -> u64>,
     respond: Respond,
     metrics: Arc<ShardMetrics>,
     settings: Rc<GroupSettings>,
@@ -58,7 +60,7 @@ impl Groups {
         Rc::new(KnownConfigs {
             defaults: Rc::clone(&self.settings),
             image: Arc::clone(image),
-            environment: Rc::clone(&self.environment),
+            assignment_interval_ms: Rc::clone(&self.assignment_interval_ms),
         })
     }
 }
@@ -67,7 +69,7 @@ impl Groups {
 struct KnownConfigs {
     defaults: Rc<GroupSettings>,
     image: Arc<MetadataImage>,
-    environment: Rc<dyn Environment>,
+    assignment_interval_ms: Rc<dyn Fn() -> u64>,
 }
 
 impl GroupConfigs for KnownConfigs {
@@ -94,7 +96,7 @@ impl GroupConfigs for KnownConfigs {
         let overrides = self.image.group_overrides(group);
         let own = group_overrides::integer(overrides, "consumer.assignment.interval.ms");
         let own = own.and_then(|it| u64::try_from(it).ok());
-        Duration::from_millis(own.unwrap_or_else(|| self.environment.assignment_interval_ms()))
+        Duration::from_millis(own.unwrap_or_else(|| (self.assignment_interval_ms)()))
     }
 }
 
@@ -167,7 +169,7 @@ impl Kind for Groups {
         machine.group_count()
     }
 
-    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
+    fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>) {
         host.handle(hosted, Event::Loaded);
         host.check_offsets(hosted);
     }
@@ -180,7 +182,7 @@ impl Kind for Groups {
         (self.expiry_interval, Event::ExpireOffsets)
     }
 
-    fn catch_up(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
+    fn catch_up<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>) {
         host.check_offsets(hosted);
     }
 
@@ -188,7 +190,11 @@ impl Kind for Groups {
         reply.is_fleeting()
     }
 
-    fn deliver(host: &Coordinators<Self>, _: &Rc<Hosted<Self>>, (caller, reply): Self::Output) {
+    fn deliver<R: Runtime>(
+        host: &Coordinators<Self, R>,
+        _: &Rc<Hosted<Self>>,
+        (caller, reply): Self::Output,
+    ) {
         host.kind().reply(caller, reply);
     }
 
@@ -201,26 +207,27 @@ impl Kind for Groups {
         }
     }
 
-    fn note_usage(host: &Coordinators<Self>) {
+    fn note_usage<R: Runtime>(host: &Coordinators<Self, R>) {
         let used_bytes = host.kind().budget.used_bytes() as u64;
         host.kind().metrics.set_coordinator_bytes(used_bytes);
     }
 }
 
-impl Coordinators<Groups> {
+impl<R: Runtime> Coordinators<Groups, R> {
     /// Hosts nothing before [`Coordinators::start`].
     #[doc(hidden)]
     pub fn of_groups(
-        environment: Box<dyn Environment>,
+        replicas: ReplicaManager<R>,
         respond: Respond,
         metrics: Arc<ShardMetrics>,
         config: &GroupsConfig,
         budget: Rc<MemoryBudget>,
     ) -> Self {
         let interval_ms = config.offsets_retention_check_interval_ms;
-        let environment: Rc<dyn Environment> = environment.into();
+        let manager = replicas.clone();
+        let assignment_interval_ms = move || manager.config().consumer_assignment_interval_ms();
         let groups = Groups {
-            environment: Rc::clone(&environment),
+            assignment_interval_ms: Rc::new(assignment_interval_ms),
             respond,
             metrics,
             settings: Rc::new(settings(config)),
@@ -230,7 +237,7 @@ impl Coordinators<Groups> {
             history: TopicHistory::default(),
         };
         let pause = Duration::from_millis(config.append_linger_ms);
-        Self::in_environment(groups, environment, pause)
+        Self::of_kind(groups, replicas, pause)
     }
 
     /// Acts on a new image, after its partitions were opened.

@@ -17,12 +17,15 @@ use bytes::{Buf, Bytes};
 use futures_lite::future::yield_now;
 use ringmain_base::log::{info, warn};
 
+use super::groups::OFFSETS_TOPIC;
 use super::outbox::BATCH_BYTES;
 use super::{Condition, Coordinators, Hosted, Kind};
 use crate::partition::replica::commit::CommitTarget;
 use crate::partition::{PartitionError, flaw};
-use ringmain_base::{Offset, TimestampMs};
+use crate::replica_manager::hooks::ReplicaEvent;
+use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_coordinator::Text;
+use ringmain_io::runtime::Runtime;
 use ringmain_protocol::contents::BatchContents;
 use ringmain_protocol::marker::EndMarker;
 
@@ -59,20 +62,36 @@ impl Length {
     }
 }
 
-impl<K: Kind> Coordinators<K> {
+impl<K: Kind, R: Runtime> Coordinators<K, R> {
+    /// Appends in memory, and returns the offset after the batch.
+    pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
+        let replica = self.0.replicas.get(key)?;
+        // A shared batch has to be copied, and only the simulation looks at it.
+        let observed = cfg!(feature = "testing").then(|| (replica.log_end(), batch.clone()));
+        let end = replica.append_own(batch.into(), R::timestamp())?;
+        if let Some((base, batch)) = observed {
+            let event = ReplicaEvent::Appended(base, &batch);
+            self.0.replicas.0.hooks.observe(key, event);
+        }
+        Ok(end)
+    }
+
     /// Replays the partition's log; returns the number of records.
     pub(super) async fn replay_log(&self, hosted: &Hosted<K>) -> Result<usize, String> {
         let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
         // The log's tail may still wait for disk space or for the followers; an earlier leader may have committed it.
         if !flaw!(LoadBeforeCommit) {
-            let tail = CommitTarget::Records(partition.offsets().end);
-            let committed = partition.wait(tail, None).await;
+            let tail = CommitTarget::Records(partition.log_end());
+            let committed = partition.wait_for(partition.commit_wait(tail, None)).await;
             committed.map_err(|error| PartitionError::from(error).to_string())?;
         }
-        let mut offset = partition.offsets().start;
+        let mut offset = partition.log_start();
         let mut record_count = 0;
-        let buffer_bytes = self.environment().load_buffer_bytes(K::TOPIC);
+        let buffer_bytes = match K::TOPIC {
+            OFFSETS_TOPIC => self.0.replicas.config().offsets_load_buffer_bytes(),
+            _ => self.0.replicas.config().transactions_load_buffer_bytes(),
+        };
         loop {
             let read = partition
                 .read_bytes(offset, buffer_bytes.min(LOAD_BYTES))
@@ -83,13 +102,13 @@ impl<K: Kind> Coordinators<K> {
             }
             hosted.length.add(bytes.len());
             let (count, next) = replay_batches::<K>(&mut hosted.machine.borrow_mut(), bytes)
-                .inspect_err(|_| partition.suspect(offset))?;
+                .inspect_err(|_| partition.log().suspect(offset))?;
             if next <= offset {
                 return Err(format!("the batches at offset {offset} lead nowhere"));
             }
             record_count += count;
             offset = next;
-            self.environment().yield_if_needed().await;
+            R::yield_if_needed().await;
         }
     }
 
@@ -130,10 +149,10 @@ impl<K: Kind> Coordinators<K> {
         let partition = self.log_of(hosted);
         let partition = partition.map_err(|error| error.to_string())?;
         // What is below was replayed, and is among what is known.
-        let start = partition.offsets().end;
+        let start = partition.log_end();
         let mut last = None;
         loop {
-            let is_complete = push_known(hosted, &mut last, self.environment().timestamp());
+            let is_complete = push_known(hosted, &mut last, R::timestamp());
             if self.expect_commit(hosted).await.is_err() {
                 return Err("the log takes no records".to_owned());
             }
@@ -147,7 +166,12 @@ impl<K: Kind> Coordinators<K> {
         }
         let moved = partition.delete_records(Some(start));
         moved.map_err(|error| error.to_string())?;
-        let saved = self.environment().save_log_start(hosted.key).await;
+        let replicas = &self.0.replicas;
+        replicas
+            .0
+            .hooks
+            .observe(hosted.key, ReplicaEvent::Rewritten);
+        let saved = replicas.give_up_segments(&[hosted.key]).await;
         saved.map_err(|error| error.to_string())
     }
 }

@@ -22,6 +22,7 @@ use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
 use ringmain_base::{NodeId, TopicPartition};
 use ringmain_cluster::MetadataImage;
+use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -36,9 +37,10 @@ const ATTEMPTS_PER_LOG_LINE: u32 = 10;
 
 /// A core with transaction coordinators, and its connections to the leaders.
 pub trait MarkerSender: 'static {
+    type Runtime: Runtime;
     const MARKERS_PER_MESSAGE_MAX: usize;
 
-    fn transactions(&self) -> &TransactionCoordinators;
+    fn transactions(&self) -> &TransactionCoordinators<Self::Runtime>;
     fn image(&self) -> Arc<MetadataImage>;
     fn next_marker_serial(&self, coordinator_epoch: i32) -> MarkerSerial;
     /// The outcomes are in the markers' order. Those that are missing are retried.
@@ -64,7 +66,7 @@ pub async fn send_markers(sender: Rc<impl MarkerSender>) {
     }
 }
 
-async fn send_all(sender: Rc<impl MarkerSender>, mut endings: Vec<HostedEnding>) {
+async fn send_all<S: MarkerSender>(sender: Rc<S>, mut endings: Vec<HostedEnding>) {
     let mut pause = RETRY_PAUSE_MIN;
     for attempt in (1..=ATTEMPTS_PER_LOG_LINE).cycle() {
         endings.retain(|it| it.hosted.is_active());
@@ -73,7 +75,7 @@ async fn send_all(sender: Rc<impl MarkerSender>, mut endings: Vec<HostedEnding>)
         if endings.is_empty() {
             return;
         }
-        sender.transactions().environment().sleep(pause).await;
+        S::Runtime::sleep(pause).await;
         pause = (2 * pause).min(RETRY_PAUSE_MAX);
     }
 }

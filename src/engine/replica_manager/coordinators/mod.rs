@@ -14,13 +14,12 @@
 //! What the log refuses, or cannot commit for want of room, is not answered: everybody is let go, and
 //! the partition is loaded again as soon as all is committed that its log took.
 //!
-//! Reading order: [`Kind`] (what sets groups and transactions apart), `environment` (the clock, tasks and logs, which
-//! the replica manager provides), [`outbox`] (what gathers), [`log`] (reads the log at the start, and
+//! Reading order: [`Kind`] (what sets groups and transactions apart),
+//! [`outbox`] (what gathers), [`log`] (reads the log at the start, and
 //! keeps it short), [`groups`] with their `topics`, the [`ends`] of their transactions and `shares`, [`transactions`] with their `markers` and
 //! `verification`, `events` (for the event log).
 
 mod ends;
-pub(crate) mod environment;
 mod events;
 pub mod groups;
 mod log;
@@ -40,6 +39,7 @@ use std::time::{Duration, Instant};
 
 use ringmain_base::log::{debug, warn};
 
+use super::{Replica, ReplicaManager};
 use crate::partition::PartitionError;
 use crate::partition::flaw;
 use crate::partition::replica::commit::CommitTarget;
@@ -50,11 +50,11 @@ use ringmain_coordinator::Text;
 use ringmain_coordinator::share::records::Encoded;
 use ringmain_io::disk::local_task;
 use ringmain_io::local::{Notify, OneshotReceiver};
+use ringmain_io::runtime::{RealRuntime, Runtime, Task};
 use ringmain_protocol::batch::Compression;
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
-use environment::{CoordinatorLog, Environment};
 use outbox::Outbox;
 
 /// Operators set log levels by this name.
@@ -111,20 +111,24 @@ pub trait Kind: Sized + 'static {
     fn count(machine: &Self::Machine) -> usize;
 
     /// All records of the partition were replayed.
-    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>);
+    fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>);
     /// A timer that a decision set has run out.
     fn timeout(timer: Self::Timer) -> Self::Event;
     /// What a machine that knows something is told regularly.
     fn tick(&self) -> (Duration, Self::Event);
     /// With each of these events: what could not be done before.
-    fn catch_up(_: &Coordinators<Self>, _: &Rc<Hosted<Self>>) {}
+    fn catch_up<R: Runtime>(_: &Coordinators<Self, R>, _: &Rc<Hosted<Self>>) {}
     /// Whether the output tells of nothing that a crash could undo, and need not wait.
     fn is_fleeting(output: &Self::Output) -> bool;
-    fn deliver(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>, output: Self::Output);
+    fn deliver<R: Runtime>(
+        host: &Coordinators<Self, R>,
+        hosted: &Rc<Hosted<Self>>,
+        output: Self::Output,
+    );
     /// The machine has no place here any more: lets go of all who wait for it, and for `outputs`.
     fn abandon(&self, machine: &mut Self::Machine, outputs: Vec<Self::Output>);
     /// Something was handled.
-    fn note_usage(host: &Coordinators<Self>);
+    fn note_usage<R: Runtime>(host: &Coordinators<Self, R>);
 }
 
 /// What an event leads to.
@@ -160,17 +164,17 @@ pub fn partition_of_group(group: &str, partition_count: usize) -> PartitionIndex
 }
 
 /// Cheap to clone; clones are the same.
-pub struct Coordinators<K: Kind>(pub(crate) Rc<Inner<K>>);
+pub struct Coordinators<K: Kind, R: Runtime = RealRuntime>(pub(crate) Rc<Inner<K, R>>);
 
-impl<K: Kind> Clone for Coordinators<K> {
+impl<K: Kind, R: Runtime> Clone for Coordinators<K, R> {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-pub struct Inner<K: Kind> {
+pub struct Inner<K: Kind, R: Runtime> {
     kind: K,
-    environment: Rc<dyn Environment>,
+    replicas: ReplicaManager<R>,
     turns: Turns,
     hosted: RefCell<BTreeMap<PartitionKey, Rc<Hosted<K>>>>,
     timers: RefCell<Timers<TimerKey<K>>>,
@@ -238,30 +242,26 @@ impl Turns {
         }
     }
 
-    async fn next(&self, environment: &dyn Environment) {
-        let now = environment.now();
+    async fn next<R: Runtime>(&self) {
+        let now = R::instant();
         let due = self
             .last
             .get()
             .map_or(now, |last| now.max(last + self.pause));
         if due > now {
-            environment.sleep(due - now).await;
+            R::sleep(due - now).await;
         }
         self.last.set(self.last.get().max(Some(due)));
     }
 }
 
-impl<K: Kind> Coordinators<K> {
+impl<K: Kind, R: Runtime> Coordinators<K, R> {
     /// Hosts nothing before [`Coordinators::start`]. `pause` is the least time between two writes of
     /// this kind.
-    pub(crate) fn in_environment(
-        kind: K,
-        environment: Rc<dyn Environment>,
-        pause: Duration,
-    ) -> Self {
+    pub(crate) fn of_kind(kind: K, replicas: ReplicaManager<R>, pause: Duration) -> Self {
         Self(Rc::new(Inner {
             kind,
-            environment,
+            replicas,
             turns: Turns::new(pause),
             hosted: RefCell::default(),
             timers: RefCell::default(),
@@ -275,13 +275,17 @@ impl<K: Kind> Coordinators<K> {
         &self.0.kind
     }
 
-    fn environment(&self) -> &dyn Environment {
-        &*self.0.environment
+    fn replica(&self, key: PartitionKey) -> Result<Replica<R>, PartitionError> {
+        // Nobody appends to a partition that moves.
+        if self.0.replicas.is_moving(key) {
+            return Err(PartitionError::NotLeader);
+        }
+        self.0.replicas.get(key)
     }
 
     /// The task may run before this returns.
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.environment().spawn(local_task(task));
+        R::spawn(local_task(task)).detach();
     }
 
     /// Loads what the image has here, and follows its changes from now on.
@@ -329,7 +333,7 @@ impl<K: Kind> Coordinators<K> {
         if let Some(topic) = image.topic(K::TOPIC) {
             for (partition, _) in (0..).zip(&topic.partitions) {
                 let key = topic.key(partition);
-                if let Ok(replica) = self.environment().log(key)
+                if let Ok(replica) = self.replica(key)
                     && replica.check_writable().is_ok()
                 {
                     wanted.insert(key, replica.leader_epoch());
@@ -355,8 +359,8 @@ impl<K: Kind> Coordinators<K> {
     }
 
     /// The coordinator's log, as long as this node leads it in the coordinator's epoch.
-    fn log_of(&self, hosted: &Hosted<K>) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
-        let partition = self.environment().log(hosted.key)?;
+    fn log_of(&self, hosted: &Hosted<K>) -> Result<Replica<R>, PartitionError> {
+        let partition = self.replica(hosted.key)?;
         partition
             .check_leadership(hosted.leader_epoch)
             .map_err(|_| PartitionError::NotLeader)?;
@@ -370,7 +374,7 @@ impl<K: Kind> Coordinators<K> {
         let hosted = Rc::new(Hosted {
             key,
             leader_epoch,
-            opened_at: self.environment().now(),
+            opened_at: R::instant(),
             condition: Cell::new(Condition::Loading),
             machine: RefCell::new(self.0.kind.new_machine(self.0.image.borrow().as_ref())),
             outbox: RefCell::default(),
@@ -382,7 +386,7 @@ impl<K: Kind> Coordinators<K> {
         self.0.hosted.borrow_mut().insert(key, Rc::clone(&hosted));
         if self
             .log_of(&hosted)
-            .is_ok_and(|partition| partition.offsets().is_empty())
+            .is_ok_and(|partition| partition.log_start() >= partition.log_end())
         {
             // The usual case of a new topic: its first clients need not come back.
             hosted.condition.set(Condition::Active);
@@ -405,7 +409,7 @@ impl<K: Kind> Coordinators<K> {
     }
 
     async fn load(self, hosted: Rc<Hosted<K>>) {
-        let started = self.environment().now();
+        let started = R::instant();
         match self.replay_log(&hosted).await {
             Ok(record_count) => {
                 if hosted.condition.get() != Condition::Loading {
@@ -416,7 +420,7 @@ impl<K: Kind> Coordinators<K> {
                     K::loaded(&self, &hosted);
                 }
                 debug!(target: LOGGER, partition = hosted.key.partition, record_count,
-                    known = K::count(&hosted.machine.borrow()), elapsed = ?(self.environment().now() - started),
+                    known = K::count(&hosted.machine.borrow()), elapsed = ?(R::instant() - started),
                     "loaded a partition of {}", K::TOPIC);
             }
             Err(_) if self.0.is_stopped.get() || self.log_of(&hosted).is_err() => {}
@@ -451,7 +455,7 @@ impl<K: Kind> Coordinators<K> {
 
     /// Whether the log takes nothing at present.
     fn refuses_appends(&self, key: PartitionKey) -> bool {
-        let partition = self.environment().log(key);
+        let partition = self.replica(key);
         partition.is_ok_and(|partition| partition.refuses_appends())
     }
 
@@ -467,9 +471,9 @@ impl<K: Kind> Coordinators<K> {
         hosted: &Rc<Hosted<K>>,
         decide: impl FnOnce(&mut K::Machine, TimestampMs, Duration) -> Decided<K>,
     ) {
-        let now = self.environment().timestamp();
+        let now = R::timestamp();
         let mut machine = hosted.machine.borrow_mut();
-        let age = self.environment().now() - hosted.opened_at;
+        let age = R::instant() - hosted.opened_at;
         let decided = decide(&mut machine, now, age);
         let mut outbox = hosted.outbox.borrow_mut();
         for record in &decided.records {
@@ -529,7 +533,7 @@ impl<K: Kind> Coordinators<K> {
             }
             // Marks alone need no flush, so they have nothing to share.
             if !hosted.is_urgent.take() && !hosted.outbox.borrow().has_only_marks() {
-                self.0.turns.next(self.environment()).await;
+                self.0.turns.next::<R>().await;
             }
             if hosted.outbox.borrow().is_empty() {
                 continue; // all who waited were let go meanwhile
@@ -538,9 +542,10 @@ impl<K: Kind> Coordinators<K> {
                 return;
             };
             let outbox = std::mem::take(&mut *hosted.outbox.borrow_mut());
-            let deadline = self.environment().commit_deadline();
-            let committed = partition.wait(CommitTarget::SyncedRecords(outbox.end), Some(deadline));
-            if let Err(error) = committed.await {
+            let deadline = R::now() + self.0.replicas.0.hooks.commit_timeout();
+            let wait =
+                partition.commit_wait(CommitTarget::SyncedRecords(outbox.end), Some(deadline));
+            if let Err(error) = partition.wait_for(wait).await {
                 hosted.outbox.borrow_mut().outputs.extend(outbox.outputs);
                 self.give_up(&hosted, &error);
                 return;
@@ -557,17 +562,14 @@ impl<K: Kind> Coordinators<K> {
 
     /// Puts what was gathered at the end of the log, in memory. Where the log does not take it, all who
     /// wait are let go.
-    fn append_gathered(
-        &self,
-        hosted: &Rc<Hosted<K>>,
-    ) -> Result<Rc<dyn CoordinatorLog>, PartitionError> {
+    fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
             let partition = self.log_of(hosted)?;
             for batch in batches {
                 let bytes = batch.build(Compression::None);
                 self.note_growth(hosted, bytes.len());
-                let end = self.environment().append(hosted.key, bytes)?;
+                let end = self.append(hosted.key, bytes)?;
                 hosted.outbox.borrow_mut().end = end;
             }
             Ok(partition)
@@ -578,7 +580,7 @@ impl<K: Kind> Coordinators<K> {
     fn note_growth(&self, hosted: &Rc<Hosted<K>>, bytes: usize) {
         if hosted
             .length
-            .grow(bytes, self.environment().rewrite_bytes_min())
+            .grow(bytes, self.0.replicas.0.hooks.rewrite_bytes_min())
             && !self.0.is_stopped.get()
         {
             self.spawn(self.clone().rewrite(Rc::clone(hosted)));
@@ -600,7 +602,7 @@ impl<K: Kind> Coordinators<K> {
         let (key, leader_epoch) = (hosted.key, hosted.leader_epoch);
         let this = self.clone();
         self.spawn(async move {
-            this.environment().sleep(pause).await;
+            R::sleep(pause).await;
             let is_gone = |it: &Rc<Hosted<K>>| {
                 it.condition.get() == Condition::Gone && it.leader_epoch == leader_epoch
             };
@@ -618,7 +620,7 @@ impl<K: Kind> Coordinators<K> {
             timers.cancel(&key);
             return;
         };
-        let due = self.environment().now() + after;
+        let due = R::instant() + after;
         let is_earliest = timers.next().is_none_or(|next| due < next);
         timers.set(key, due);
         drop(timers);
@@ -630,20 +632,20 @@ impl<K: Kind> Coordinators<K> {
     async fn run_timers(self) {
         loop {
             let changed = self.0.timers_changed.notified();
-            let now = self.environment().now();
+            let now = R::instant();
             loop {
                 let due = self.0.timers.borrow_mut().pop_due(now);
                 let Some((partition, timer)) = due else { break };
                 self.fire(partition, timer);
-                self.environment().yield_if_needed().await;
+                R::yield_if_needed().await;
             }
             let next = self.0.timers.borrow().next();
             match next {
                 Some(at) => {
-                    let pause = at.saturating_duration_since(self.environment().now());
-                    futures_lite::future::or(changed, self.environment().sleep(pause)).await;
-                    if self.environment().now() > at + STALL {
-                        self.environment().sleep(STALL).await;
+                    let pause = at.saturating_duration_since(R::instant());
+                    futures_lite::future::or(changed, R::sleep(pause)).await;
+                    if R::instant() > at + STALL {
+                        R::sleep(STALL).await;
                     }
                 }
                 None => changed.await,

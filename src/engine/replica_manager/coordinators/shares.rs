@@ -8,9 +8,10 @@ use crate::replica_manager::coordinators::groups::Groups;
 use ringmain_coordinator::machine::input::Effects;
 use ringmain_coordinator::share::messages::Outcome;
 use ringmain_coordinator::{GroupCoordinator, GroupError, Text};
+use ringmain_io::runtime::Runtime;
 use ringmain_storage::log_manager::PartitionKey;
 
-impl GroupCoordinators {
+impl<R: Runtime> GroupCoordinators<R> {
     /// Has the machine decide at once. The future resolves when that and all earlier decisions are committed. The write
     /// does not linger, since members fetch their next records only after it.
     pub fn decide_share<T, F>(
@@ -18,7 +19,7 @@ impl GroupCoordinators {
         key: PartitionKey,
         may_write: bool,
         decide: F,
-    ) -> impl Future<Output = Outcome<T>> + use<T, F>
+    ) -> impl Future<Output = Outcome<T>> + use<T, F, R>
     where
         F: FnOnce(&mut GroupCoordinator, &mut Effects) -> Outcome<T>,
     {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use super::environment::Environment;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
+use crate::replica_manager::ReplicaManager;
 use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::TransactionsConfig;
@@ -22,6 +22,7 @@ use ringmain_coordinator::transaction::{
 };
 use ringmain_coordinator::{MemoryBudget, Text};
 use ringmain_io::local::{Notify, OneshotSender, oneshot};
+use ringmain_io::runtime::{RealRuntime, Runtime};
 use ringmain_observability::ShardMetrics;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -29,7 +30,7 @@ use ringmain_storage::log_manager::PartitionKey;
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The transaction coordinators of this shard.
-pub type TransactionCoordinators = Coordinators<Transactions>;
+pub type TransactionCoordinators<R = RealRuntime> = Coordinators<Transactions, R>;
 
 pub struct Transactions {
     metrics: Arc<ShardMetrics>,
@@ -113,7 +114,7 @@ impl Kind for Transactions {
         machine.id_count()
     }
 
-    fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
+    fn loaded<R: Runtime>(host: &Coordinators<Self, R>, hosted: &Rc<Hosted<Self>>) {
         host.handle(hosted, Event::Loaded);
         // Otherwise the first tick does it.
         if !host.refuses_appends(hosted.key) {
@@ -136,7 +137,11 @@ impl Kind for Transactions {
         false
     }
 
-    fn deliver(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>, output: Output) {
+    fn deliver<R: Runtime>(
+        host: &Coordinators<Self, R>,
+        hosted: &Rc<Hosted<Self>>,
+        output: Output,
+    ) {
         let kind = host.kind();
         match output {
             Output::Reply(caller, reply) => kind.reply(caller, reply),
@@ -162,7 +167,7 @@ impl Kind for Transactions {
         }
     }
 
-    fn note_usage(host: &Coordinators<Self>) {
+    fn note_usage<R: Runtime>(host: &Coordinators<Self, R>) {
         let metrics = &host.kind().metrics;
         metrics.set_coordinator_bytes(host.kind().budget.used_bytes() as u64);
         let (mut count, mut oldest) = (0, None);
@@ -175,10 +180,10 @@ impl Kind for Transactions {
     }
 }
 
-impl Coordinators<Transactions> {
+impl<R: Runtime> Coordinators<Transactions, R> {
     /// Hosts nothing before [`Coordinators::start`].
     pub fn of_transactions(
-        environment: Box<dyn Environment>,
+        replicas: ReplicaManager<R>,
         metrics: Arc<ShardMetrics>,
         config: &TransactionsConfig,
         budget: Rc<MemoryBudget>,
@@ -192,7 +197,7 @@ impl Coordinators<Transactions> {
             endings: RefCell::default(),
             ending_added: Notify::new(),
         };
-        Self::in_environment(transactions, environment.into(), Duration::ZERO)
+        Self::of_kind(transactions, replicas, Duration::ZERO)
     }
 
     /// Acts on a new image, after its partitions were opened.
@@ -201,7 +206,11 @@ impl Coordinators<Transactions> {
     }
 
     /// Takes a request for a transactional id of the partition, in the order of the calls.
-    pub fn take(&self, key: PartitionKey, request: Request) -> impl Future<Output = Reply> + use<> {
+    pub fn take(
+        &self,
+        key: PartitionKey,
+        request: Request,
+    ) -> impl Future<Output = Reply> + use<R> {
         let refusal = request.refuse(TransactionError::NotCoordinator);
         let (sender, reply) = oneshot();
         let hosted = self.hosted(key);
@@ -251,7 +260,7 @@ impl Coordinators<Transactions> {
                     transactional_id: "".into(),
                     value: None,
                 };
-                let now = self.environment().timestamp();
+                let now = R::timestamp();
                 hosted
                     .outbox
                     .borrow_mut()

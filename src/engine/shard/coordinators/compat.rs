@@ -25,6 +25,7 @@ use ringmain_coordinator::messages::ListedGroup;
 use ringmain_coordinator::transaction::messages::{Ending, ListedTransaction};
 use ringmain_coordinator::transaction::{self, TransactionError};
 use ringmain_coordinator::{Caller, GroupError, MemoryBudget, Request};
+use ringmain_io::runtime::Runtime;
 use ringmain_observability::ShardMetrics;
 use ringmain_protocol::marker::EndMarker;
 
@@ -46,7 +47,7 @@ trait AnyCoordinators<K>: Any {
     fn start(&self, image: Arc<MetadataImage>);
 }
 
-impl<K, L: live::Kind + Borrow<K>> AnyCoordinators<K> for live::Coordinators<L> {
+impl<K, L: live::Kind + Borrow<K>, R: Runtime> AnyCoordinators<K> for live::Coordinators<L, R> {
     fn kind(&self) -> &K {
         <L as Borrow<K>>::borrow(self.kind())
     }
@@ -67,8 +68,7 @@ impl<K: Kind> Coordinators<K> {
     /// this kind.
     #[deprecated(note = "use `GroupCoordinators::new` or `TransactionCoordinators::new`")]
     pub fn of_kind(kind: K, partitions: Partitions, _: Rc<Router>, pause: Duration) -> Self {
-        let host =
-            live::Coordinators::in_environment(Adapter(kind), Rc::new(partitions.replicas), pause);
+        let host = live::Coordinators::of_kind(Adapter(kind), partitions.replicas, pause);
         Self::wrap(&host)
     }
 
@@ -196,12 +196,8 @@ impl TransactionCoordinators {
         config: &TransactionsConfig,
         budget: Rc<MemoryBudget>,
     ) -> Self {
-        let host = live::Coordinators::of_transactions(
-            Box::new(partitions.replicas),
-            metrics,
-            config,
-            budget,
-        );
+        let host =
+            live::Coordinators::of_transactions(partitions.replicas, metrics, config, budget);
         Self::wrap(&host)
     }
 

@@ -13,6 +13,7 @@ use ringmain_base::{ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::share::records::Encoded;
 use ringmain_coordinator::{self as group, Text, transaction};
+use ringmain_io::runtime::Runtime;
 use ringmain_protocol::marker::EndMarker;
 
 /// What sets one kind of coordinators apart from the others.
@@ -206,23 +207,23 @@ impl<K: Kind> live::Kind for Adapter<K> {
         }
     }
 
-    fn loaded(host: &live::Coordinators<Self>, hosted: &Rc<live::Hosted<Self>>) {
+    fn loaded<R: Runtime>(host: &live::Coordinators<Self, R>, hosted: &Rc<live::Hosted<Self>>) {
         K::loaded(&Coordinators::wrap(host), &Hosted::wrap(hosted));
     }
 
-    fn catch_up(host: &live::Coordinators<Self>, hosted: &Rc<live::Hosted<Self>>) {
+    fn catch_up<R: Runtime>(host: &live::Coordinators<Self, R>, hosted: &Rc<live::Hosted<Self>>) {
         K::catch_up(&Coordinators::wrap(host), &Hosted::wrap(hosted));
     }
 
-    fn deliver(
-        host: &live::Coordinators<Self>,
+    fn deliver<R: Runtime>(
+        host: &live::Coordinators<Self, R>,
         hosted: &Rc<live::Hosted<Self>>,
         output: K::Output,
     ) {
         K::deliver(&Coordinators::wrap(host), &Hosted::wrap(hosted), output);
     }
 
-    fn note_usage(host: &live::Coordinators<Self>) {
+    fn note_usage<R: Runtime>(host: &live::Coordinators<Self, R>) {
         K::note_usage(&Coordinators::wrap(host));
     }
 }
