@@ -401,7 +401,7 @@ impl World {
 
 /// What ListOffsets answers for "latest", if it does.
 pub fn latest_offset(replica: &Replica, isolation: Isolation) -> Option<Offset> {
-    let listed = block_on(poll_once(replica.list_offset(
+    let listed = block_on(poll_once(replica.find_offset(
         -1,
         9,
         LeaderEpoch::UNKNOWN,

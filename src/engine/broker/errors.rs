@@ -5,10 +5,10 @@ pub use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetch_session::SessionError;
-use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::share::sessions::SessionError as ShareSessionError;
 use crate::partition::share::window::AcknowledgeError;
+use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::share::ShareError;
 use ringmain_cluster::{ControllerError, ControllerErrorKind};
 use ringmain_config::AlterError;
@@ -52,11 +52,18 @@ pub fn partition_code(error: &PartitionError) -> ResponseError {
     }
 }
 
+pub(crate) fn replica_code(error: &ReplicaError) -> ResponseError {
+    match error {
+        ReplicaError::Partition(error) => partition_code(error),
+        ReplicaError::Busy(_) | ReplicaError::Storage(_) => ResponseError::KafkaStorageError,
+    }
+}
+
 pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
     match error {
         CommitError::Partition(error) => partition_code(error),
         // Producers of all ages retry after it.
-        CommitError::Busy(_) => ResponseError::KafkaStorageError,
+        CommitError::Busy(_) | CommitError::Storage(_) => ResponseError::KafkaStorageError,
         CommitError::TimedOut => ResponseError::RequestTimedOut,
         CommitError::IsrTooSmall => ResponseError::NotEnoughReplicasAfterAppend,
         CommitError::Moved => ResponseError::NotLeaderOrFollower,
@@ -66,12 +73,12 @@ pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
 pub(crate) fn share_code(error: &ShareError) -> ResponseError {
     match error {
         // Members name no leader epoch, so these mean that the leader has just changed.
-        ShareError::Partition(
+        ShareError::Replica(ReplicaError::Partition(
             PartitionError::FencedLeaderEpoch { .. }
             | PartitionError::UnknownLeaderEpoch { .. }
             | PartitionError::OffsetNotAvailable { .. },
-        ) => ResponseError::NotLeaderOrFollower,
-        ShareError::Partition(error) => partition_code(error),
+        )) => ResponseError::NotLeaderOrFollower,
+        ShareError::Replica(error) => replica_code(error),
         ShareError::Acknowledge(
             AcknowledgeError::NotAcquired | AcknowledgeError::RenewalDisabled,
         ) => ResponseError::InvalidRecordState,
@@ -209,5 +216,30 @@ pub fn controller_code(error: &ControllerError) -> ResponseError {
         Kind::UnknownServerError => ResponseError::UnknownServerError,
         Kind::StorageError => ResponseError::KafkaStorageError,
         Kind::NotController => ResponseError::NotController,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::{Busy, StorageError};
+
+    #[test]
+    fn a_cause_has_the_same_code_on_every_path_and_as_a_released_error() {
+        let rows: [(ReplicaError, i16); 4] = [
+            (StorageError::Stalled.into(), 56),
+            (StorageError::NoObjectStore.into(), 56),
+            (Busy::QueueFull.into(), 56),
+            (PartitionError::NotLeader.into(), 6),
+        ];
+        for (error, code) in rows {
+            let codes = [
+                replica_code(&error),
+                commit_code(&error.clone().into()),
+                share_code(&error.clone().into()),
+                partition_code(&error.clone().into_released()),
+            ];
+            assert_eq!(codes.map(|it| it.code()), [code; 4], "{error}");
+        }
     }
 }

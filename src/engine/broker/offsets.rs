@@ -16,13 +16,13 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
 
-use super::errors::{ResponseError, commit_code, partition_code};
+use super::errors::{ResponseError, commit_code, partition_code, replica_code};
 use super::fetch::DEBUGGING_REPLICA_ID;
 use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
-use crate::partition::{ListedOffset, PartitionError};
+use crate::partition::{ListedOffset, PartitionError, ReplicaError};
 use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::{EpochQuestion, OffsetQuestion};
@@ -31,7 +31,11 @@ use ringmain_base::{LeaderEpoch, Offset};
 
 /// Asks the owners of all partitions that exist; the others get the error of a partition that is
 /// not here. Answers come in the order of the questions.
-pub(super) async fn ask<T, C: PartitionCall<Item: Clone, Reply = Result<T, PartitionError>>>(
+pub(super) async fn ask<
+    T,
+    E: From<PartitionError>,
+    C: PartitionCall<Item: Clone, Reply = Result<T, E>>,
+>(
     broker: &Broker,
     call: C,
     questions: &[Option<C::Item>],
@@ -43,7 +47,7 @@ pub(super) async fn ask<T, C: PartitionCall<Item: Clone, Reply = Result<T, Parti
         .iter()
         .map(|question| match question {
             Some(_) => answers.next().unwrap_or_else(C::stopping),
-            None => Err(PartitionError::NotHere),
+            None => Err(PartitionError::NotHere.into()),
         })
         .collect()
 }
@@ -106,10 +110,12 @@ pub async fn list_offsets(
                         }
                     }
                     // KIP-207: earlier versions do not know this error.
-                    Err(PartitionError::OffsetNotAvailable { .. }) if version < 5 => {
+                    Err(ReplicaError::Partition(PartitionError::OffsetNotAvailable { .. }))
+                        if version < 5 =>
+                    {
                         response.with_error_code(ResponseError::LeaderNotAvailable.code())
                     }
-                    Err(error) => response.with_error_code(partition_code(&error).code()),
+                    Err(error) => response.with_error_code(replica_code(&error).code()),
                 }
             });
         ListOffsetsTopicResponse::default()
@@ -124,7 +130,7 @@ async fn find_offsets(
     broker: &Broker,
     mut questions: Vec<Option<OffsetQuestion>>,
     timeout_ms: i32,
-) -> Vec<Result<Option<ListedOffset>, PartitionError>> {
+) -> Vec<Result<Option<ListedOffset>, ReplicaError>> {
     let image = broker.image();
     let is_tiered =
         |it: &mut OffsetQuestion| is_search(it.timestamp) && image.tier(it.key).is_some();

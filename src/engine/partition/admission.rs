@@ -17,7 +17,7 @@ use std::collections::HashMap;
 
 use crate::partition::producers::NO_SEQUENCE;
 use crate::partition::producers::verification::precedes;
-use crate::partition::{Busy, PartitionError, ProduceError};
+use crate::partition::{Busy, PartitionError, ReplicaError};
 use ringmain_base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain_protocol::batch::BatchHeader;
@@ -132,7 +132,7 @@ impl Admission {
         &mut self,
         batch: FirstBatch,
         may_have_failed_over: bool,
-    ) -> Result<(), ProduceError> {
+    ) -> Result<(), ReplicaError> {
         let refusal = self.refusal_of(batch);
         let may_be_later = refusal.is_none() && batch.sequence > 0;
         if self.is_full() || (may_be_later && self.overflowed_at.is_some()) {
@@ -179,9 +179,9 @@ impl Admission {
         header: &BatchHeader,
         knows: impl FnOnce(ProducerId) -> bool,
         broker_count: usize,
-        error: ProduceError,
+        error: ReplicaError,
         now: TimestampMs,
-    ) -> ProduceError {
+    ) -> ReplicaError {
         if let Some(first) = FirstBatch::of(key, header, knows) {
             self.refused(first, &error, now);
         }
@@ -199,7 +199,7 @@ impl Admission {
     }
 
     /// Remembers the batch if its producer will send it again.
-    pub(super) fn refused(&mut self, batch: FirstBatch, error: &ProduceError, now: TimestampMs) {
+    pub(super) fn refused(&mut self, batch: FirstBatch, error: &ReplicaError, now: TimestampMs) {
         let known = self.refusal_of(batch);
         if !is_retriable(error)
             || flaw!(RefusalsForgotten)
@@ -226,13 +226,14 @@ impl Admission {
     }
 }
 
-fn is_retriable(error: &ProduceError) -> bool {
-    use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Storage, Unverified};
+fn is_retriable(error: &ReplicaError) -> bool {
+    use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Unverified};
     matches!(
         error,
-        ProduceError::Busy(_)
-            | ProduceError::Partition(
-                Storage(_) | Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
+        ReplicaError::Busy(_)
+            | ReplicaError::Storage(_)
+            | ReplicaError::Partition(
+                Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
             )
     )
 }

@@ -1,6 +1,6 @@
 //! Released items that the broker no longer uses.
 
-use super::{AppendedBatch, ProducerStates};
+use super::{AppendedBatch, PartitionError, ProducerStates, ReplicaError};
 use ringmain_base::TimestampMs;
 
 impl ProducerStates {
@@ -12,9 +12,12 @@ impl ProducerStates {
     }
 }
 
-/// The released error has no variant for these causes. This one has their error code.
-impl From<super::Busy> for super::PartitionError {
-    fn from(cause: super::Busy) -> Self {
-        Self::Storage(cause.to_string())
+impl ReplicaError {
+    /// The released error with the same message and error code. Not a `From`, so that `?` cannot drop a cause.
+    pub(crate) fn into_released(self) -> PartitionError {
+        match self {
+            Self::Partition(error) => error,
+            Self::Busy(_) | Self::Storage(_) => PartitionError::Storage(self.to_string()),
+        }
     }
 }

@@ -1,7 +1,9 @@
 //! What a partition answers instead of doing what was asked, and what is wrong with a file.
 
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ringmain_cluster::tier::store::StoreError;
 use ringmain_protocol::records::RecordsError;
+use ringmain_storage::error::{AppendError, LogError, ReadError};
 
 /// Each has exactly one Kafka error code, named in its comment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -104,7 +106,7 @@ pub enum PartitionError {
     /// RECORD_LIST_TOO_LARGE (18)
     #[error("a batch of {bytes} bytes exceeds segment.bytes, which is {segment_bytes}")]
     LargerThanSegment { bytes: usize, segment_bytes: u64 },
-    /// KAFKA_STORAGE_ERROR (56)
+    /// KAFKA_STORAGE_ERROR (56). Only the released functions return it; the broker keeps the cause as a value.
     #[error("{0}")]
     Storage(String),
     /// UNSUPPORTED_VERSION (35)
@@ -112,13 +114,46 @@ pub enum PartitionError {
     UnsupportedTimestamp { timestamp: i64, version: i16 },
 }
 
-/// Why a batch has not reached its log.
+/// Why a replica has not served a request: a [`PartitionError`], or a cause for which that has no variant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProduceError {
+pub enum ReplicaError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error(transparent)]
     Busy(#[from] Busy),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// Why a disk or the object store has not served a request. I/O errors are kept as text, since they cannot be cloned.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StorageError {
+    /// The log takes or flushes nothing at present.
+    #[error(transparent)]
+    Log(LogError),
+    /// The log has refused this batch, as when it does not continue at the log's end.
+    #[error(transparent)]
+    Append(AppendError),
+    /// A follower or a mirror was sent batches that are damaged, or do not fit its log.
+    #[error("{0}")]
+    InvalidCopy(String),
+    /// Stored batches are damaged.
+    #[error("{0}")]
+    Corrupt(String),
+    #[error("{0}")]
+    Read(String),
+    /// A write other than an append or a checkpoint has failed.
+    #[error("{0}")]
+    Write(String),
+    #[error("cannot write the checkpoint: {0}")]
+    Checkpoint(String),
+    #[error("its disk does not respond at present")]
+    Stalled,
+    /// Boxed, so that the results of appends and local reads stay small.
+    #[error(transparent)]
+    Remote(Box<StoreError>),
+    #[error("the topic is tiered, and this node has no ringmain.tier.url")]
+    NoObjectStore,
 }
 
 /// Why a healthy leader has a producer try again.
@@ -134,9 +169,57 @@ pub enum Busy {
     Unpromoted,
 }
 
-impl From<RecordsError> for ProduceError {
+impl From<RecordsError> for ReplicaError {
     fn from(error: RecordsError) -> Self {
         Self::Partition(error.into())
+    }
+}
+
+impl From<LogError> for ReplicaError {
+    fn from(error: LogError) -> Self {
+        match error {
+            // The replica is leaving, as after a reassignment. Nothing is wrong with the disk.
+            LogError::Closed => PartitionError::NotLeader.into(),
+            LogError::StorageFull | LogError::Failed { .. } => StorageError::Log(error).into(),
+        }
+    }
+}
+
+impl From<AppendError> for ReplicaError {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::TooLarge { len, segment_bytes } => {
+                Self::Partition(PartitionError::LargerThanSegment {
+                    bytes: len,
+                    segment_bytes,
+                })
+            }
+            AppendError::OutOfOrder { .. } => StorageError::Append(error).into(),
+            AppendError::Log(error) => error.into(),
+        }
+    }
+}
+
+impl From<ReadError> for ReplicaError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::OffsetOutOfRange { offset, start, end } => {
+                Self::Partition(PartitionError::OffsetOutOfRange {
+                    asked: offset,
+                    log_start: start,
+                    end,
+                })
+            }
+            ReadError::Closed => PartitionError::Stopping.into(),
+            ReadError::Corrupt { .. } => StorageError::Corrupt(error.to_string()).into(),
+            ReadError::Io { .. } => StorageError::Read(error.to_string()).into(),
+        }
+    }
+}
+
+impl From<StoreError> for ReplicaError {
+    fn from(error: StoreError) -> Self {
+        StorageError::Remote(Box::new(error)).into()
     }
 }
 
@@ -144,3 +227,58 @@ impl From<RecordsError> for ProduceError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CorruptCheckpoint(pub String);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The cause, after checking that the released error has the source's message.
+    fn cause_of(source: impl Into<ReplicaError> + ToString) -> StorageError {
+        let message = source.to_string();
+        let error: ReplicaError = source.into();
+        assert_eq!(
+            error.clone().into_released(),
+            PartitionError::Storage(message)
+        );
+        match error {
+            ReplicaError::Storage(cause) => cause,
+            other => panic!("{other:?} is no storage error"),
+        }
+    }
+
+    #[test]
+    fn each_storage_failure_keeps_its_cause_and_its_released_message() {
+        let full = AppendError::Log(LogError::StorageFull);
+        assert_eq!(cause_of(full), StorageError::Log(LogError::StorageFull));
+        let gap = AppendError::OutOfOrder {
+            expected: Offset(1),
+            base_offset: Offset(2),
+            last_offset: Offset(3),
+        };
+        assert_eq!(cause_of(gap.clone()), StorageError::Append(gap));
+        let corrupt = ReadError::Corrupt {
+            file: "0.log".into(),
+            position: 61,
+            reason: "bad CRC".to_owned(),
+        };
+        assert!(matches!(cause_of(corrupt), StorageError::Corrupt(_)));
+        let unreadable = ReadError::Io {
+            file: "0.log".into(),
+            source: std::io::ErrorKind::PermissionDenied.into(),
+        };
+        assert!(matches!(cause_of(unreadable), StorageError::Read(_)));
+        let missing = StoreError::Missing("0.log".to_owned());
+        assert_eq!(
+            cause_of(missing.clone()),
+            StorageError::Remote(Box::new(missing))
+        );
+    }
+
+    #[test]
+    fn a_closed_log_is_no_storage_failure() {
+        let append = ReplicaError::from(AppendError::Log(LogError::Closed));
+        assert_eq!(append.into_released(), PartitionError::NotLeader);
+        let read = ReplicaError::from(ReadError::Closed);
+        assert_eq!(read.into_released(), PartitionError::Stopping);
+    }
+}

@@ -43,7 +43,7 @@ pub mod transactions;
 mod compat;
 
 pub use epochs::{EpochEnd, LeaderEpochs};
-pub use error::{Busy, ProduceError};
+pub use error::{Busy, ReplicaError, StorageError};
 pub use error::{CorruptCheckpoint, PartitionError};
 pub use list_offsets::ListedOffset;
 pub use producers::{ActiveProducer, AppendedBatch, ProducerStates, RememberedBatch, Verdict};

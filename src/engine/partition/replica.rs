@@ -29,7 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::epochs::{EpochEnd, LeaderEpochs};
-use super::error::PartitionError;
+use super::error::{PartitionError, ReplicaError, StorageError};
 use super::list_offsets::{self, ListedOffset, Plan};
 use super::producers::ActiveProducer;
 use super::producers::expiry::ReplayBound;
@@ -50,7 +50,7 @@ use ringmain_storage::partition_files::{
 use ringmain_storage::truncation::{PENDING_TRUNCATION, finish_pending};
 use ringmain_storage::{
     AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
-    LogIdentity, LogSetup, OpenError, PartitionCheckpoint, ReadError, Retention,
+    LogIdentity, LogSetup, OpenError, PartitionCheckpoint, Retention,
 };
 
 use commit::CommitTarget;
@@ -373,35 +373,11 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Resolves when records below `end` are committed: on stable media on all in-sync replicas (or with their
-    /// devices, where `flush.messages` relaxes that).
-    ///
-    /// # Errors
-    /// The device is full or failed before, or this replica no longer leads.
-    pub async fn wait_committed(&self, end: Offset) -> Result<(), PartitionError> {
-        Ok(self
-            .wait_for(self.commit_wait(CommitTarget::Records(end), None))
-            .await?)
-    }
-
     /// Finds committed records from `offset` on: whole batches, of `bytes_max` together at most. A
     /// first batch that is larger is found all the same with `at_least_one` (KIP-74).
     ///
     /// # Errors
     /// A wrong epoch, an offset outside of the log, or the device.
-    pub async fn read(
-        &self,
-        offset: Offset,
-        leader_epoch: LeaderEpoch,
-        isolation: Isolation,
-        bytes_max: usize,
-        at_least_one: bool,
-    ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
-        let read = self.read_on_leader(offset, leader_epoch, isolation, bytes_max, at_least_one);
-        Ok(read.await?.read)
-    }
-
-    /// [`Partition::read`] with the number of records.
     #[doc(hidden)]
     pub async fn read_on_leader(
         &self,
@@ -410,10 +386,10 @@ impl<D: Disk> Partition<D> {
         isolation: Isolation,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         // The consumer may come from a later leader, and must not reset its offset.
         if self.is_cut_off() && offset > self.log_end() {
-            return Err(PartitionError::NotLeader);
+            return Err(PartitionError::NotLeader.into());
         }
         let range = self
             .state
@@ -432,7 +408,7 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         at_least_one: bool,
         recheck: impl Fn() -> Result<(), PartitionError>,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
         if range.from >= range.until || (bytes_max == 0 && !at_least_one) {
@@ -449,9 +425,9 @@ impl<D: Disk> Partition<D> {
         // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
         recheck()?;
         if self.replication.has_moved.get() {
-            return Err(PartitionError::NotLeader);
+            return Err(PartitionError::NotLeader.into());
         }
-        let found = found.map_err(read_error)?;
+        let found = found?;
         let until = found.end.min(range.until);
         let aborted = lists_aborted.then(|| {
             let producers = &self.replayed.borrow().producers;
@@ -480,28 +456,29 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// An offset outside of the log, or the device.
-    pub async fn read_bytes(
+    pub(crate) async fn read_into_memory(
         &self,
         offset: Offset,
         bytes_max: usize,
-    ) -> Result<Bytes, PartitionError> {
+    ) -> Result<Bytes, ReplicaError> {
         let isolation = Isolation::HighWatermark;
-        let read = self.read(offset, LeaderEpoch::UNKNOWN, isolation, bytes_max, true);
-        let bytes = bytes_of::<D>(read.await?.extents).await;
-        bytes.map_err(|error| PartitionError::Storage(error.to_string()))
+        let read = self.read_on_leader(offset, LeaderEpoch::UNKNOWN, isolation, bytes_max, true);
+        let bytes = bytes_of::<D>(read.await?.read.extents).await;
+        bytes.map_err(|error| StorageError::Read(error.to_string()).into())
     }
 
     /// Answers ListOffsets.
     ///
     /// # Errors
     /// A wrong epoch, a special timestamp that `version` does not know, or the device.
-    pub async fn list_offset(
+    #[doc(hidden)]
+    pub async fn find_offset(
         &self,
         timestamp: i64,
         version: i16,
         leader_epoch: LeaderEpoch,
         isolation: Isolation,
-    ) -> Result<ListedOffset, PartitionError> {
+    ) -> Result<ListedOffset, ReplicaError> {
         let plan = {
             let (replayed, tiered) = (self.replayed.borrow(), self.tier());
             let tiered = tiered.map(|_| self.visible_epochs());
@@ -525,12 +502,13 @@ impl<D: Disk> Partition<D> {
                 (found, self.state.borrow().visible_end(isolation))
             }
         };
-        let found = found.map_err(read_error)?.map(|found| ListedOffset {
+        let found = found?.map(|found| ListedOffset {
             timestamp: found.timestamp,
             offset: found.offset,
             leader_epoch: found.leader_epoch,
         });
-        list_offsets::confine(found, below, isolation, &self.state.borrow())
+        let state = self.state.borrow();
+        Ok(list_offsets::confine(found, below, isolation, &state)?)
     }
 
     /// Answers OffsetForLeaderEpoch.
@@ -849,19 +827,5 @@ fn log_config(config: &TopicConfig, former: LogConfig) -> LogConfig {
         flush_ms: saturated(config.flush_ms),
         is_compacted: config.cleanup_policy.compact,
         ..former
-    }
-}
-
-fn read_error(error: ReadError) -> PartitionError {
-    match error {
-        ReadError::OffsetOutOfRange { offset, start, end } => PartitionError::OffsetOutOfRange {
-            asked: offset,
-            log_start: start,
-            end,
-        },
-        ReadError::Closed => PartitionError::Stopping,
-        ReadError::Corrupt { .. } | ReadError::Io { .. } => {
-            PartitionError::Storage(error.to_string())
-        }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_lite::future::or;
 
 use super::{ReplicaManager, Store};
-use crate::partition::PartitionError;
+use crate::partition::{ReplicaError, StorageError};
 use ringmain_base::{PartitionKey, TopicId};
 use ringmain_cluster::log_dirs::DirIndex;
 use ringmain_cluster::log_dirs::assignment::Assignment;
@@ -174,15 +174,14 @@ impl<R: Runtime> ReplicaManager<R> {
         &self,
         key: PartitionKey,
         work: impl Future<Output = T>,
-    ) -> Result<T, PartitionError> {
+    ) -> Result<T, ReplicaError> {
         let stalled = async {
             let store = self.0.dirs.has_map().then(|| self.store_with(key));
             match store.flatten() {
                 Some(store) => store.stalled.pass().await,
                 None => std::future::pending().await,
             }
-            let reason = "its disk does not respond at present";
-            Err(PartitionError::Storage(reason.to_owned()))
+            Err(StorageError::Stalled.into())
         };
         or(stalled, async { Ok(work.await) }).await
     }

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use super::core::Core;
-use crate::partition::PartitionError;
+use crate::partition::ReplicaError;
 use crate::partition::replica::{CountedRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
@@ -30,7 +30,7 @@ pub trait ReadReplicas: Core {
         bytes_max: usize,
         at_least_one: bool,
         is_debugging: bool,
-    ) -> Result<CountedRead<SharedFile<<Self::Runtime as Runtime>::Disk>>, PartitionError> {
+    ) -> Result<CountedRead<SharedFile<<Self::Runtime as Runtime>::Disk>>, ReplicaError> {
         let is_heard = |leader| self.hears_leader(leader);
         let (epoch, isolation) = (item.leader_epoch, item.isolation);
         let read_local = async |offset| {

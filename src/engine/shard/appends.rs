@@ -13,7 +13,7 @@ use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
 
-use crate::partition::{Busy, Partition, PartitionError, ProduceError};
+use crate::partition::{Busy, Partition, PartitionError, ReplicaError};
 use ringmain_base::TimestampMs;
 use ringmain_base::limits::SMALL_FRAME_BYTES_MAX;
 use ringmain_io::executor;
@@ -31,7 +31,7 @@ const SHORT_JOB_TIME_MAX: Duration = Duration::from_millis(500);
 /// What a queued batch is charged at least, for its bookkeeping.
 const QUEUED_BATCH_BYTES_MIN: usize = 512;
 
-pub(super) type Appended = Result<AppendedBatch, ProduceError>;
+pub(super) type Appended = Result<AppendedBatch, ReplicaError>;
 
 /// Batches that are in their logs, or refused, or will be.
 pub(super) enum Appending {
@@ -122,7 +122,7 @@ impl Shard {
     /// Appends or queues the batches of one call. An error among `items` is that batch's result.
     pub(super) fn append_all(
         &self,
-        items: impl ExactSizeIterator<Item = Result<ProduceItem, ProduceError>>,
+        items: impl ExactSizeIterator<Item = Result<ProduceItem, ReplicaError>>,
     ) -> Appending {
         let now = TimestampMs::now();
         let started = (items.len() > 1).then(Instant::now);
@@ -174,8 +174,8 @@ impl Shard {
     pub(super) fn refuse(
         &self,
         item: &ProduceItem,
-        error: impl Into<ProduceError>,
-    ) -> ProduceError {
+        error: impl Into<ReplicaError>,
+    ) -> ReplicaError {
         match BatchHeader::parse(&item.records) {
             Ok(header) => self.refuse_batch(item.key, &header, error, TimestampMs::now()),
             Err(_) => error.into(),
@@ -186,9 +186,9 @@ impl Shard {
         &self,
         key: PartitionKey,
         header: &BatchHeader,
-        error: impl Into<ProduceError>,
+        error: impl Into<ReplicaError>,
         now: TimestampMs,
-    ) -> ProduceError {
+    ) -> ReplicaError {
         let partition = self.replicas().get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
         let broker_count = self.image().brokers().len();
@@ -200,7 +200,7 @@ impl Shard {
         &self,
         item: ProduceItem,
         call: CallPermits,
-    ) -> Result<OneshotReceiver<Appended>, ProduceError> {
+    ) -> Result<OneshotReceiver<Appended>, ReplicaError> {
         let AppendQueues { queues, memory, .. } = self.append_queues();
         let bytes = match item.records.len() {
             bytes if bytes > SMALL_FRAME_BYTES_MAX => QUEUED_BATCH_BYTES_MIN,
@@ -233,7 +233,7 @@ impl Shard {
         &self,
         item: ProduceItem,
         now: TimestampMs,
-    ) -> Result<Outcome, ProduceError> {
+    ) -> Result<Outcome, ReplicaError> {
         let partition = self
             .writable(item.key, item.requires_all)
             .map_err(|error| self.refuse(&item, error))?;

@@ -18,7 +18,6 @@ use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::PartitionKey;
 use super::produce::Part;
-use crate::partition::PartitionError;
 use ringmain_base::ShardId;
 use ringmain_base::limits::CALLS_IN_FLIGHT_MAX;
 use ringmain_io::executor;
@@ -224,7 +223,7 @@ impl Shard {
     }
 
     /// [`Shard::fan_out`] of items whose order does not matter, to their replies, with [`retry_after_moves`].
-    pub(crate) fn call_retrying<T, C: PartitionCall<Reply = Result<T, PartitionError>>>(
+    pub(crate) fn call_retrying<T, E, C: PartitionCall<Reply = Result<T, E>>>(
         &self,
         call: C,
         items: impl Fn() -> Vec<C::Item>,
@@ -310,11 +309,11 @@ pub(super) fn merge<T>(
 }
 
 /// Asks for all items, and again for those that have failed while a partition migrated.
-pub(super) async fn retry_after_moves<Item, Answer>(
+pub(super) async fn retry_after_moves<Item, Answer, E>(
     shard: &Shard,
     items: impl Fn() -> Vec<Item>,
-    ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, PartitionError>>,
-) -> Vec<Result<Answer, PartitionError>> {
+    ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, E>>,
+) -> Vec<Result<Answer, E>> {
     let routes = shard.router().routes();
     let mut holds = routes.holds();
     let mut answers = ask(items()).await;

@@ -23,7 +23,7 @@ use super::produce::{Produce, ProduceResult};
 use super::runtime::{Shards, ShardsSetup};
 use crate::net::Service;
 use crate::partition::{
-    ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced,
+    ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced, ReplicaError,
 };
 use crate::replica_manager::reads::ReadReplicas;
 use ringmain_base::{Offset, ShardId};
@@ -216,6 +216,13 @@ pub struct ReadCall {
     pub watcher: Option<Watcher>,
 }
 
+fn released<T>(results: Vec<Result<T, impl Into<ReplicaError>>>) -> Vec<Result<T, PartitionError>> {
+    let results = results.into_iter();
+    results
+        .map(|it| it.map_err(|error| error.into().into_released()))
+        .collect()
+}
+
 fn start_read(
     shard: &Rc<Shard>,
     call: ReadCall,
@@ -236,7 +243,10 @@ fn start_read(
                     .await
             };
             let reply = shard.replicas().unless_stalled(item.key, reading).await;
-            let reply = reply.flatten().map(|it| it.read);
+            let reply = reply
+                .flatten()
+                .map(|it| it.read)
+                .map_err(ReplicaError::into_released);
             read_bytes += reply.as_ref().map_or(0, |it| it.bytes as usize);
             replies.push(reply);
         }
@@ -323,10 +333,7 @@ impl Shard {
             };
             Started::new(
                 Box::pin(shard.produce_here(call, items)),
-                |replies: Vec<ProduceResult>| {
-                    let results = replies.into_iter().map(|it| it.map_err(Into::into));
-                    Reply::Produce(results.collect())
-                },
+                |replies: Vec<ProduceResult>| Reply::Produce(released(replies)),
             )
         };
         match call {
@@ -340,11 +347,13 @@ impl Shard {
                 shard.partitions().unwatch(watch, &keys);
                 Started::new(Box::pin(ready(())), |()| Reply::Unwatch)
             }
-            Call::ListOffsets(it) => Started::new(ListOffsets.start(shard, it), Reply::ListOffsets),
+            Call::ListOffsets(it) => Started::new(ListOffsets.start(shard, it), |it| {
+                Reply::ListOffsets(released(it))
+            }),
             Call::EndOfEpochs(it) => Started::new(EndOfEpochs.start(shard, it), Reply::EndOfEpochs),
-            Call::DeleteRecords(it) => {
-                Started::new(DeleteRecords.start(shard, it), Reply::DeleteRecords)
-            }
+            Call::DeleteRecords(it) => Started::new(DeleteRecords.start(shard, it), |it| {
+                Reply::DeleteRecords(released(it))
+            }),
             Call::LogSizes(keys) => {
                 let call = Inspect(Partition::size_bytes);
                 Started::new(call.start(shard, keys), Reply::LogSizes)
@@ -364,9 +373,9 @@ impl Shard {
             Call::ListTransactions => Started::done(Reply::ListTransactions(
                 self.transaction_coordinators().list(),
             )),
-            Call::EndTransactions(it) => {
-                Started::new(EndTransactions.start(shard, it), Reply::EndTransactions)
-            }
+            Call::EndTransactions(it) => Started::new(EndTransactions.start(shard, it), |it| {
+                Reply::EndTransactions(released(it))
+            }),
         }
     }
 

@@ -18,7 +18,7 @@ use super::watermarks::ask_leaders;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
-use crate::partition::{Partition, PartitionError};
+use crate::partition::{Partition, PartitionError, ReplicaError, StorageError};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_cluster::links::Seal;
 use ringmain_coordinator::machine::input::Origin;
@@ -32,7 +32,7 @@ use ringmain_io::executor;
 /// For all partitions of a call. Followers that take longer leave the ISR.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-pub(crate) type Outcomes<T> = Vec<Result<T, PartitionError>>;
+pub(crate) type Outcomes<T, E = ReplicaError> = Vec<Result<T, E>>;
 pub type PendingAppends = flume::Receiver<Vec<Result<Offset, MirrorError>>>;
 
 /// Offsets of one group at the source, for partitions of mirrors.
@@ -87,7 +87,7 @@ impl MirrorPort {
     }
 
     /// The log starts and high watermarks of this node's replicas.
-    pub fn ranges(&self, keys: Vec<PartitionKey>) -> Outcomes<(Offset, Offset)> {
+    pub fn ranges(&self, keys: Vec<PartitionKey>) -> Outcomes<(Offset, Offset), PartitionError> {
         let call = Inspect(|it| (it.log_start(), it.high_watermark()));
         self.start(call, keys).recv().unwrap_or_default()
     }
@@ -98,12 +98,12 @@ impl MirrorPort {
         key: PartitionKey,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<Bytes, PartitionError> {
+    ) -> Result<Bytes, ReplicaError> {
         let mut read = self
             .start(ReadBatches, vec![(key, from, bytes_max)])
             .recv()
             .unwrap_or_default();
-        read.pop().unwrap_or(Err(PartitionError::Stopping))
+        read.pop().unwrap_or(Err(PartitionError::Stopping.into()))
     }
 
     /// By the leaders, on any node. Those that do not answer are left out.
@@ -342,7 +342,7 @@ struct ReadPositions;
 impl PartitionCall for ReadPositions {
     const LANE: Lane = Lane::Read;
     type Item = PartitionKey;
-    type Reply = Result<MirrorPosition, PartitionError>;
+    type Reply = Result<MirrorPosition, ReplicaError>;
 
     fn key(key: &PartitionKey) -> PartitionKey {
         *key
@@ -361,7 +361,7 @@ impl PartitionCall for ReadPositions {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 
@@ -371,7 +371,7 @@ struct ReadBatches;
 impl PartitionCall for ReadBatches {
     const LANE: Lane = Lane::Read;
     type Item = (PartitionKey, Offset, usize);
-    type Reply = Result<Bytes, PartitionError>;
+    type Reply = Result<Bytes, ReplicaError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
@@ -382,15 +382,16 @@ impl PartitionCall for ReadBatches {
         Box::pin(async move {
             let mut replies = Vec::with_capacity(items.len());
             for (key, from, bytes_max) in items {
-                replies
-                    .push(async { partitions.get(key)?.read_bytes(from, bytes_max).await }.await);
+                replies.push(
+                    async { partitions.get(key)?.read_into_memory(from, bytes_max).await }.await,
+                );
             }
             replies
         })
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 
@@ -455,7 +456,7 @@ struct SealMirrors;
 impl PartitionCall for SealMirrors {
     const LANE: Lane = Lane::Client;
     type Item = PartitionKey;
-    type Reply = Result<Seal, PartitionError>;
+    type Reply = Result<Seal, ReplicaError>;
 
     fn key(key: &PartitionKey) -> PartitionKey {
         *key
@@ -475,13 +476,13 @@ impl PartitionCall for SealMirrors {
         Box::pin(async move {
             // After the promotion, nobody would move a log start again that a crash has undone.
             let saved = partitions.give_up_segments(&keys).await;
-            let saved = saved.map_err(|it| PartitionError::Storage(it.to_string()));
+            let saved = saved.map_err(|error| StorageError::Checkpoint(error.to_string()));
             let mut replies = Vec::with_capacity(sealed.len());
             for sealed in sealed {
                 let confirmed = async {
                     let (seal, committed) = sealed?;
                     committed.await.map_err(|_| PartitionError::NotLeader)??;
-                    saved.clone().map(|()| seal)
+                    saved.clone().map(|()| seal).map_err(ReplicaError::from)
                 };
                 replies.push(confirmed.await);
             }
@@ -490,6 +491,6 @@ impl PartitionCall for SealMirrors {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }

@@ -7,7 +7,9 @@ use super::calls::{Lane, PartitionCall, Replies, replies_now};
 use super::core::Shard;
 use super::messages::{EpochQuestion, OffsetQuestion, PartitionKey, ShardDisk};
 use crate::partition::tier::remote_reads::OffsetRequest;
-use crate::partition::{EpochEnd, ListedOffset, Partition, PartitionError};
+use crate::partition::{
+    EpochEnd, ListedOffset, Partition, PartitionError, ReplicaError, StorageError,
+};
 use crate::replica_manager::events;
 use ringmain_base::Offset;
 use ringmain_base::time::monotonic_now;
@@ -19,7 +21,7 @@ pub struct ListOffsets;
 impl PartitionCall for ListOffsets {
     const LANE: Lane = Lane::Request;
     type Item = OffsetQuestion;
-    type Reply = Result<ListedOffset, PartitionError>;
+    type Reply = Result<ListedOffset, ReplicaError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.key
@@ -32,7 +34,7 @@ impl PartitionCall for ListOffsets {
             for it in items {
                 replies.push(match partitions.get(it.key) {
                     Ok(partition) => {
-                        let listed = partition.list_offset(
+                        let listed = partition.find_offset(
                             it.timestamp,
                             it.version,
                             it.leader_epoch,
@@ -43,7 +45,7 @@ impl PartitionCall for ListOffsets {
                             .await
                             .and_then(|it| it)
                     }
-                    Err(error) => Err(error),
+                    Err(error) => Err(error.into()),
                 });
                 executor::yield_if_needed().await;
             }
@@ -52,7 +54,7 @@ impl PartitionCall for ListOffsets {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 
@@ -63,7 +65,7 @@ pub(crate) struct SearchTiers(pub Duration);
 impl PartitionCall for SearchTiers {
     const LANE: Lane = Lane::Tier;
     type Item = OffsetQuestion;
-    type Reply = Result<Option<ListedOffset>, PartitionError>;
+    type Reply = Result<Option<ListedOffset>, ReplicaError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.key
@@ -89,7 +91,7 @@ impl PartitionCall for SearchTiers {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 
@@ -157,7 +159,7 @@ pub struct DeleteRecords;
 impl PartitionCall for DeleteRecords {
     const LANE: Lane = Lane::Request;
     type Item = (PartitionKey, Option<Offset>);
-    type Reply = Result<Offset, PartitionError>;
+    type Reply = Result<Offset, ReplicaError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
@@ -168,14 +170,14 @@ impl PartitionCall for DeleteRecords {
     }
 
     fn stopping() -> Self::Reply {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 
 async fn delete_records(
     shard: Rc<Shard>,
     questions: Vec<(PartitionKey, Option<Offset>)>,
-) -> Vec<Result<Offset, PartitionError>> {
+) -> Vec<Result<Offset, ReplicaError>> {
     // All at once, so that tiered partitions share a commit.
     let mut deletions = Vec::with_capacity(questions.len());
     for &(key, before) in &questions {
@@ -187,7 +189,7 @@ async fn delete_records(
             let (from, tiering) = (partition.earliest_offset(), shard.tiering().map(Rc::as_ref));
             let start = partition.delete_records_with(tiering, before).await?;
             events::log_delete_records(shard.replicas(), key, from, start);
-            Ok::<_, PartitionError>(start)
+            Ok::<_, ReplicaError>(start)
         }));
         executor::yield_if_needed().await;
     }
@@ -198,7 +200,7 @@ async fn delete_records(
         return answers;
     }
     if let Err(error) = partitions.give_up_segments(&moved).await {
-        let failed = PartitionError::Storage(format!("cannot write the checkpoint: {error}"));
+        let failed = ReplicaError::Storage(StorageError::Checkpoint(error.to_string()));
         return answers
             .into_iter()
             .map(|answer| answer.and(Err(failed.clone())))

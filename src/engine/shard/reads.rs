@@ -8,9 +8,9 @@ use futures_lite::future::poll_once;
 use super::calls::{Lane, PartitionCall, Replies};
 use super::core::Shard;
 use super::messages::{PartitionKey, ReadItem, SharedFile};
-use crate::partition::PartitionError;
 use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
+use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::reads::ReadReplicas;
 use ringmain_io::disk::Extent;
 use ringmain_io::executor::{self, TimedOut};
@@ -18,7 +18,7 @@ use ringmain_io::local::join_all;
 use ringmain_io::ring::across_threads;
 
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
-type ReadResult = Result<CountedRead, PartitionError>;
+type ReadResult = Result<CountedRead, ReplicaError>;
 
 /// Partitions of one call whose batches are looked up on the disk at the same time.
 const LOOKUPS_AT_A_TIME: usize = 32;
@@ -76,7 +76,7 @@ impl PartitionCall for Read {
     }
 
     fn stopping() -> ReadResult {
-        Err(PartitionError::Stopping)
+        Err(PartitionError::Stopping.into())
     }
 }
 

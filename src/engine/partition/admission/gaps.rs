@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use super::{REFUSAL_KEPT_MS, is_retriable};
 use crate::partition::producers::verification::precedes;
-use crate::partition::{PartitionError, ProduceError};
+use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
 use ringmain_base::{ProducerSession, TimestampMs};
 use ringmain_protocol::batch::BatchHeader;
@@ -20,7 +20,7 @@ pub(super) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
 struct Gap {
     /// The lowest that was refused.
     sequence: i32,
-    error: ProduceError,
+    error: ReplicaError,
     at: TimestampMs,
 }
 
@@ -30,15 +30,15 @@ impl SequenceGaps {
         &mut self,
         key: PartitionKey,
         header: &BatchHeader,
-        error: ProduceError,
+        error: ReplicaError,
         now: TimestampMs,
-    ) -> ProduceError {
+    ) -> ReplicaError {
         let id = (key, header.producer());
         let earlier = self
             .0
             .get(&id)
             .filter(|gap| precedes(gap.sequence, header.base_sequence));
-        if let (ProduceError::Partition(PartitionError::OutOfOrderSequence { .. }), Some(gap)) =
+        if let (ReplicaError::Partition(PartitionError::OutOfOrderSequence { .. }), Some(gap)) =
             (&error, earlier)
         {
             return gap.error.clone();

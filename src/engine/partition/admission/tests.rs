@@ -49,7 +49,7 @@ fn with_room() -> Admission {
     admission
 }
 
-fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), ProduceError> {
+fn send(admission: &mut Admission, id: usize, sequence: i32) -> Result<(), ReplicaError> {
     let batch = first(id, 0, sequence);
     let checked = admission.check(batch, false);
     match &checked {

@@ -2,13 +2,13 @@
 //!
 //! **Invariant:** the link writes only below [`PROMOTED_EPOCH`], and clients only from there on.
 
-use crate::partition::PartitionError;
 use crate::partition::mirror::comparison::Fingerprint;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::producers::RememberedBatch;
 use crate::partition::replayed::GAP_COORDINATOR_EPOCH;
 use crate::partition::replica::commit::{CommitTarget, CommitWait};
 use crate::partition::replica::{Partition, bytes_of};
+use crate::partition::{PartitionError, ReplicaError, StorageError};
 use ringmain_base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
 use ringmain_cluster::controller::producer_ids::is_unique;
@@ -28,7 +28,7 @@ const FILLER_OFFSETS_MAX: i64 = 1 << 31;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
     #[error(transparent)]
-    Partition(#[from] PartitionError),
+    Replica(#[from] ReplicaError),
     #[error(
         "the source has more than {MIRROR_OPEN_TRANSACTIONS_MAX} transactions open in the partition"
     )]
@@ -36,6 +36,12 @@ pub enum MirrorError {
     /// Write a checkpoint, then call [`Partition::log_start_saved`].
     #[error("the records before the skipped offsets are being deleted")]
     LogStartUnsaved,
+}
+
+impl From<PartitionError> for MirrorError {
+    fn from(error: PartitionError) -> Self {
+        Self::Replica(error.into())
+    }
 }
 
 impl<D: Disk> Partition<D> {
@@ -77,7 +83,7 @@ impl<D: Disk> Partition<D> {
 
     /// An append checks that it still holds.
     #[doc(hidden)]
-    pub async fn mirror_position(&self) -> Result<MirrorPosition, PartitionError> {
+    pub async fn mirror_position(&self) -> Result<MirrorPosition, ReplicaError> {
         self.check_mirror_leader(false)?;
         let (leader_epoch, log_start, end) =
             (self.leader_epoch(), self.log_start(), self.log_end());
@@ -91,7 +97,7 @@ impl<D: Disk> Partition<D> {
         if log_start < end {
             let (extents, _) = self.read_for_copy(end.plus(-1), 1).await?;
             let bytes = bytes_of::<D>(extents).await;
-            let bytes = bytes.map_err(|it| PartitionError::Storage(it.to_string()))?;
+            let bytes = bytes.map_err(|error| StorageError::Read(error.to_string()))?;
             last = BatchView::header(&bytes)
                 .ok()
                 .map(|it| Fingerprint::of(&it));
@@ -162,7 +168,7 @@ impl<D: Disk> Partition<D> {
         Ok(records)
     }
 
-    fn fill_mirror(&self, end: Offset, now: TimestampMs) -> Result<(), PartitionError> {
+    fn fill_mirror(&self, end: Offset, now: TimestampMs) -> Result<(), ReplicaError> {
         while self.log_end() < end {
             let next = end.min(self.log_end().plus(FILLER_OFFSETS_MAX));
             self.fill_until(next, self.leader_epoch(), now)?;
@@ -218,7 +224,7 @@ impl<D: Disk> Partition<D> {
         producers: &[ProducerSession],
         coordinator_epoch: i32,
         now: TimestampMs,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ReplicaError> {
         for &producer in producers {
             let marker = EndMarker {
                 producer,
@@ -234,7 +240,7 @@ impl<D: Disk> Partition<D> {
 
     /// Aborts the open transactions of a sealed mirror. The seal holds once the wait has succeeded.
     #[doc(hidden)]
-    pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), PartitionError> {
+    pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), ReplicaError> {
         self.check_mirror_leader(true)?;
         let end = self.log_end();
         let open = match flaw!(SealWithoutAborts) {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use super::{Partition, Produced};
 use crate::partition::admission::{Admission, FirstBatch};
-use crate::partition::{PartitionError, ProduceError};
+use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::Disk;
 use ringmain_protocol::ingest::Ingested;
@@ -20,7 +20,7 @@ impl<D: Disk> Partition<D> {
         admission: &RefCell<Admission>,
         make_room: impl FnOnce(),
         now: TimestampMs,
-    ) -> Result<Produced, ProduceError> {
+    ) -> Result<Produced, ReplicaError> {
         let header = &ingested.valid.header;
         let Some(first) = FirstBatch::of(self.key(), header, |id| self.knows_producer(id)) else {
             return self.append_ingested(ingested, now);
@@ -38,16 +38,16 @@ impl<D: Disk> Partition<D> {
         Ok(produced)
     }
 
-    /// [`Partition::end_transaction`], which keeps the state of a new producer only if there is room for it.
+    /// [`Partition::place_marker`], which keeps the state of a new producer only if there is room for it.
     #[doc(hidden)]
     pub fn append_marker(
         &self,
         marker: &EndMarker,
         admission: &RefCell<Admission>,
         now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
+    ) -> Result<Offset, ReplicaError> {
         let is_new = !self.knows_producer(marker.producer.id);
-        let end = self.end_transaction(marker, now)?;
+        let end = self.place_marker(marker, now)?;
         if is_new && !admission.borrow_mut().admit_marker() {
             self.forget_producer(marker.producer.id);
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Partition;
 use super::role::Role;
-use crate::partition::{Busy, PartitionError, ProduceError};
+use crate::partition::{Busy, PartitionError, ReplicaError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 use ringmain_storage::error::LogError;
@@ -36,6 +36,8 @@ pub enum CommitError {
     Partition(#[from] PartitionError),
     #[error(transparent)]
     Busy(Busy),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     #[error("the in-sync replicas did not acknowledge within the request's timeout")]
     TimedOut,
     #[error(
@@ -47,33 +49,25 @@ pub enum CommitError {
     Moved,
 }
 
-impl From<ProduceError> for CommitError {
-    fn from(error: ProduceError) -> Self {
+impl From<ReplicaError> for CommitError {
+    fn from(error: ReplicaError) -> Self {
         match error {
-            ProduceError::Partition(error) => Self::Partition(error),
-            ProduceError::Busy(cause) => Self::Busy(cause),
+            ReplicaError::Partition(error) => Self::Partition(error),
+            ReplicaError::Busy(cause) => Self::Busy(cause),
+            ReplicaError::Storage(cause) => Self::Storage(cause),
         }
     }
 }
 
-impl From<CommitError> for PartitionError {
+impl From<CommitError> for ReplicaError {
     fn from(error: CommitError) -> Self {
         match error {
-            CommitError::Partition(error) => error,
+            CommitError::Partition(error) => error.into(),
             CommitError::Busy(cause) => cause.into(),
+            CommitError::Storage(cause) => cause.into(),
             CommitError::TimedOut | CommitError::IsrTooSmall | CommitError::Moved => {
-                Self::NotLeader
+                PartitionError::NotLeader.into()
             }
-        }
-    }
-}
-
-pub(super) fn log_error(error: LogError) -> PartitionError {
-    match error {
-        // The replica is leaving, as after a reassignment. Nothing is wrong with the disk.
-        LogError::Closed => PartitionError::NotLeader,
-        LogError::StorageFull | LogError::Failed { .. } => {
-            PartitionError::Storage(error.to_string())
         }
     }
 }
@@ -133,7 +127,7 @@ impl<D: Disk> Partition<D> {
         &self,
         end: Offset,
         leader_epoch: LeaderEpoch,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ReplicaError> {
         self.while_leading(leader_epoch, self.log.wait_durable(end))
             .await
     }
@@ -143,15 +137,15 @@ impl<D: Disk> Partition<D> {
         &self,
         leader_epoch: LeaderEpoch,
         flush: impl Future<Output = Result<(), LogError>>,
-    ) -> Result<(), PartitionError> {
-        let flush = async { flush.await.map_err(log_error) };
+    ) -> Result<(), ReplicaError> {
+        let flush = async { flush.await.map_err(ReplicaError::from) };
         if self.is_sole_replica() {
             return flush.await;
         }
         let is_deposed = || {
             self.check_leadership(leader_epoch)
                 .err()
-                .map(|_| Err(PartitionError::NotLeader))
+                .map(|_| Err(PartitionError::NotLeader.into()))
         };
         futures_lite::future::or(self.replication.waiters.wait(i64::MAX, is_deposed), flush).await
     }

@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Partition, SharedFile, read_error};
-use crate::partition::PartitionError;
+use super::{Partition, SharedFile};
 use crate::partition::replayed::TransactionChange;
+use crate::partition::{ReplicaError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::gap_filler;
@@ -33,14 +33,13 @@ impl<D: Disk> Partition<D> {
         &self,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), PartitionError> {
+    ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), ReplicaError> {
         loop {
             let dropped_below = self.dropped_below();
             let found = self
                 .log
                 .read(from, bytes_max as u64, self.log_end(), true)
-                .await
-                .map_err(read_error)?;
+                .await?;
             if self.dropped_below() != dropped_below {
                 continue; // the batches may be from before or after that compaction
             }
@@ -69,7 +68,7 @@ impl<D: Disk> Partition<D> {
         source: &CopySource,
         leader_epoch: LeaderEpoch,
         now: TimestampMs,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ReplicaError> {
         let from = self.log_end();
         if let Ok(first) = BatchView::header(&batches)
             && first.base_offset() < self.log_end()
@@ -80,7 +79,7 @@ impl<D: Disk> Partition<D> {
             let start = self.log_start();
             Box::pin(self.reset_with(self.end_at(start), Some(batches.split_to(len)), None, now))
                 .await
-                .map_err(storage_error)?;
+                .map_err(write_error)?;
         }
         if source.dropped_below > from {
             self.inherit_dropped_below(&batches, source).await?;
@@ -134,7 +133,7 @@ impl<D: Disk> Partition<D> {
         &self,
         mut batches: &[u8],
         source: &CopySource,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ReplicaError> {
         let mut end = self.log_end();
 
         while let Ok(batch) = BatchView::header(batches) {
@@ -144,17 +143,17 @@ impl<D: Disk> Partition<D> {
         self.log
             .raise_dropped_below(source.dropped_below.min(end))
             .await
-            .map_err(storage_error)
+            .map_err(write_error)
     }
 
     fn check_copied<'a>(
         &self,
         batches: &'a [u8],
         leader_epoch: LeaderEpoch,
-    ) -> Result<BatchView<'a>, PartitionError> {
+    ) -> Result<BatchView<'a>, ReplicaError> {
         let end = self.log_end();
         let refused = |reason: String| {
-            storage_error(format!(
+            invalid_copy(format!(
                 "the leader's batch for offset {end} is refused: {reason}"
             ))
         };
@@ -180,10 +179,10 @@ impl<D: Disk> Partition<D> {
         next: &BatchView<'_>,
         source: &CopySource,
         now: TimestampMs,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ReplicaError> {
         let gap = self.log_end()..next.base_offset();
         if gap.end > source.gaps_below {
-            return Err(storage_error(format!(
+            return Err(invalid_copy(format!(
                 "the leader's batches go on at {} instead of {}, and it has not compacted there",
                 gap.end, gap.start
             )));
@@ -197,7 +196,7 @@ impl<D: Disk> Partition<D> {
             .take_while(|(_, start)| *start < gap.end)
         {
             if !(epoch..=next.leader_epoch()).contains(later) {
-                return Err(storage_error(format!(
+                return Err(invalid_copy(format!(
                     "the leader's epoch {later} at offset {start} is out of order"
                 )));
             }
@@ -212,13 +211,13 @@ impl<D: Disk> Partition<D> {
         end: Offset,
         epoch: LeaderEpoch,
         now: TimestampMs,
-    ) -> Result<(), PartitionError> {
+    ) -> Result<(), ReplicaError> {
         let base = self.log_end();
         if end <= base {
             return Ok(());
         }
         let delta = i32::try_from(end.0 - base.0 - 1).map_err(|_| {
-            storage_error(format!(
+            invalid_copy(format!(
                 "the leader's gap from {base} to {end} is larger than a segment"
             ))
         })?;
@@ -231,8 +230,8 @@ impl<D: Disk> Partition<D> {
         bytes: &Bytes,
         age_check: AgeCheck,
         now: TimestampMs,
-    ) -> Result<(), PartitionError> {
-        let batch = BatchView::header(bytes).map_err(storage_error)?;
+    ) -> Result<(), ReplicaError> {
+        let batch = BatchView::header(bytes).map_err(invalid_copy)?;
         let (base_offset, last_offset, leader_epoch) = (
             batch.base_offset(),
             batch.last_offset(),
@@ -247,7 +246,7 @@ impl<D: Disk> Partition<D> {
         };
         self.log
             .append_any_size(appended, age_check, now)
-            .map_err(storage_error)?;
+            .map_err(StorageError::Append)?;
         let (mut replayed, mut state) = (self.replayed.borrow_mut(), self.state.borrow_mut());
         state.appended(last_offset.next());
         self.replication.changed.mark();
@@ -272,6 +271,10 @@ impl<D: Disk> Partition<D> {
     }
 }
 
-fn storage_error(error: impl ToString) -> PartitionError {
-    PartitionError::Storage(error.to_string())
+fn invalid_copy(reason: impl ToString) -> ReplicaError {
+    StorageError::InvalidCopy(reason.to_string()).into()
+}
+
+fn write_error(error: impl ToString) -> ReplicaError {
+    StorageError::Write(error.to_string()).into()
 }

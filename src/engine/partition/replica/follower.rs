@@ -7,6 +7,7 @@ use super::Partition;
 use super::copying::CopySource;
 use super::divergence::Divergence;
 use super::role::Role;
+use crate::partition::StorageError;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Need, Position, Watermarks};
 use crate::partition::tier::replica::Restart;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
@@ -239,7 +240,7 @@ impl<D: Disk> Partition<D> {
     /// Leaves the rest to a task that may wait for the object store.
     fn await_restart(&self, local_start: Offset, dropped_below: Offset) -> Result<(), FetchError> {
         if self.tier().is_some() && !self.is_tiered() {
-            return Err(failed(crate::partition::tier::remote_reads::no_store()));
+            return Err(failed(StorageError::NoObjectStore));
         }
         let restart = Restart {
             log_end: self.end(),

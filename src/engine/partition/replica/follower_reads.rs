@@ -2,8 +2,8 @@
 
 use super::role::Role;
 use super::{CountedRead, Partition, ReadInfo, SharedFile};
-use crate::partition::PartitionError;
 use crate::partition::state::Isolation;
+use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_io::disk::Disk;
 
@@ -54,11 +54,11 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         at_least_one: bool,
         is_debugging: bool,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         let committed = self.check_serving(leader_epoch, is_debugging)?;
         let current = self.leader_epoch();
         if self.log_end() < offset && offset <= committed {
-            return Err(PartitionError::OffsetNotAvailable { current });
+            return Err(PartitionError::OffsetNotAvailable { current }.into());
         }
         let range = self.state.borrow().local_range(offset, isolation)?;
         let recheck = || {

@@ -2,14 +2,13 @@
 
 use bytes::BytesMut;
 
-use super::commit::log_error;
 use super::role::Role;
 use super::{Partition, Produced, saturated};
 use crate::partition::error::PartitionError;
 use crate::partition::producers::verification::{Guard, Opening};
 use crate::partition::producers::{AppendedBatch, Verdict};
 use crate::partition::replication::MarkerStamp;
-use crate::partition::{Busy, ProduceError};
+use crate::partition::{Busy, ReplicaError};
 use ringmain_base::{Offset, ProducerId, TimestampMs};
 use ringmain_config::{CompressionType, TimestampType, TopicConfig};
 use ringmain_io::disk::Disk;
@@ -17,7 +16,7 @@ use ringmain_protocol::batch::{self, BatchHeader, Compression};
 use ringmain_protocol::ingest::{Ingest, Ingested};
 use ringmain_protocol::marker::EndMarker;
 use ringmain_protocol::records::{RecordsError, ValidBatch, ValidationRules};
-use ringmain_storage::{AgeCheck, AppendBatch, AppendError};
+use ringmain_storage::{AgeCheck, AppendBatch};
 
 /// Who built a batch.
 #[derive(Clone, Copy)]
@@ -61,7 +60,7 @@ impl<D: Disk> Partition<D> {
         &self,
         ingested: Ingested,
         now: TimestampMs,
-    ) -> Result<Produced, ProduceError> {
+    ) -> Result<Produced, ReplicaError> {
         self.check_writable()?;
         if self.is_mirror() {
             return Err(Busy::Unpromoted.into());
@@ -91,11 +90,11 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// The log takes nothing now; nothing changed.
-    pub fn append_own(
+    pub(crate) fn append_internal(
         &self,
         records: BytesMut,
         now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
+    ) -> Result<Offset, ReplicaError> {
         self.check_in_sync()?;
         let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
         let valid = ValidBatch {
@@ -127,11 +126,11 @@ impl<D: Disk> Partition<D> {
     ///
     /// # Errors
     /// The producer or the coordinator has been replaced, or the log takes nothing now; nothing changed.
-    pub fn end_transaction(
+    pub(crate) fn place_marker(
         &self,
         marker: &EndMarker,
         now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
+    ) -> Result<Offset, ReplicaError> {
         self.check_in_sync()?;
         if self.is_mirror() {
             // No producer of this cluster has records here, and one of the source may have the same id.
@@ -206,7 +205,7 @@ impl<D: Disk> Partition<D> {
         valid: &ValidBatch,
         log_append_time: bool,
         now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
+    ) -> Result<Offset, ReplicaError> {
         let header = &valid.header;
         let max_timestamp = if log_append_time {
             now
@@ -234,7 +233,7 @@ impl<D: Disk> Partition<D> {
         max_timestamp: TimestampMs,
         log_append_time: bool,
         now: TimestampMs,
-    ) -> Result<Offset, PartitionError> {
+    ) -> Result<Offset, ReplicaError> {
         let base_offset = self.log.log_end_offset();
         let leader_epoch = self.state.borrow().leader_epoch();
         let last_offset = base_offset.plus(i64::from(header.last_offset_delta));
@@ -255,7 +254,7 @@ impl<D: Disk> Partition<D> {
             Origin::Client => self.log.append(batch, now),
             Origin::Broker => self.log.append_any_size(batch, AgeCheck::Apply, now),
         };
-        appended.map_err(append_error)?;
+        appended?;
         self.state.borrow_mut().appended(last_offset.next());
         self.replication.wake_watchers();
         // The segment before can be uploaded even if this batch is never committed.
@@ -324,16 +323,5 @@ fn appended_batch(
         last_offset: base_offset.plus(i64::from(header.last_offset_delta)),
         timestamp,
         is_transactional: header.attributes.is_transactional(),
-    }
-}
-
-fn append_error(error: AppendError) -> PartitionError {
-    match error {
-        AppendError::TooLarge { len, segment_bytes } => PartitionError::LargerThanSegment {
-            bytes: len,
-            segment_bytes,
-        },
-        AppendError::OutOfOrder { .. } => PartitionError::Storage(error.to_string()),
-        AppendError::Log(error) => log_error(error),
     }
 }

@@ -102,7 +102,7 @@ impl World {
         Ok(partition)
     }
 
-    fn append(&self, partition: &Part, entry: Entry) -> Result<(), PartitionError> {
+    fn append(&self, partition: &Part, entry: Entry) -> Result<(), ReplicaError> {
         let Entry {
             producer,
             sequence,
@@ -115,7 +115,7 @@ impl World {
                     result: *result,
                     coordinator_epoch: 0,
                 };
-                partition.end_transaction(&marker, NOW)?;
+                partition.place_marker(&marker, NOW)?;
             }
             Kind::Record {
                 key,
@@ -140,9 +140,7 @@ impl World {
                 let ingested = partition
                     .ingest(11, NOW)
                     .run(batch.build(Compression::None).into())?;
-                partition
-                    .append_ingested(ingested, NOW)
-                    .map_err(commit::CommitError::from)?;
+                partition.append_ingested(ingested, NOW)?;
             }
         }
         self.log.borrow_mut().push(entry);
@@ -470,5 +468,5 @@ fn a_closed_log_sends_producers_to_another_leader() {
         };
         world.append(&partition, entry)
     });
-    assert_eq!(appended, Some(Err(PartitionError::NotLeader)));
+    assert_eq!(appended, Some(Err(PartitionError::NotLeader.into())));
 }

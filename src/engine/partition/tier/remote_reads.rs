@@ -9,7 +9,7 @@ use crate::partition::list_offsets::{self, ListedOffset};
 use crate::partition::replica::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::{TierHost, Tiering};
-use crate::partition::{LeaderEpochs, PartitionError};
+use crate::partition::{LeaderEpochs, PartitionError, ReplicaError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::image::tiers::TierState;
 use ringmain_cluster::tier::cache::{Cache, Demand, Found, RemoteRead};
@@ -39,11 +39,6 @@ pub struct OffsetRequest {
     pub isolation: Isolation,
 }
 
-pub(in crate::partition) fn no_store() -> PartitionError {
-    let reason = "the topic is tiered, and this node has no ringmain.tier.url";
-    PartitionError::Storage(reason.to_owned())
-}
-
 impl<D: Disk> Partition<D> {
     pub(crate) fn is_remote(&self, offset: Offset) -> bool {
         (self.earliest_offset()..self.log_start()).contains(&offset)
@@ -54,14 +49,15 @@ impl<D: Disk> Partition<D> {
         &self,
         tiering: Option<&Tiering<H>>,
         mut request: ReadRequest,
-        read_local: impl AsyncFn(Offset) -> Result<CountedRead<SharedFile<D>>, PartitionError>,
-    ) -> Result<CountedRead<SharedFile<D>>, PartitionError> {
+        read_local: impl AsyncFn(Offset) -> Result<CountedRead<SharedFile<D>>, ReplicaError>,
+    ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         loop {
             match read_local(request.offset).await {
-                Err(PartitionError::OffsetOutOfRange { .. }) if self.is_remote(request.offset) => {}
+                Err(ReplicaError::Partition(PartitionError::OffsetOutOfRange { .. }))
+                    if self.is_remote(request.offset) => {}
                 result => return result,
             }
-            match self.read_remote(&tiering.ok_or_else(no_store)?.cache, request)? {
+            match self.read_remote(&tiering.ok_or(StorageError::NoObjectStore)?.cache, request)? {
                 Break(read) => return Ok(read),
                 Continue(offset) => request.offset = offset,
             }
@@ -73,7 +69,7 @@ impl<D: Disk> Partition<D> {
         &self,
         cache: &Cache<H>,
         request: ReadRequest,
-    ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, PartitionError> {
+    ) -> Result<ControlFlow<CountedRead<SharedFile<D>>, Offset>, ReplicaError> {
         let place = self.with_tiered(|it| Arc::clone(&it.place));
         let place = place.ok_or(PartitionError::NotLeader)?;
         let (state, offset) = (self.state.borrow(), request.offset);
@@ -109,7 +105,7 @@ impl<D: Disk> Partition<D> {
             Ok(Found::Gap(end)) => return Ok(Continue(end)),
             Ok(Found::Loading(since)) => (found.is_loading, found.awaited_since) = (true, since),
             Err(StoreError::Unavailable(_)) => found.is_loading = true,
-            Err(error) => return Err(PartitionError::Storage(error.to_string())),
+            Err(error) => return Err(error.into()),
         }
         Ok(Break(found))
     }
@@ -179,7 +175,7 @@ impl<D: Disk> Partition<D> {
         tiering: Option<&Tiering<H>>,
         request: OffsetRequest,
         deadline: Duration,
-    ) -> Result<Option<ListedOffset>, PartitionError> {
+    ) -> Result<Option<ListedOffset>, ReplicaError> {
         let OffsetRequest {
             timestamp,
             version,
@@ -190,12 +186,12 @@ impl<D: Disk> Partition<D> {
             if let Some(tiering) = tiering {
                 self.wait_for_epochs(&tiering.cache, deadline).await;
             }
-            let listed = self.list_offset(timestamp, version, leader_epoch, isolation);
+            let listed = self.find_offset(timestamp, version, leader_epoch, isolation);
             return listed.await.map(Some);
         }
         loop {
             let starts = (self.earliest_offset(), self.log_start());
-            let local = self.list_offset(timestamp, version, leader_epoch, isolation);
+            let local = self.find_offset(timestamp, version, leader_epoch, isolation);
             let local = local.await;
             if starts != (self.earliest_offset(), self.log_start()) {
                 continue;
@@ -207,7 +203,7 @@ impl<D: Disk> Partition<D> {
             let place = self.with_tiered(|it| Arc::clone(&it.place));
             let search = Search {
                 replica: self,
-                tiering: tiering.ok_or_else(no_store)?,
+                tiering: tiering.ok_or(StorageError::NoObjectStore)?,
                 place: place.ok_or(PartitionError::NotLeader)?,
                 offsets: starts.0..starts.1,
                 deadline,
@@ -217,12 +213,14 @@ impl<D: Disk> Partition<D> {
                 Ok(found) => {
                     let state = self.state.borrow();
                     let below = state.visible_end(isolation);
-                    list_offsets::confine(found, below, isolation, &state).map(Some)
+                    Ok(Some(list_offsets::confine(
+                        found, below, isolation, &state,
+                    )?))
                 }
                 Err(StoreError::Unavailable(_)) => Ok(None),
                 // Retention has deleted the object.
                 Err(_) if self.earliest_offset() > starts.0 => continue,
-                Err(error) => Err(PartitionError::Storage(error.to_string())),
+                Err(error) => Err(error.into()),
             };
         }
     }

@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures_lite::future::or;
 use ringmain_base::log::warn;
 
-use crate::partition::Partition;
 use crate::partition::tier::{TierHost, Tiering};
 use crate::partition::{LeaderEpochs, PartitionError};
+use crate::partition::{Partition, ReplicaError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::{TierCommit, TierUpdate};
 use ringmain_cluster::image::tiers::TierState;
@@ -110,16 +110,16 @@ impl<D: Disk> Partition<D> {
         &self,
         tiering: Option<&Tiering<H>>,
         before: Option<Offset>,
-    ) -> Result<Offset, PartitionError> {
+    ) -> Result<Offset, ReplicaError> {
         let Some(tier) = self.tier() else {
-            return self.delete_records(before);
+            return Ok(self.delete_records(before)?);
         };
         let start = self.state.borrow().check_log_start(before)?;
         if start > tier.start {
             let step = tiering.and_then(|it| self.step(it));
-            let step = step.ok_or_else(super::remote_reads::no_store)?;
+            let step = step.ok_or(StorageError::NoObjectStore)?;
             if step.commit_start(start).await.is_err() || !step.is_leader() {
-                return Err(PartitionError::NotLeader);
+                return Err(PartitionError::NotLeader.into());
             }
         }
         self.delete_records(Some(start))?;

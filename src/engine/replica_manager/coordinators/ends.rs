@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::groups::Groups;
 use super::{Condition, Coordinators, Hosted, Kind};
-use crate::partition::PartitionError;
+use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_io::local::OneshotReceiver;
 use ringmain_io::runtime::Runtime;
@@ -19,15 +19,15 @@ impl<R: Runtime> Coordinators<Groups, R> {
         &self,
         key: PartitionKey,
         marker: &EndMarker,
-    ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<R>> {
+    ) -> Option<impl Future<Output = Result<(), ReplicaError>> + use<R>> {
         let hosted = self.0.hosted.borrow().get(&key).cloned()?;
         let appended = match hosted.condition.get() {
             Condition::Active => self.append_marker(&hosted, marker),
-            Condition::Loading | Condition::Gone => Err(PartitionError::Loading),
+            Condition::Loading | Condition::Gone => Err(PartitionError::Loading.into()),
         };
         Some(async move {
             // Where that fails, the log did not take it, or another coordinator has taken over.
-            appended?.await.map_err(|_| PartitionError::Loading)
+            appended?.await.map_err(|_| PartitionError::Loading.into())
         })
     }
 
@@ -35,10 +35,10 @@ impl<R: Runtime> Coordinators<Groups, R> {
         &self,
         hosted: &Rc<Hosted<Groups>>,
         marker: &EndMarker,
-    ) -> Result<OneshotReceiver<()>, PartitionError> {
+    ) -> Result<OneshotReceiver<()>, ReplicaError> {
         self.append_gathered(hosted)?;
         let replica = self.0.replicas.get(hosted.key)?;
-        let end = replica.end_transaction(marker, R::timestamp())?;
+        let end = replica.place_marker(marker, R::timestamp())?;
         let event = ReplicaEvent::MarkerAppended(marker);
         self.0.replicas.0.hooks.observe(hosted.key, event);
         self.note_growth(hosted, MARKER_BYTES);

@@ -215,7 +215,6 @@ impl Kind for Groups {
 
 impl<R: Runtime> Coordinators<Groups, R> {
     /// Hosts nothing before [`Coordinators::start`].
-    #[doc(hidden)]
     pub fn of_groups(
         replicas: ReplicaManager<R>,
         respond: Respond,
@@ -331,7 +330,6 @@ impl<R: Runtime> Coordinators<Groups, R> {
     }
 
     /// Takes a request that waits for no pattern.
-    #[doc(hidden)]
     pub fn take_resolved(&self, key: PartitionKey, from: Caller, request: Request, origin: Origin) {
         let hosted = self.hosted(key);
         let refusal = match hosted.as_ref().map(|hosted| hosted.condition.get()) {
@@ -376,7 +374,6 @@ impl<R: Runtime> Coordinators<Groups, R> {
     }
 
     /// See [`GroupCoordinator::linked_offsets`]. `None` unless the partition is loaded here.
-    #[doc(hidden)]
     pub fn linked_offsets(&self, key: PartitionKey, after: &LinkedKey) -> Option<Vec<LinkedKey>> {
         let hosted = self.hosted(key).filter(|it| it.is_active())?;
         Some(hosted.machine.borrow().linked_offsets(after))

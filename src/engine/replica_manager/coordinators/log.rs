@@ -21,7 +21,7 @@ use super::groups::OFFSETS_TOPIC;
 use super::outbox::BATCH_BYTES;
 use super::{Condition, Coordinators, Hosted, Kind};
 use crate::partition::replica::commit::CommitTarget;
-use crate::partition::{PartitionError, flaw};
+use crate::partition::{ReplicaError, flaw};
 use crate::replica_manager::hooks::ReplicaEvent;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_coordinator::Text;
@@ -64,11 +64,11 @@ impl Length {
 
 impl<K: Kind, R: Runtime> Coordinators<K, R> {
     /// Appends in memory, and returns the offset after the batch.
-    pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, PartitionError> {
+    pub(super) fn append(&self, key: PartitionKey, batch: Bytes) -> Result<Offset, ReplicaError> {
         let replica = self.0.replicas.get(key)?;
         // A shared batch has to be copied, and only the simulation looks at it.
         let observed = cfg!(feature = "testing").then(|| (replica.log_end(), batch.clone()));
-        let end = replica.append_own(batch.into(), R::timestamp())?;
+        let end = replica.append_internal(batch.into(), R::timestamp())?;
         if let Some((base, batch)) = observed {
             let event = ReplicaEvent::Appended(base, &batch);
             self.0.replicas.0.hooks.observe(key, event);
@@ -84,7 +84,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         if !flaw!(LoadBeforeCommit) {
             let tail = CommitTarget::Records(partition.log_end());
             let committed = partition.wait_for(partition.commit_wait(tail, None)).await;
-            committed.map_err(|error| PartitionError::from(error).to_string())?;
+            committed.map_err(|error| ReplicaError::from(error).to_string())?;
         }
         let mut offset = partition.log_start();
         let mut record_count = 0;
@@ -94,7 +94,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         };
         loop {
             let read = partition
-                .read_bytes(offset, buffer_bytes.min(LOAD_BYTES))
+                .read_into_memory(offset, buffer_bytes.min(LOAD_BYTES))
                 .await;
             let bytes = read.map_err(|error| error.to_string())?;
             if bytes.is_empty() || hosted.condition.get() != Condition::Loading {

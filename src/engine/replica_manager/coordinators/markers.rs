@@ -17,9 +17,9 @@ use std::time::Duration;
 use ringmain_base::log::{info, warn};
 
 use super::transactions::{HostedEnding, TransactionCoordinators};
-use crate::partition::PartitionError;
 use crate::partition::replica::commit::CommitError;
 use crate::partition::replication::{MarkerOutcome, MarkerSerial, MarkerStamp, StampedMarker};
+use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{NodeId, TopicPartition};
 use ringmain_cluster::MetadataImage;
 use ringmain_io::runtime::Runtime;
@@ -164,9 +164,9 @@ async fn send_once<S: MarkerSender>(
 /// On a marker's leader: resolves when the marker is committed, or the state that refuses it. The coordinator forgets
 /// the transaction in both cases. `committed` waits for the log's end after the append.
 pub async fn confirm_marker(
-    appended: impl Future<Output = Result<(), PartitionError>>,
+    appended: impl Future<Output = Result<(), ReplicaError>>,
     committed: impl Future<Output = Result<(), CommitError>>,
-) -> Result<(), PartitionError> {
+) -> Result<(), ReplicaError> {
     let outcome = appended.await;
     if outcome.as_ref().err().is_none_or(is_over) {
         committed.await?;
@@ -175,7 +175,7 @@ pub async fn confirm_marker(
 }
 
 impl MarkerOutcome {
-    pub fn of(confirmed: Result<(), PartitionError>) -> Self {
+    pub fn of(confirmed: Result<(), ReplicaError>) -> Self {
         match confirmed {
             Ok(()) => Self::Committed,
             Err(error) if is_over(&error) => Self::Superseded(error.to_string()),
@@ -193,10 +193,12 @@ pub(crate) fn key_of(image: &MetadataImage, partition: &TopicPartition) -> Optio
 }
 
 /// Whether the partition knows a later producer or coordinator: somebody else has ended the transaction there.
-fn is_over(error: &PartitionError) -> bool {
+fn is_over(error: &ReplicaError) -> bool {
     use PartitionError as Error;
     matches!(
         error,
-        Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
+        ReplicaError::Partition(
+            Error::InvalidProducerEpoch { .. } | Error::CoordinatorFenced { .. }
+        )
     )
 }

@@ -40,9 +40,9 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::{debug, warn};
 
 use super::{Replica, ReplicaManager};
-use crate::partition::PartitionError;
 use crate::partition::flaw;
 use crate::partition::replica::commit::CommitTarget;
+use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::timers::Timers;
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
@@ -562,7 +562,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
 
     /// Puts what was gathered at the end of the log, in memory. Where the log does not take it, all who
     /// wait are let go.
-    fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, PartitionError> {
+    fn append_gathered(&self, hosted: &Rc<Hosted<K>>) -> Result<Replica<R>, ReplicaError> {
         let batches = std::mem::take(&mut hosted.outbox.borrow_mut().batches);
         let append = || {
             let partition = self.log_of(hosted)?;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::ShareHost;
 use super::hosting::{Hosted, isolation};
-use crate::partition::PartitionError;
 use crate::partition::share::batches::Batches;
 use crate::partition::state::Isolation;
+use crate::partition::{ReplicaError, StorageError};
 use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_config::share::ShareConfig;
@@ -88,7 +88,7 @@ impl Hosted {
         from: Offset,
         wanted: Wanted,
         config: &ShareConfig,
-    ) -> Result<Rc<Found>, PartitionError> {
+    ) -> Result<Rc<Found>, ReplicaError> {
         let (reads, budget) = (&self.reads, &shard.shares().kept_budget.0);
         reads.advance(from, config);
         let kept = reads.kept.borrow().as_ref().map(|(it, _)| Rc::clone(it));
@@ -109,7 +109,7 @@ impl Hosted {
             .read(shard, from, isolation(config), bytes, wanted.at_least_one)
             .await?;
         let batches = Batches::parse(read.bytes, &read.aborted);
-        let batches = batches.map_err(|error| PartitionError::Storage(error.to_string()))?;
+        let batches = batches.map_err(|error| StorageError::Corrupt(error.to_string()))?;
         reads.is_cold.set(read.is_cold);
         reads
             .bytes_per_record
@@ -150,7 +150,7 @@ impl Hosted {
         isolation: Isolation,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<ReadBatches, PartitionError> {
+    ) -> Result<ReadBatches, ReplicaError> {
         let item = self.read_item(offset, isolation, bytes_max);
         let read = async {
             let partition = shard.replicas().get(item.key)?;
@@ -167,7 +167,7 @@ impl Hosted {
                 let bytes = extent
                     .bytes::<<<C::Runtime as Runtime>::Disk as Disk>::File>()
                     .await;
-                parts.push(bytes.map_err(|error| PartitionError::Storage(error.to_string()))?);
+                parts.push(bytes.map_err(|error| StorageError::Read(error.to_string()))?);
             }
             Ok(ReadBatches {
                 bytes: if parts.len() == 1 {

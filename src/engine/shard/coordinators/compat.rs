@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::partition::PartitionError;
+use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::coordinators as live;
 use crate::replica_manager::coordinators::groups::Groups;
 use crate::replica_manager::coordinators::transactions::Transactions;
@@ -177,7 +177,8 @@ impl GroupCoordinators {
         key: PartitionKey,
         marker: &EndMarker,
     ) -> Option<impl Future<Output = Result<(), PartitionError>> + use<>> {
-        self.live().end_transaction(key, marker)
+        let committed = self.live().end_transaction(key, marker)?;
+        Some(async { committed.await.map_err(ReplicaError::into_released) })
     }
 }
 
