@@ -15,9 +15,6 @@ use super::topics::{PartitionSizes, PerPartition};
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_config::client::ClientProperties;
 
-#[allow(deprecated)]
-pub use super::compat::patiently;
-
 /// How long a command waits for one broker to learn of its change.
 pub(super) const PROPAGATION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The furthest that a wrong name may be from an existing one to be taken for it (Jaro-Winkler).

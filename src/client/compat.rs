@@ -3,18 +3,10 @@
 
 use std::net::TcpStream;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
-use kafka_protocol::protocol::Encodable;
-
-use super::connection::{body_writer, encode_frame};
 use super::connector::Connector;
 use super::consumer::{Consumer, ConsumerOptions, Stretch};
-use super::error::is_retriable;
 use super::member::Membership;
-use super::retry::Retry;
 use super::{Client, ClientError, Cluster, TopicInfo};
 
 impl UnwindSafe for Client {}
@@ -51,39 +43,10 @@ impl Membership {
     }
 }
 
-/// Asks again while a broker says that it will be ready soon: a topic that was just made may have no leader yet.
-#[deprecated(note = "use `Cluster::patiently`")]
-pub fn patiently<Asked, T>(
-    asked: &mut Asked,
-    timeout: Duration,
-    mut ask: impl FnMut(&mut Asked) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let retry = Retry::new(timeout);
-    loop {
-        match ask(asked) {
-            Err(ClientError::Refused { code, .. }) if is_retriable(code) && retry.wait() => {}
-            other => return other,
-        }
-    }
-}
-
 impl Client {
     /// The socket, for a caller that speaks the protocol itself from here on.
     #[deprecated(note = "loses the TLS session; use `Client::call`")]
     pub fn into_stream(self) -> TcpStream {
         self.stream.into_socket()
     }
-}
-
-/// A whole request frame: length, header, body.
-#[deprecated(note = "use `Client::call`")]
-pub fn encode_request(
-    api: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    client_id: &str,
-    request: &impl Encodable,
-) -> Result<Bytes, ClientError> {
-    let put_body = body_writer(api, version, request);
-    encode_frame(api, version, correlation_id, client_id, put_body)
 }

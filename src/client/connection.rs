@@ -19,9 +19,6 @@ mod link;
 mod login;
 mod throttle;
 
-#[allow(deprecated)]
-pub use super::compat::encode_request;
-
 /// The largest response that is read whole, in bytes: the metadata of about a million partitions.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -459,7 +456,7 @@ impl Client {
 }
 
 /// Appends a message of `kafka-protocol` to a frame.
-pub(super) fn body_writer(
+pub fn body_writer(
     api: ApiKey,
     version: i16,
     request: &impl Encodable,
@@ -472,7 +469,7 @@ pub(super) fn body_writer(
 }
 
 /// A whole request frame: length, header, body.
-pub(super) fn encode_frame(
+pub fn encode_frame(
     api: ApiKey,
     version: i16,
     correlation_id: i32,

@@ -2,8 +2,6 @@
 //!
 //! Both take the shards that each partition may run on as given; see [`pools`](super::pools).
 
-#[allow(deprecated)]
-pub use super::compat::plan;
 use super::pools::ShardSet;
 use ringmain_base::ShardId;
 

@@ -1,33 +1,22 @@
 //! Released items that the broker no longer uses.
 #![allow(deprecated)]
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::balance::{Advice, CoreLoad, even_out};
 use super::control::{Batch, ControlReceiver, Request, mismatch};
 use super::controller::{
     ConfigEdit, DeleteTopicResult, NewTopic, NewTopicResult, PartitionGrowth,
     PartitionGrowthResult, ProducerIdBlock, TopicSelector,
 };
-use super::identity::{DataDirectoryError, Identity, lock_for_node, read_identity, write_identity};
 use super::image::Overrides;
-use super::store::{MetadataStore, RealFiles, StoreError};
+use super::store::{MetadataStore, StoreError};
 use super::{
     BrokerImage, Command, ControlHandle, ControllerContext, ControllerError, ControllerErrorKind,
     MetadataImage, Reply, TopicImage,
 };
-use ringmain_base::{NodeId, TopicId};
 
 /// Operators set log levels by this name.
 const LOGGER: &str = "ringmain::cluster::control";
-
-/// The moves that are worth it, each for the load as it is after the ones before.
-#[deprecated(note = "it knows nothing of core pools; a broker balances its cores by itself")]
-pub fn plan<Partition: Copy>(cores: Vec<CoreLoad<Partition>>) -> Vec<Advice<Partition>> {
-    even_out(cores, |_, _| true)
-}
 
 /// Runs until all handles are gone, or the store fails: then the process must end, for what the
 /// disk holds is known only to recovery. Every command gets an answer.
@@ -178,77 +167,18 @@ impl MetadataImage {
     }
 }
 
-/// A data directory that this process holds, until the value is dropped.
-#[deprecated(
-    note = "makes a directory of format 1; use `read_identity`, or let a broker make the directory"
-)]
-#[derive(Debug)]
-pub struct DataDirectory {
-    path: PathBuf,
-    identity: Identity,
-    /// Its lock goes with the open file, however the process ends.
-    _lock: File,
-}
-
-impl DataDirectory {
-    /// Creates the directory where it is missing, locks it, and reads who lives there; at the
-    /// first start that is `node_id`, in a new cluster. Blocks.
-    ///
-    /// Another broker's directory, or one whose identity or metadata is lost, is refused unchanged.
-    pub fn open(path: &Path, node_id: NodeId) -> Result<Self, DataDirectoryError> {
-        let lock = lock_for_node(path, node_id)?;
-        let identity = match read_identity(path)? {
-            Some(identity) => identity,
-            None => {
-                // Kafka makes and prints all of its UUIDs as it does topic ids.
-                let identity = Identity {
-                    node_id,
-                    cluster_id: TopicId::random().to_string(),
-                    directory_id: TopicId::random().to_string(),
-                };
-                write_identity(&RealFiles, path, &identity, 1)?;
-                identity
-            }
-        };
-        Ok(Self {
-            path: path.to_owned(),
-            identity,
-            _lock: lock,
-        })
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub fn identity(&self) -> &Identity {
-        &self.identity
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
+    use std::path::Path;
 
     use futures_lite::future::{block_on, zip};
+    use ringmain_base::TopicId;
 
     use super::*;
     use crate::store::sim::{Faults, SimFiles};
     use crate::store::{LocalMetadataStore, MetadataFiles, SnapshotPolicy};
     use crate::{Defaults, control_channel};
-
-    #[test]
-    fn the_identity_is_made_once_and_kept() {
-        let parent = tempfile::tempdir().unwrap();
-        let path = parent.path().join("not/there/yet");
-        let first = DataDirectory::open(&path, NodeId(7)).unwrap();
-        let identity = first.identity().clone();
-        assert_eq!(identity.node_id, NodeId(7));
-        assert_ne!(identity.cluster_id, identity.directory_id);
-        drop(first);
-        let second = DataDirectory::open(&path, NodeId(7)).unwrap();
-        assert_eq!(second.identity(), &identity);
-    }
 
     #[test]
     fn run_stores_and_publishes_before_it_answers_and_ends_when_the_store_fails() {

@@ -23,9 +23,6 @@ use ringmain_base::{NodeId, TopicId};
 use super::directory_check::check_directory;
 use super::store::files::{MetadataFiles, RealFiles, publish_file};
 
-#[allow(deprecated)]
-pub use super::compat::DataDirectory;
-
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
 /// Format 2 with backlog files. A directory gets it before its first one.

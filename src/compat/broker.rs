@@ -34,7 +34,7 @@ pub mod features {
 }
 
 pub mod fetch {
-    pub use ringmain_engine::broker::fetch::{fetch, response_bytes_max};
+    pub use crate::compat::adapters::broker::{fetch, response_bytes_max};
 }
 
 pub mod fetch_session {
@@ -65,9 +65,8 @@ pub mod members {
 }
 
 pub mod metadata {
-    pub use ringmain_engine::broker::metadata::{
-        describe_cluster, describe_topic_partitions, metadata,
-    };
+    pub use crate::compat::adapters::broker::{describe_topic_partitions, metadata};
+    pub use ringmain_engine::broker::metadata::describe_cluster;
 }
 
 pub mod offsets {
@@ -77,7 +76,7 @@ pub mod offsets {
 }
 
 pub mod produce {
-    pub use ringmain_engine::broker::produce::produce;
+    pub use crate::compat::adapters::broker::produce;
 }
 
 pub mod producer_ids {
@@ -87,11 +86,11 @@ pub mod producer_ids {
 }
 
 pub mod quotas {
-    pub use ringmain_engine::broker::quotas::describe_client_quotas;
+    pub use crate::compat::adapters::broker::describe_client_quotas;
 }
 
 pub mod replicas {
-    pub use ringmain_engine::broker::replicas::{
+    pub use crate::compat::adapters::broker::{
         alter_partition_reassignments, elect_leaders, list_partition_reassignments,
     };
 }

@@ -6,7 +6,8 @@ pub use ringmain_client::{
 };
 
 pub mod cluster {
-    pub use ringmain_client::cluster::{Cluster, by_leader, patiently};
+    pub use crate::compat::adapters::client::patiently;
+    pub use ringmain_client::cluster::{Cluster, by_leader};
 }
 
 pub mod configs {
@@ -14,8 +15,9 @@ pub mod configs {
 }
 
 pub mod connection {
+    pub use crate::compat::adapters::client::encode_request;
     pub use ringmain_client::connection::{
-        Asked, Client, ConnectOptions, RESPONSE_BYTES_MAX, encode_request, host_of,
+        Asked, Client, ConnectOptions, RESPONSE_BYTES_MAX, host_of,
     };
 }
 

@@ -23,7 +23,8 @@ pub mod records {
 }
 
 pub mod balance {
-    pub use ringmain_cluster::balance::{Advice, CoreLoad, plan};
+    pub use crate::compat::adapters::cluster::plan;
+    pub use ringmain_cluster::balance::{Advice, CoreLoad};
 }
 
 pub mod controller {
@@ -42,8 +43,9 @@ pub mod placement {
 }
 
 pub mod identity {
+    pub use crate::compat::adapters::cluster::DataDirectory;
     pub use ringmain_cluster::identity::{
-        DATA_FORMAT_VERSION, DataDirectory, DataDirectoryError, Identity, read_identity,
+        DATA_FORMAT_VERSION, DataDirectoryError, Identity, read_identity,
     };
 }
 

@@ -1,9 +1,10 @@
 //! What touches the kernel: the disk trait with its real and simulated forms, the executor.
 
 pub mod bench_disk {
+    pub use crate::compat::adapters::io::{DiskBenchError, measure};
     pub use ringmain_io::bench_disk::{
-        DEPTH_MAX, DiskBenchError, DiskFigures, DiskPlan, FLUSHED_WRITE_BYTES, FlushedWrites,
-        PIECE_BYTES_MAX, Pieces, Transfer, WHOLE_FILE, measure,
+        DEPTH_MAX, DiskFigures, DiskPlan, FLUSHED_WRITE_BYTES, FlushedWrites, PIECE_BYTES_MAX,
+        Pieces, Transfer, WHOLE_FILE,
     };
 }
 
@@ -37,7 +38,8 @@ pub mod open_files {
 }
 
 pub mod pace {
-    pub use ringmain_io::pace::{ReadThrottle, before_read, flushed, written};
+    pub use crate::compat::adapters::io::{before_read, flushed, written};
+    pub use ringmain_io::pace::ReadThrottle;
 }
 
 pub mod pipe {

@@ -1,6 +1,8 @@
 //! The released Rust paths, each re-exported by name, so that nothing else of the inner crates becomes public.
 #![allow(deprecated)]
 
+mod adapters;
+
 pub mod admin;
 pub mod base;
 pub mod broker;

@@ -1,14 +1,14 @@
 //! Connections: frames in, replies out in the order of their requests.
 
+pub use crate::compat::adapters::net::serve_connection;
 pub use ringmain_engine::net::{
     ConnectionContext, ConnectionUnsent, CoreUnsent, Frame, FrameError, Outcome, Reply,
-    ReplyCharge, RequestBudget, SentBytes, Service, Started, serve_connection,
+    ReplyCharge, RequestBudget, SentBytes, Service, Started,
 };
 
 pub mod connection {
-    pub use ringmain_engine::net::connection::{
-        ConnectionContext, Outcome, Service, Started, serve_connection,
-    };
+    pub use crate::compat::adapters::net::serve_connection;
+    pub use ringmain_engine::net::connection::{ConnectionContext, Outcome, Service, Started};
 }
 
 pub mod frame_reader {
@@ -16,7 +16,8 @@ pub mod frame_reader {
 }
 
 pub mod reply {
-    pub use ringmain_engine::net::reply::{Reply, SentBytes, send};
+    pub use crate::compat::adapters::net::send;
+    pub use ringmain_engine::net::reply::{Reply, SentBytes};
 }
 
 pub mod unsent {

@@ -14,7 +14,8 @@ pub mod health {
 }
 
 pub mod logging {
-    pub use ringmain_observability::logging::{LEVEL_VARIABLE, init};
+    pub use crate::compat::adapters::observability::init;
+    pub use ringmain_observability::logging::LEVEL_VARIABLE;
 }
 
 pub mod process {

@@ -59,16 +59,18 @@ pub mod marker {
 }
 
 pub mod produce {
+    pub use crate::compat::adapters::protocol::encode_response;
     pub use ringmain_protocol::produce::{
         ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceTopic,
-        ProduceTopicResponse, TopicRef, encode_response,
+        ProduceTopicResponse, TopicRef,
     };
 }
 
 pub mod records {
+    pub use crate::compat::adapters::protocol::{first_not_older, recompress};
     pub use ringmain_protocol::records::{
-        RecordError, RecordView, RecordsError, ValidBatch, ValidationRules, first_not_older,
-        for_each_record, recompress, validate,
+        RecordError, RecordView, RecordsError, ValidBatch, ValidationRules, for_each_record,
+        validate,
     };
 }
 

@@ -28,7 +28,8 @@ pub mod coordinators {
 }
 
 pub mod core {
-    pub use ringmain_engine::shard::core::{Appended, Shard, StartedCall};
+    pub use crate::compat::adapters::shard::Appended;
+    pub use ringmain_engine::shard::core::{Shard, StartedCall};
 }
 
 pub mod mailbox {
@@ -48,7 +49,8 @@ pub mod messages {
 }
 
 pub mod openings {
-    pub use ringmain_engine::shard::openings::{Openings, Placed};
+    pub use crate::compat::adapters::shard::Placed;
+    pub use ringmain_engine::shard::openings::Openings;
 }
 
 pub mod partitions {
@@ -60,7 +62,7 @@ pub mod runtime {
 }
 
 pub mod scatter {
-    pub use ringmain_engine::shard::scatter::{Open, Scattered, ask_all, scatter};
+    pub use crate::compat::adapters::shard::{Open, Scattered, ask_all, scatter};
 }
 
 pub mod compaction {

@@ -38,10 +38,11 @@ pub mod commit {
     }
 
     pub mod format {
+        pub use crate::compat::adapters::storage::INLINE_OVERHEAD_BYTES;
         pub use ringmain_storage::commit::format::{
             Entry, EntryFault, EntryKind, EntryPlace, FileHeader, GROUP_HEADER_BYTES, GroupHeader,
-            GroupWriter, HeaderFault, HeadersChecksum, INLINE_OVERHEAD_BYTES, Reference, VERSION,
-            decode_entries, encode_group,
+            GroupWriter, HeaderFault, HeadersChecksum, Reference, VERSION, decode_entries,
+            encode_group,
         };
     }
 
@@ -78,10 +79,11 @@ pub mod index {
 }
 
 pub mod log {
+    pub use crate::compat::adapters::storage::remove_doomed_dirs;
     pub use ringmain_storage::log::{
         AppendBatch, Compacted, CompactionPace, CompactionRules, CoreStorage, KEY_BYTES, Log,
         LogConfig, LogEvents, LogIdentity, LogParts, LogSetup, RESERVE_PART, ReadOutcome,
-        RecoveryReport, Replacement, Retention, TimestampedOffset, remove_doomed_dirs,
+        RecoveryReport, Replacement, Retention, TimestampedOffset,
     };
 
     pub mod scan {
@@ -94,9 +96,10 @@ pub mod names {
 }
 
 pub mod partition_files {
+    pub use crate::compat::adapters::storage::create_partition_dir;
     pub use ringmain_storage::partition_files::{
         COMPACTION_CHECKPOINT, CompactionMark, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA,
-        PartitionFileError, create_partition_dir, decode_compaction_mark, decode_leader_epochs,
+        PartitionFileError, decode_compaction_mark, decode_leader_epochs,
         decode_partition_metadata, encode_compaction_mark, encode_leader_epochs,
         encode_partition_metadata, place_file, replace_file,
     };

@@ -5,7 +5,6 @@
 //! A bare ring, or without io_uring a thread for each call in flight: what is found are the device's limits, not ours.
 #![allow(unsafe_code)]
 
-mod compat;
 mod memory;
 mod queue;
 pub mod sweep;
@@ -22,8 +21,6 @@ use hdrhistogram::Histogram;
 
 use super::features::is_unsupported;
 use super::ring::Call;
-#[allow(deprecated)]
-pub use compat::{DiskBenchError, measure};
 use memory::{Block, Memory};
 use queue::Queue;
 use ringmain_base::limits::DISK_BLOCK_BYTES;

@@ -19,12 +19,8 @@ use super::device::Device;
 use super::executor;
 use ringmain_base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
 
-mod compat;
 #[cfg(test)]
 mod tests;
-
-#[allow(deprecated)]
-pub use compat::{before_read, flushed, written};
 
 /// Writes that took longer than twice the usual time, by so much in sum within a window, mean that the
 /// device is at its limit.
@@ -75,7 +71,7 @@ impl PartialEq for ReadThrottle {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct DiskPace(Mutex<Option<Pace>>);
+pub struct DiskPace(Mutex<Option<Pace>>);
 
 impl DiskPace {
     pub fn of(device: Option<&Arc<Device>>) -> &Self {

@@ -25,8 +25,6 @@ pub mod snapshot;
 pub mod tier;
 pub mod traffic;
 
-mod compat;
-
 pub use executor_usage::{CoreTime, ExecutorUsage, RingUsage};
 pub use health::Health;
 pub use registry::MetricsRegistry;

@@ -18,9 +18,6 @@ use tracing_subscriber::{EnvFilter, Layer, reload};
 use ringmain_base::text::printable;
 use ringmain_config::observability::LogFormat;
 
-#[allow(deprecated)]
-pub use super::compat::init;
-
 pub use output::{defer, flush, start_thread};
 
 /// The variable that says what is logged, as `tracing` writes filters: `debug`, or

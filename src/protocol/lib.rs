@@ -39,8 +39,6 @@ pub mod utf8;
 pub mod versions;
 pub mod wire;
 
-mod compat;
-
 use bytes::Bytes;
 use kafka_protocol::protocol::Decodable;
 

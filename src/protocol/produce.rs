@@ -11,9 +11,6 @@ use super::wire::{Reader, WireError, Writer};
 use crate::records::RecordError;
 use ringmain_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 
-#[allow(deprecated)]
-pub use super::compat::encode_response;
-
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 13;
 

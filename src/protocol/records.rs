@@ -17,9 +17,6 @@ use ringmain_base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
 use ringmain_base::{Offset, TimestampMs};
 use walk::{SliceSource, Source, StreamSource, SummedSource, damaged, walk};
 
-#[allow(deprecated)]
-pub use super::compat::{first_not_older, recompress};
-
 /// What a topic demands of records.
 #[derive(Debug, Clone, Copy)]
 pub struct ValidationRules {
@@ -255,7 +252,7 @@ fn unreadable(error: io::Error) -> RecordsError {
 ///
 /// # Errors
 /// [`RecordsError::TooLarge`]: it has more than `bytes_max` then.
-pub(super) fn recompress_sized(
+pub fn recompress_sized(
     batch: &[u8],
     compression: Compression,
     level: Option<i32>,

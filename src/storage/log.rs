@@ -38,7 +38,7 @@ pub mod fuzzing;
 mod in_flight;
 mod indexes;
 mod keys;
-mod lifecycle;
+pub mod lifecycle;
 mod locate;
 mod member;
 mod moving;
@@ -98,8 +98,6 @@ pub(crate) use self::member::place;
 pub use append::AgeCheck;
 pub use append::AppendBatch;
 pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
-#[allow(deprecated)]
-pub use compat::remove_doomed_dirs;
 pub use keys::KEY_BYTES;
 #[cfg(any(test, feature = "testing"))]
 pub use lifecycle::SegmentInfo;

@@ -6,9 +6,6 @@ use std::path::Path;
 use ringmain_base::{LeaderEpoch, Offset, TopicId};
 use ringmain_io::disk::Disk;
 
-#[allow(deprecated)]
-pub use super::compat::create_partition_dir;
-
 pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 

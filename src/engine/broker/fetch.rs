@@ -45,9 +45,6 @@ use ringmain_io::local::Notified;
 use ringmain_protocol::fetch::{FetchRequest, ForgottenTopic, TopicRef};
 use ringmain_protocol::frame::RequestHeader;
 
-#[allow(deprecated)]
-pub use super::compat::{fetch, response_bytes_max};
-
 const READ_COMMITTED: i8 = 1;
 /// The replica id of tools that compare replicas, such as `kafka-replica-verification`. They have a consumer's rights.
 pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
@@ -72,7 +69,7 @@ struct Fetch {
 }
 
 /// The most records that a request for `max_bytes` gets, a first batch apart. It gets less while memory is short.
-pub(super) fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32) -> usize {
+pub fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32) -> usize {
     let quota = caller.meter.as_ref().map(|it| it.fetch_bytes_max());
     usize::try_from(max_bytes)
         .unwrap_or(0)
@@ -82,7 +79,7 @@ pub(super) fn bytes_max(broker: &Broker, caller: &RequestContext, max_bytes: i32
 }
 
 /// Advances the session and checks the caller's rights at once. The future reads, waits and responds.
-pub(super) fn start(
+pub fn start(
     broker: Rc<Broker>,
     caller: RequestContext,
     header: RequestHeader,

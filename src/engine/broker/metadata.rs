@@ -31,9 +31,6 @@ use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{Create, Describe};
 use ringmain_security::acl::ResourceType::{Cluster, Topic};
 
-#[allow(deprecated)]
-pub use super::compat::{describe_topic_partitions, metadata};
-
 /// The bits of operations on a topic that the anonymous principal may do without an authorizer:
 /// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS (KIP-430).
 const TOPIC_OPERATIONS: i32 =
@@ -44,7 +41,7 @@ const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 
 /// "Not asked for."
 pub(super) const OPERATIONS_OMITTED: i32 = i32::MIN;
 
-pub(super) async fn handle_metadata(
+pub async fn handle_metadata(
     broker: &Broker,
     context: &RequestContext,
     version: i16,
@@ -292,7 +289,7 @@ pub fn describe_cluster(
         .with_cluster_authorized_operations(operations)
 }
 
-pub(super) fn handle_describe_topic_partitions(
+pub fn handle_describe_topic_partitions(
     broker: &Broker,
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,

@@ -13,7 +13,7 @@ mod authorization;
 pub mod committed;
 pub mod configs;
 pub mod consumers;
-mod context;
+pub mod context;
 mod cut_off;
 pub mod dispatch;
 pub mod errors;
@@ -33,11 +33,11 @@ pub mod produce;
 pub mod producer_ids;
 pub mod quorum;
 pub mod quotas;
-mod reassignments;
+pub mod reassignments;
 mod redirects;
 mod replica_selector;
 pub mod replicas;
-mod security_changes;
+pub mod security_changes;
 mod share;
 mod throttling;
 mod topic_ids;
@@ -46,8 +46,6 @@ pub mod transactional_offsets;
 pub mod transactions;
 mod users;
 mod view;
-
-mod compat;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -171,7 +169,8 @@ impl Broker {
         }
     }
 
-    fn shard(&self) -> &Shard {
+    #[doc(hidden)]
+    pub fn shard(&self) -> &Shard {
         &self.shard
     }
 
@@ -193,7 +192,8 @@ impl Broker {
         self.shard.replicas().config()
     }
 
-    fn image(&self) -> Arc<MetadataImage> {
+    #[doc(hidden)]
+    pub fn image(&self) -> Arc<MetadataImage> {
         self.shard.image()
     }
 

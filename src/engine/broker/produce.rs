@@ -32,9 +32,6 @@ use ringmain_protocol::produce::{
 };
 use ringmain_protocol::records::{RecordError, RecordsError};
 
-#[allow(deprecated)]
-pub use super::compat::produce;
-
 /// The memory of earlier requests and responses, for the next ones.
 #[derive(Default)]
 pub(super) struct Buffers {
@@ -55,7 +52,7 @@ struct Response {
     buffers: Rc<Buffers>,
 }
 
-pub(super) async fn handle(
+pub async fn handle(
     broker: &Broker,
     context: &RequestContext,
     header: RequestHeader,

@@ -20,9 +20,6 @@ use ringmain_security::acl::Operation;
 use ringmain_security::image::SecurityChange;
 use ringmain_security::quota::{EntityName, QuotaEdits, QuotaEntity, QuotaKey, QuotaValue};
 
-#[allow(deprecated)]
-pub use super::compat::describe_client_quotas;
-
 /// How a component of the filter matches (KIP-546).
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -31,7 +28,7 @@ const MATCH_SPECIFIED: i8 = 2;
 /// Entity types with their names; `None` is the default.
 pub(crate) type Components<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
-pub(super) fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
+pub fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
     DescribeClientQuotasResponse::default()
         .with_error_code(refusal.code.code())
         .with_error_message(Some(refusal.message))
@@ -92,7 +89,7 @@ pub(crate) async fn handle_describe(
     DescribeClientQuotasResponse::default().with_entries(Some(entries))
 }
 
-pub(super) fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
+pub fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, String)> {
     let invalid = |message: String| Err((ResponseError::InvalidRequest, message));
     let mut kinds = BTreeSet::new();
     for component in components {

@@ -44,7 +44,7 @@ pub(super) async fn alter(
     alter_response(&image, request, result)
 }
 
-pub(super) fn wanted(
+pub fn wanted(
     image: &MetadataImage,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Reassignments {
@@ -64,7 +64,7 @@ pub(super) fn wanted(
     }
 }
 
-pub(super) fn alter_response(
+pub fn alter_response(
     image: &MetadataImage,
     request: AlterPartitionReassignmentsRequest,
     result: Result<ReassignErrors, ControllerError>,

@@ -14,11 +14,6 @@ use ringmain_cluster::controller::elect_leaders::{ElectionResult, ElectionResult
 use ringmain_cluster::{MetadataImage, PartitionImage};
 use ringmain_storage::log_manager::PartitionKey;
 
-#[allow(deprecated)]
-pub use super::compat::{
-    alter_partition_reassignments, elect_leaders, list_partition_reassignments,
-};
-
 pub(super) type Refusal = (ResponseError, String);
 
 pub(super) fn find<'a>(
@@ -54,7 +49,7 @@ pub(super) async fn hold_elections(
     election_response(&image, request, &results)
 }
 
-pub(super) fn wanted_elections(
+pub fn wanted_elections(
     image: &MetadataImage,
     request: &ElectLeadersRequest,
 ) -> Result<(ElectionType, Option<BTreeSet<PartitionKey>>), Refusal> {
@@ -82,7 +77,7 @@ pub(super) fn wanted_elections(
     Ok((kind, partitions))
 }
 
-pub(super) fn election_response(
+pub fn election_response(
     image: &MetadataImage,
     request: ElectLeadersRequest,
     results: &Result<ElectionResults, Refusal>,

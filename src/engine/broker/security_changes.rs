@@ -12,7 +12,7 @@ use ringmain_security::image::SecurityChange;
 
 /// The error of a request or of one of its items. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Refusal {
+pub struct Refusal {
     pub code: ResponseError,
     pub message: StrBytes,
 }

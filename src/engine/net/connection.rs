@@ -32,9 +32,6 @@ use ringmain_io::local::Notify;
 use ringmain_io::socket::Socket;
 use ringmain_observability::request_trace::now_ns;
 
-#[allow(deprecated)]
-pub use super::compat::serve_connection;
-
 /// Who is at the other end.
 #[derive(Debug, Clone)]
 pub struct ConnectionContext {
@@ -103,7 +100,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 const TURN_BYTES: usize = 512 << 10;
 
 /// Serves a connection until either side ends it; returns why.
-pub(crate) async fn serve_frames<F: DiskFile, S: Service<F>>(
+pub async fn serve_frames<F: DiskFile, S: Service<F>>(
     mut reader: FrameReader,
     context: ConnectionContext,
     service: Rc<S>,

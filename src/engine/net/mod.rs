@@ -23,14 +23,12 @@ pub mod peer_login;
 pub mod reply;
 pub(crate) mod request_quotas;
 pub(crate) mod tls;
-pub(crate) mod transport;
+pub mod transport;
 pub mod unsent;
 pub(crate) mod usage;
 
 mod compat;
 
-#[allow(deprecated)]
-pub use compat::serve_connection;
 pub use connection::{ConnectionContext, Outcome, Service, Started};
 pub use frame_reader::{Frame, FrameError, RequestBudget};
 pub use reply::{Reply, SentBytes};

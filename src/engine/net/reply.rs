@@ -23,9 +23,6 @@ mod read_ahead;
 #[cfg(test)]
 mod tests;
 
-#[allow(deprecated)]
-pub use super::compat::send;
-
 /// So many small pieces in memory are sent as they are, without an allocation.
 const FEW_PIECES: usize = 8;
 
@@ -73,7 +70,7 @@ pub struct SentBytes {
 
 /// Sends a reply. `charge` is told what is read from files for it. After an error the stream is in the middle of a
 /// frame: the caller closes it. What has to be encrypted cannot be spliced, and is read from its file.
-pub(crate) async fn send_over<F: DiskFile>(
+pub async fn send_over<F: DiskFile>(
     transport: &Transport,
     reply: Reply<F::Shared>,
     charge: &ReplyCharge,

@@ -75,7 +75,8 @@ impl CoreUnsent {
     }
 
     /// With so much, the core [is full](Self::is_full).
-    pub(crate) fn full_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn full_bytes(&self) -> usize {
         self.bytes_max * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
     }
 

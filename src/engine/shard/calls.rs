@@ -251,7 +251,8 @@ impl Shard {
     }
 
     /// Returns the owner of each item, and the items of each shard.
-    pub(super) fn split_by_owner<Item>(
+    #[doc(hidden)]
+    pub fn split_by_owner<Item>(
         &self,
         items: Vec<Item>,
         key_of: impl Fn(&Item) -> PartitionKey,
@@ -299,7 +300,7 @@ impl Shard {
 }
 
 /// Undoes [`Shard::split_by_owner`] for the replies of each shard.
-pub(super) fn merge<T>(
+pub fn merge<T>(
     owners: &[ShardId],
     mut replies: Vec<std::vec::IntoIter<T>>,
     missing: fn() -> T,
@@ -309,7 +310,7 @@ pub(super) fn merge<T>(
 }
 
 /// Asks for all items, and again for those that have failed while a partition migrated.
-pub(super) async fn retry_after_moves<Item, Answer, E>(
+pub async fn retry_after_moves<Item, Answer, E>(
     shard: &Shard,
     items: impl Fn() -> Vec<Item>,
     ask: impl AsyncFn(Vec<Item>) -> Vec<Result<Answer, E>>,

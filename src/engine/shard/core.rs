@@ -40,7 +40,7 @@ use ringmain_security::image::SecurityImage;
 use ringmain_security::node::NodeSecurity;
 
 #[allow(deprecated)]
-pub use super::compat::{Appended, StartedCall};
+pub use super::compat::StartedCall;
 
 /// Hands a request to its coordinator, on the core of that.
 pub(super) type TakeRequest = fn(&GroupCoordinators, PartitionKey, Caller, Request);

@@ -13,7 +13,7 @@
 //! record.
 
 mod appends;
-pub(crate) mod calls;
+pub mod calls;
 pub(crate) mod commits;
 mod compat;
 pub mod connections;
@@ -42,12 +42,6 @@ mod snapshots;
 pub mod tiering;
 mod verification;
 pub(crate) mod watermarks;
-
-/// The predecessor of the typed calls.
-pub mod scatter {
-    #[allow(deprecated)]
-    pub use super::compat::{Open, Scattered, ask_all, scatter};
-}
 
 /// Compaction of a shard's partitions.
 pub mod compaction {

@@ -22,9 +22,6 @@ use ringmain_io::executor;
 use ringmain_io::local::{Notify, OneshotSender, oneshot};
 use ringmain_protocol::batch::BatchHeader;
 
-#[allow(deprecated)]
-pub use super::compat::Placed;
-
 /// From this version of Produce on, each transaction has an epoch of its own, and the broker takes the
 /// partitions into it by itself.
 const OWN_EPOCHS_FROM: i16 = 12;

@@ -28,12 +28,8 @@ pub mod stats;
 mod status;
 pub mod tier;
 
-mod compat;
-
-#[allow(deprecated)]
-pub use compat::serve;
 pub(crate) use listener::Peer;
-pub(crate) use server::serve_with;
+pub use server::serve_with;
 pub use server::{AdminError, serve_until};
 pub use state::{AdminState, MovedPartition};
 pub use status::{OfflinePartition, ShardStatus, Status};

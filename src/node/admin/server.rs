@@ -41,7 +41,7 @@ pub enum AdminError {
 
 /// Serves until the runtime ends, with further routes, which check access themselves. A failure is logged: the broker
 /// works on without it.
-pub(crate) async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
+pub async fn serve_with(listener: std::net::TcpListener, state: AdminState, more: Router) {
     if let Err(error) = run(listener, state, more, std::future::pending()).await {
         ringmain_base::log::error!(%error, "no admin interface");
     }

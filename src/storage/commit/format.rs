@@ -26,9 +26,6 @@ use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId, crc};
 use ringmain_protocol::wire::{Reader, WireError};
 
-#[allow(deprecated)]
-pub use crate::compat::INLINE_OVERHEAD_BYTES;
-
 #[cfg(test)]
 mod tests;
 
@@ -44,7 +41,7 @@ pub const GROUP_HEADER_BYTES: usize = 40;
 const GROUP_BODY_START: usize = 8;
 
 /// What every entry begins with, in bytes.
-pub(crate) const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
+pub const ENTRY_PREFIX_BYTES: usize = 1 + 16 + 4 + 8 + 4 + 8 + 4;
 /// Whose file it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileHeader {

@@ -1,9 +1,7 @@
 //! Released items that the broker no longer uses.
 
 use std::io;
-use std::path::Path;
 
-use super::lifecycle::DOOMED_SUFFIX;
 use super::times::FindRecord;
 use super::{Log, TimestampedOffset};
 use crate::{DerivedState, ReadError};
@@ -48,18 +46,4 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         self.search_max_timestamp(Some(find_record)).await
     }
-}
-
-/// Removes folders whose deletion was interrupted, for the start; returns their names.
-///
-/// # Errors
-/// The data directory cannot be read, or a folder not be removed.
-#[deprecated(note = "a broker removes them at startup")]
-pub async fn remove_doomed_dirs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<String>> {
-    let mut doomed = disk.list_dir(data_dir).await?;
-    doomed.retain(|name| name.ends_with(DOOMED_SUFFIX));
-    for name in &doomed {
-        disk.remove_dir_all(&data_dir.join(name)).await?;
-    }
-    Ok(doomed)
 }

@@ -1,9 +1,29 @@
-//! Released items that the commands no longer use.
+//! Released items of `io` that the broker no longer uses.
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use super::{DiskFigures, DiskPlan, Scratch};
+use ringmain_io::bench_disk::{DiskFigures, DiskPlan, Scratch};
+use ringmain_io::pace::DiskPace;
+
+/// Resolves when so many bytes may be read for a reply.
+#[deprecated(note = "each disk has its own throttle")]
+pub async fn before_read(bytes: usize) {
+    DiskPace::of(None).before_read(bytes).await;
+}
+
+/// So many bytes were written, flushed or not.
+#[deprecated(note = "each disk has its own throttle")]
+pub fn written(bytes: usize) {
+    DiskPace::of(None).written(bytes);
+}
+
+/// A write of so many bytes took so long with its flush.
+#[deprecated(note = "each disk has its own throttle")]
+pub fn flushed(bytes: usize, took: Duration) {
+    DiskPace::of(None).flushed(bytes, took);
+}
 
 #[derive(Debug, thiserror::Error)]
 #[error(

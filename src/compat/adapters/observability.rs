@@ -1,7 +1,7 @@
-//! Released items that the broker no longer uses.
+//! Released items of `observability` that the broker no longer uses.
 
-use super::logging::init_with;
 use ringmain_config::observability::LogFormat;
+use ringmain_observability::logging::init_with;
 
 /// Sends events to stderr as text. A second call does nothing.
 #[deprecated(note = "`cli::serve::run` starts the log itself")]

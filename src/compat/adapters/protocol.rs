@@ -1,16 +1,15 @@
-//! Released items that the broker no longer uses.
+//! Released items of `protocol` that the broker no longer uses.
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-
-use super::batch::{BatchHeader, Compression};
-use super::frame::RequestHeader;
-use super::leader_hints::LeaderHints;
-use super::produce::{ProduceTopicResponse, encode_with_hints};
-use super::records::{RecordsError, for_each_record, recompress_sized};
 use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{Offset, TimestampMs};
+use ringmain_protocol::batch::{BatchHeader, Compression};
+use ringmain_protocol::frame::RequestHeader;
+use ringmain_protocol::leader_hints::LeaderHints;
+use ringmain_protocol::produce::{ProduceTopicResponse, encode_with_hints};
+use ringmain_protocol::records::{RecordsError, for_each_record, recompress_sized};
 
 /// Writes the whole response frame.
 #[deprecated(note = "lacks leader hints and the throttle time; use `broker::dispatch`")]

@@ -1,4 +1,4 @@
-//! Released items that the broker no longer uses.
+//! Released items of `broker` that the broker no longer uses.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -11,21 +11,20 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, MetadataRequest,
     MetadataResponse,
 };
-
-use super::Broker;
-use super::context::RequestContext;
-use super::dispatch::{BrokerOutcome, BrokerStarted};
-use super::errors::ResponseError;
-use super::metadata::{handle_describe_topic_partitions, handle_metadata};
-use super::quotas::{check_filter, refuse_describe};
-use super::reassignments::{alter_response, wanted};
-use super::replicas::{election_response, wanted_elections};
-use super::security_changes::Refusal;
-use crate::net::{ConnectionContext, ConnectionUnsent, Frame};
 use ringmain_base::limits::FETCH_BYTES_OVER_LIMIT;
 use ringmain_cluster::ControllerErrorKind;
 use ringmain_cluster::controller::elect_leaders::{ElectionResult, decide};
 use ringmain_cluster::controller::reassign;
+use ringmain_engine::broker::Broker;
+use ringmain_engine::broker::context::RequestContext;
+use ringmain_engine::broker::dispatch::{BrokerOutcome, BrokerStarted};
+use ringmain_engine::broker::errors::ResponseError;
+use ringmain_engine::broker::metadata::{handle_describe_topic_partitions, handle_metadata};
+use ringmain_engine::broker::quotas::{check_filter, refuse_describe};
+use ringmain_engine::broker::reassignments::{alter_response, wanted};
+use ringmain_engine::broker::replicas::{election_response, wanted_elections};
+use ringmain_engine::broker::security_changes::Refusal;
+use ringmain_engine::net::{ConnectionContext, ConnectionUnsent, Frame};
 use ringmain_protocol::fetch::FetchRequest;
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_security::ANONYMOUS;
@@ -34,7 +33,7 @@ use ringmain_security::ANONYMOUS;
 #[deprecated(note = "use `dispatch`, which passes the caller's principal")]
 pub async fn produce(broker: &Broker, header: RequestHeader, frame: Frame) -> BrokerStarted {
     let context = anonymous(broker, ApiKey::Produce);
-    super::produce::handle(broker, &context, header, frame, None).await
+    ringmain_engine::broker::produce::handle(broker, &context, header, frame, None).await
 }
 
 /// Answers with `bytes_max` bytes of records at most, a first batch apart.
@@ -46,8 +45,16 @@ pub async fn fetch(
     bytes_max: usize,
 ) -> BrokerOutcome {
     let caller = anonymous(&broker, ApiKey::Fetch);
-    let charge = ConnectionUnsent::new(Rc::clone(broker.shard.unsent())).charge();
-    super::fetch::start(broker, caller, header, request, bytes_max, Rc::new(charge)).await
+    let charge = ConnectionUnsent::new(Rc::clone(broker.shard().unsent())).charge();
+    ringmain_engine::broker::fetch::start(
+        broker,
+        caller,
+        header,
+        request,
+        bytes_max,
+        Rc::new(charge),
+    )
+    .await
 }
 
 /// The most records that a request gets, in bytes, a first batch apart; little while the core holds
@@ -56,10 +63,10 @@ pub async fn fetch(
 pub fn response_bytes_max(broker: &Broker, request: &FetchRequest, is_core_over: bool) -> usize {
     let limit = match is_core_over {
         true => FETCH_BYTES_OVER_LIMIT,
-        false => broker.shard.unsent().full_bytes() / 4,
+        false => broker.shard().unsent().full_bytes() / 4,
     };
     let caller = anonymous(broker, ApiKey::Fetch);
-    super::fetch::bytes_max(broker, &caller, request.max_bytes).min(limit)
+    ringmain_engine::broker::fetch::bytes_max(broker, &caller, request.max_bytes).min(limit)
 }
 
 #[deprecated(note = "use `dispatch`, which passes the caller's principal")]
