@@ -32,7 +32,7 @@ pub(crate) struct CoresPage {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PageNode {
+pub struct PageNode {
     pub id: i32,
     error: Option<String>,
     pub version: Option<String>,
