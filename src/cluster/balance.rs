@@ -4,6 +4,7 @@
 
 use super::pools::ShardSet;
 use ringmain_base::ShardId;
+use ringmain_base::compact::SortCompact;
 
 /// A core with less to do than this part of its time keeps its partitions.
 const BUSY_MIN: f64 = 0.5;
@@ -133,7 +134,7 @@ fn advise<Partition: Copy>(
     may_run: &impl Fn(&Partition, usize) -> bool,
 ) -> Option<(Advice<Partition>, usize)> {
     let mut by_load: Vec<usize> = (0..cores.len()).collect();
-    by_load.sort_by(|a, b| cores[*a].busy.total_cmp(&cores[*b].busy));
+    by_load.sort_compact_by(|a, b| cores[*a].busy.total_cmp(&cores[*b].busy));
     let busiest_first = by_load.iter().copied().rev();
     let mut busy = busiest_first.take_while(|from| cores[*from].busy >= BUSY_MIN);
     busy.find_map(|from| {

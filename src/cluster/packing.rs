@@ -12,6 +12,7 @@ use std::ops::Add;
 use std::time::Duration;
 
 use ringmain_base::ShardId;
+use ringmain_base::compact::SortCompact;
 
 /// Between two [probes](Packing::probe) of a host.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -294,7 +295,7 @@ impl Packing {
             group.peak = group.peak + guests.peak;
             group.cpu += guests.cpu;
             group.cores.extend(guests.cores);
-            group.cores.sort_unstable();
+            group.cores.sort_compact();
             self.has_packed = true;
         }
         let peak = self
@@ -308,7 +309,7 @@ impl Packing {
     /// The hosts of two groups that fit one core.
     fn lightest_pair(&self) -> Option<(ShardId, ShardId)> {
         let mut by_weight: Vec<&Group> = self.groups.values().collect();
-        by_weight.sort_by(|a, b| a.weight().total_cmp(&b.weight()));
+        by_weight.sort_compact_by(|a, b| a.weight().total_cmp(&b.weight()));
         let class = |it: &Group| self.limits.classes[usize::from(it.cores[0].0)];
         by_weight.iter().enumerate().find_map(|(place, one)| {
             let other = by_weight[..place].iter().find(|it| {

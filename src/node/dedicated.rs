@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::tasks::spawn;
 use ringmain_base::log::{info, warn};
 use tokio::time::sleep;
 
@@ -34,7 +35,7 @@ impl DedicatedController {
     pub async fn run(self, mut signals: Signals) -> Result<(), NodeError> {
         if self.security.has_secured_listener() {
             let (security, settings) = (Arc::clone(&self.security), self.defaults.watch());
-            tokio::spawn(security::keep_reloading(security, settings));
+            spawn(security::keep_reloading(security, settings));
         }
         let (image, directory_id) = tokio::select! {
             joined = self.quorum.wait_for(|it| it.joined.clone()) => joined,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::tasks::spawn;
 use ringmain_base::log::warn;
 
 use ringmain_cluster::controller::NewTopic;
@@ -23,7 +24,7 @@ pub(super) async fn create(config: &BrokerConfig, control: &ControlHandle) {
         .collect();
     topics = attempt(topics, control, 0).await;
     let control = control.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         let mut number = 0;
         while !topics.is_empty() {
             tokio::time::sleep(RETRY_PAUSE).await;

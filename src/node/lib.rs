@@ -27,6 +27,7 @@ mod quorum_thread;
 mod security;
 mod settings;
 mod shutdown_timeout;
+mod tasks;
 mod tiering;
 mod transport;
 mod waiting;

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::tasks::{spawn, spawn_blocking};
 use ringmain_base::log::{info, warn};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::listeners::Listeners;
@@ -70,7 +70,7 @@ impl Lifecycle {
         mut signals: Signals,
     ) -> Result<(), NodeError> {
         if self.security.has_secured_listener() {
-            tokio::spawn(security::keep_reloading(
+            spawn(security::keep_reloading(
                 Arc::clone(&self.security),
                 self.defaults.watch(),
             ));
@@ -101,7 +101,7 @@ impl Lifecycle {
             exit_if_fatal(&log_dirs);
             let (dirs, locks) = (Arc::clone(&log_dirs), Arc::clone(&held.locks));
             let timeout = self.config.log_dir_failure_timeout();
-            tokio::spawn(watch(dirs, self.state.clone(), locks, timeout));
+            spawn(watch(dirs, self.state.clone(), locks, timeout));
         }
         let previous_epoch = clean_stop::take(&data_dir).map_err(|error| {
             NodeError::run(format!(
@@ -149,7 +149,7 @@ impl Lifecycle {
                     directory_id: own_identity.directory_id.clone(),
                     incarnation: self.incarnation.0,
                 };
-                tokio::spawn(tiering::keep_up(link, own, heartbeats, self.state.clone()));
+                spawn(tiering::keep_up(link, own, heartbeats, self.state.clone()));
             }
             let forgetter = Forgetter {
                 dirs: Arc::clone(&log_dirs),
@@ -163,7 +163,7 @@ impl Lifecycle {
             };
             let (calls, received) = flume::bounded(1);
             self.state.set_forget_calls(calls);
-            tokio::spawn(forgetter.serve(received));
+            spawn(forgetter.serve(received));
             let service = Service {
                 incarnation: self.incarnation,
                 state: &self.state,
@@ -249,16 +249,16 @@ impl Lifecycle {
             mirrors: Arc::clone(mirrors),
         };
         if self.cluster.is_clustered() {
-            tokio::spawn(
+            spawn(
                 bridge
                     .clone()
                     .report_liveness(self.cluster.heartbeat_interval),
             );
         }
-        tokio::spawn(bridge.clone().forget_earlier_deletions());
-        tokio::spawn(bridge.clone().retry_placement());
-        tokio::spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
-        tokio::spawn(report_cordons(
+        spawn(bridge.clone().forget_earlier_deletions());
+        spawn(bridge.clone().retry_placement());
+        spawn(bridge.publish_images(self.defaults.clone(), shards.connection_quotas()));
+        spawn(report_cordons(
             Arc::clone(log_dirs),
             self.config.cordoned_dirs(),
             self.state.clone(),
@@ -270,7 +270,7 @@ impl Lifecycle {
             config: Arc::clone(&self.config),
             turn: Arc::clone(moving),
         };
-        tokio::spawn(balancer.run());
+        spawn(balancer.run());
     }
 
     fn identity(

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::tasks::spawn_blocking;
 use ringmain_base::log::{info, warn};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use ringmain_cluster::ControlHandle;

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringmain_base::compact::SortCompact;
 use ringmain_base::log::{info, warn};
 
 use super::Partition;
@@ -223,7 +224,7 @@ where
                         }
                 })
         });
-        keys.sort();
+        keys.sort_compact();
         keys.dedup();
         keys
     }

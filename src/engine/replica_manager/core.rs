@@ -1,5 +1,6 @@
 //! What a [`ReplicaManager`] needs of the core that runs it, and the steps that involve the node's other cores.
 
+use std::any::Any;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,9 +50,10 @@ pub trait Core: Sized + 'static {
         to: ShardId,
         call: impl FnOnce(&Rc<Self>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (sender, reply) = flume::bounded(1);
-        self.send_job(to, move |core| drop(sender.try_send(call(core))));
-        across_threads(reply.recv_async()).await.ok()
+        let (sender, reply) = flume::bounded::<Box<dyn Any + Send>>(1);
+        self.send_job(to, move |core| drop(sender.try_send(Box::new(call(core)))));
+        let output = across_threads(reply.recv_async()).await.ok()?;
+        Some(*output.downcast().expect("the output of this call"))
     }
 
     /// Drops `opened` when this core has its replicas. `others` ends when all cores have theirs.

@@ -13,6 +13,7 @@ use super::messages::{PartitionKey, Request, ShardCosts};
 use super::replication::status::ReplicaStatus;
 use crate::replica_manager::core_moves::{Handover, MAINTENANCE_PATIENCE, Owners, move_to_cores};
 use ringmain_base::ShardId;
+use ringmain_base::compact::SortCompact;
 use ringmain_cluster::log_dirs::{DirIndex, LogDirs};
 use ringmain_cluster::{MetadataImage, placement};
 use ringmain_io::executor;
@@ -122,7 +123,7 @@ impl ShardsHandle {
         }
         drop(costs);
         let mut found: Vec<ShardCosts> = answers.into_stream().collect().await;
-        found.sort_by_key(|costs| costs.shard);
+        found.sort_compact_by_key(|costs| costs.shard);
         found
     }
 

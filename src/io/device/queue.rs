@@ -1,5 +1,6 @@
 //! The operations that one executor has in flight on one device, and the task that times them.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -128,6 +129,17 @@ pub(crate) async fn blocking<T: Send + 'static>(
     kind: Kind,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    let output = blocking_boxed(device, kind, Box::new(move || Ok(Box::new(work()?)))).await?;
+    Ok(*output.downcast().expect("the output of this work"))
+}
+
+type Outcome = io::Result<Box<dyn Any + Send>>;
+
+async fn blocking_boxed(
+    device: Option<&Arc<Device>>,
+    kind: Kind,
+    work: Box<dyn FnOnce() -> Outcome + Send>,
+) -> Outcome {
     let Some(device) = device else {
         return executor::run_blocking(work).await;
     };

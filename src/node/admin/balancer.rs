@@ -14,6 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::compact::SortCompact;
 use ringmain_base::log::{info, warn};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -242,7 +243,8 @@ impl Balancer {
         }
         let mut chosen = place(&topics, self.state.metrics().shards().len());
         // A move that fails can take seconds.
-        chosen.sort_by_key(|(placed, _)| memory.obstacles.contains_key(&placed.partition.1));
+        chosen
+            .sort_compact_by_key(|(placed, _)| memory.obstacles.contains_key(&placed.partition.1));
         let (planned_at, mut are_all_there) = (Instant::now(), true);
         for chosen in chosen.chunks(MOVES_AT_A_TIME) {
             if planned_at.elapsed() > STALE_PLAN_MAX && !Arc::ptr_eq(image, &self.state.image()) {

@@ -7,10 +7,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::state::AdminState;
+use crate::tasks::spawn_blocking;
 use ringmain_security::audit;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::sasl::Login;

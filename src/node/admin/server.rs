@@ -11,7 +11,6 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::spawn_blocking;
 
 use super::can_stop::{self, StopCheck};
 use super::cluster::{BrokerRow, ClusterStatus};
@@ -23,6 +22,7 @@ use super::placement::{self, CoresInUse, PoolStatus};
 use super::remote_problems::RemoteProblem;
 use super::state::AdminState;
 use super::status::Status;
+use crate::tasks::spawn_blocking;
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
 

@@ -7,12 +7,12 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::access::{Admission, Visitor};
 use super::{ApiError, Console};
 use crate::admin::{AdminState, stats};
+use crate::tasks::{AnyOutput, spawn_blocking};
 use ringmain_base::NodeId;
 use ringmain_client::Cluster;
 use ringmain_engine::net::console_link::User;
@@ -73,6 +73,8 @@ impl FromRequestParts<Console> for Session {
     }
 }
 
+type Call = Box<dyn FnOnce(&mut Cluster) -> Result<AnyOutput, ApiError> + Send>;
+
 impl Session {
     /// Runs blocking client code with the caller's principal. A change is logged when it has succeeded, also if the caller
     /// has gone by then.
@@ -81,6 +83,12 @@ impl Session {
         need: Need,
         call: impl FnOnce(&mut Cluster) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
+        let call: Call = Box::new(move |cluster| Ok(Box::new(call(cluster)?)));
+        let output = self.kafka_boxed(need, call).await?;
+        Ok(*output.downcast().expect("the output of this call"))
+    }
+
+    async fn kafka_boxed(&self, need: Need, call: Call) -> Result<AnyOutput, ApiError> {
         if let (Some(error), Need::Records | Need::Change(_)) = (&self.restriction, &need) {
             return Err(error.clone());
         }

@@ -7,9 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::tasks::spawn_blocking;
+use ringmain_base::compact::SortCompact;
 use ringmain_base::log::warn;
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{Locks, lock_checked};
@@ -155,7 +156,7 @@ impl Forgetter {
                 .iter()
                 .filter(|key| is_last_copy(&image, **key, node) == is_last);
             let mut names: Vec<_> = keys.map(|key| name_of(&image, *key)).collect();
-            names.sort();
+            names.sort_compact();
             names
         };
         let elsewhere = self.dirs.online().filter_map(|(_, it)| it.space());

@@ -45,6 +45,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 
 use crate::admin::AdminState;
+use crate::tasks::spawn;
 use ringmain_base::sync::lock;
 use ringmain_cluster::controller::links::{LinkCommand, LinkReply};
 use ringmain_cluster::{ControlHandle, ControllerError};
@@ -107,7 +108,7 @@ impl Mirrors {
             },
             runners: Mutex::new(Some(BTreeMap::new())),
         });
-        tokio::spawn(requests::serve(Arc::clone(&this), calls));
+        spawn(requests::serve(Arc::clone(&this), calls));
         this
     }
 

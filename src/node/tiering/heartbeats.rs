@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::tasks::spawn_blocking;
 use ringmain_base::log::{error, info, warn};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::writer_file::WriterFile;

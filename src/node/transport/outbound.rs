@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::tasks::spawn;
 use ringmain_base::log::{debug, info, warn};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -86,7 +87,7 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
                 own: self.own.clone(),
                 security: Arc::clone(&self.security),
             };
-            tokio::spawn(deliver(dialer, queued, self.events.clone()));
+            spawn(deliver(dialer, queued, self.events.clone()));
             self.peers.insert(
                 to.clone(),
                 (queue, Arc::new(Semaphore::new(QUEUED_BYTES_MAX))),

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringmain_base::compact::SortCompact;
 use ringmain_base::log::info;
 
 use super::{Connection, Connections};
@@ -65,7 +66,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             .iter()
             .filter_map(|(id, it)| Some((freed_by(it)?, *id)));
         let mut holders: Vec<(usize, u64)> = holders.filter(|(bytes, _)| *bytes > 0).collect();
-        holders.sort_unstable();
+        holders.sort_compact();
         let mut missing_bytes = self.shard.unsent().full_bytes() / 4;
         while missing_bytes > 0
             && let Some((bytes, id)) = holders.pop()

@@ -7,7 +7,6 @@ use axum::http::StatusCode;
 use futures_lite::future::block_on;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::find_topic;
@@ -17,6 +16,7 @@ use crate::admin::tier::{
     TierStatus, Verified, VerifyRequest, ownership,
 };
 use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::tasks::spawn_blocking;
 use ringmain_base::text::{printable, shortened};
 use ringmain_client::Cluster;
 use ringmain_client::survey::Survey;

@@ -14,6 +14,7 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::tasks::spawn;
 use ringmain_base::log::warn;
 
 use crate::admin::AdminState;
@@ -62,7 +63,7 @@ impl Nodes {
         let cluster = config.cluster();
         let (own_shards, connections) = flume::bounded(CHANNEL_CAPACITY);
         let (queries, received) = flume::bounded(CHANNEL_CAPACITY);
-        tokio::spawn(queries::serve(state.clone(), received));
+        spawn(queries::serve(state.clone(), received));
         let nodes = Arc::new(Self {
             state,
             security,
@@ -75,7 +76,7 @@ impl Nodes {
             query_streams: Pool::default(),
         });
         let this = Arc::clone(&nodes);
-        tokio::spawn(async move {
+        spawn(async move {
             loop {
                 tokio::time::sleep(pool::IDLE_MAX / 2).await;
                 this.clients.close_idle(Instant::now());
