@@ -239,6 +239,7 @@ mod tests {
 
     #[test]
     fn the_map_is_plain_json_again_after_a_failed_line_and_once_it_is_closed() {
+        ringmain_base::testing::use_small_limits();
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join("metadata")).unwrap();
         let dir = LogDir::new("a".to_owned(), "/a".into(), true, Vec::new());
