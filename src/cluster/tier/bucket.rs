@@ -2,6 +2,8 @@
 
 mod concurrency;
 mod credentials;
+#[cfg(test)]
+mod directory_tests;
 mod multipart;
 mod s3;
 #[cfg(test)]
@@ -308,10 +310,16 @@ impl Client {
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let _permit = self.requests[operation as usize].acquire().await;
-        let result = match self.check_directory().await {
-            Ok(()) => request.await,
-            Err(error) => Err(error),
+        let checked = async {
+            self.check_directory().await?;
+            let output = request.await?;
+            // After an unmount, all but a read succeed in the empty mount point.
+            if !matches!(operation, Operation::Get) {
+                self.check_directory().await?;
+            }
+            Ok(output)
         };
+        let result: Result<T, StoreError> = checked.await;
         let url = &self.config.url;
         match &result {
             Ok(_) if self.metrics.count_success(operation) => {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tempfile::TempDir;
 
 use super::node::{Node, signal};
@@ -77,7 +78,12 @@ impl ObjectStore {
 
     pub fn resume(&mut self) {
         let Some(address) = self.address.clone() else {
-            return fs::rename(self.home.path().join("away"), self.root()).unwrap();
+            // Like a mount, this hides what a write that was under way has left in the directory's place.
+            let (away, root) = (self.home.path().join("away"), self.root());
+            fs::create_dir_all(&root).unwrap();
+            renameat_with(CWD, &away, CWD, &root, RenameFlags::EXCHANGE).unwrap();
+            let hidden = tempfile::tempdir_in(self.home.path()).unwrap().keep();
+            return fs::rename(away, hidden).unwrap();
         };
         self.resume_after(Duration::ZERO);
         wait_until("minio, which .ci/packages installs", || {
