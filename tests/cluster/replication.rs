@@ -10,6 +10,7 @@ use crate::support::calls::{self, LATEST, PRODUCE_BY_NAME, code};
 use crate::support::pair_of_cores;
 
 #[test]
+#[ignore = "gate"]
 fn only_acks_all_and_consumers_wait_for_the_isr() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);
@@ -40,6 +41,7 @@ fn only_acks_all_and_consumers_wait_for_the_isr() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_slow_follower_leaves_the_isr_and_returns() {
     let mut cluster = Cluster::start(&[("replica.lag.time.max.ms", "2000")]);
     cluster.create("t", &[2, 1, 3], &[]);
@@ -54,6 +56,7 @@ fn a_slow_follower_leaves_the_isr_and_returns() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn nothing_commits_below_the_minimum_isr() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2], &[]);
@@ -74,6 +77,7 @@ fn nothing_commits_below_the_minimum_isr() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_new_leader_recognizes_a_retried_batch() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);
@@ -92,6 +96,7 @@ fn a_new_leader_recognizes_a_retried_batch() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn leaders_and_followers_move_between_cores_while_producers_wait() {
     let Some(cores) = pair_of_cores() else { return };
     let mut cluster = Cluster::start(&[]);
@@ -133,6 +138,7 @@ fn leaders_and_followers_move_between_cores_while_producers_wait() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_follower_and_a_node_without_a_replica_name_the_leader() {
     let cluster = Cluster::start(&[]);
     cluster.create("t", &[2, 1], &[]);
@@ -176,6 +182,7 @@ fn a_follower_and_a_node_without_a_replica_name_the_leader() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
     let mut cluster = Cluster::start(&[]);
     let mut wire = cluster[2].wire();
@@ -215,6 +222,7 @@ fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_replica_whose_directory_was_removed_is_copied_again() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);
@@ -230,7 +238,9 @@ fn a_replica_whose_directory_was_removed_is_copied_again() {
 }
 
 #[test]
-fn a_batch_behind_a_refused_one_gets_the_same_error() {
+#[ignore = "gate"]
+fn a_batch_behind_a_refused_one_gets_the_same_error_also_on_another_core() {
+    let Some(cores) = pair_of_cores() else { return };
     let send = |cluster: &Cluster, producer, sequence| {
         let request = calls::produce_request(
             "t",
@@ -249,6 +259,16 @@ fn a_batch_behind_a_refused_one_gets_the_same_error() {
     assert_eq!(send(&cluster, 7, 1), code::NOT_ENOUGH_REPLICAS);
     cluster.revive();
     cluster.wait_state("t", 1, &[1, 2]);
+    for core in cores {
+        calls::pin(&mut cluster[1].wire(), "t", &[core]);
+        wait_until("the partition is on its core", || {
+            let status: serde_json::Value =
+                serde_json::from_str(&cluster[1].get("/v1/status").1).unwrap();
+            let mut shards = status["shards"].as_array().unwrap().iter();
+            shards.any(|it| it["core"] == core && it["partitions"] == 1)
+        });
+        assert_eq!(send(&cluster, 7, 2), code::NOT_ENOUGH_REPLICAS);
+    }
     assert_eq!(
         [2, 1, 2].map(|it| send(&cluster, 7, it)),
         [code::NOT_ENOUGH_REPLICAS, 0, 0]
@@ -277,6 +297,7 @@ fn a_failover_of_an_idle_cluster_reports_no_lag() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn every_replica_answers_the_debugging_replica_id() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);

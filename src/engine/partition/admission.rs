@@ -8,7 +8,7 @@
 //! batches wait for the refused one.
 
 pub mod early;
-mod gaps;
+pub(crate) mod gaps;
 #[cfg(test)]
 mod tests;
 pub(crate) mod truncated;
@@ -69,7 +69,7 @@ pub struct Admission {
     is_exhausted: bool,
     /// Until then, all recovered producers may be ones that were admitted, and a retry may need any of them.
     was_exceeded: bool,
-    gaps: gaps::SequenceGaps,
+    pub(crate) gaps: gaps::SequenceGaps,
 }
 
 impl Admission {

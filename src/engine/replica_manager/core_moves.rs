@@ -331,7 +331,10 @@ pub(super) async fn check_image(core: &impl Core, to: ShardId) -> Result<(), Mov
 }
 
 /// Resolves when `to` has opened the partitions.
-pub(super) async fn send_departed(core: &impl Core, departed: Vec<Departed>, to: ShardId) {
+pub(super) async fn send_departed(core: &impl Core, mut departed: Vec<Departed>, to: ShardId) {
+    for it in &mut departed {
+        it.parts.gaps = core.replicas().admission().gaps.take(it.key);
+    }
     if departed
         .iter()
         .any(|it| &*it.topic.name == TRANSACTIONS_TOPIC)

@@ -79,9 +79,10 @@ impl<R: Runtime> ReplicaManager<R> {
             key,
             topic,
             moves,
-            parts,
+            mut parts,
         } in departed
         {
+            self.admission().gaps.adopt(std::mem::take(&mut parts.gaps));
             let known = self.0.image.borrow().topic_by_id(key.topic_id).cloned();
             let is_gone = known.is_none() || self.is_assigned_elsewhere(key);
             let topic = known.unwrap_or(topic);

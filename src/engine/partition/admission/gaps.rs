@@ -14,9 +14,10 @@ use ringmain_protocol::batch::BatchHeader;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// Refusals that find it full are not remembered.
-#[derive(Default)]
-pub(super) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
+#[derive(Debug, Default)]
+pub(crate) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
 
+#[derive(Debug)]
 struct Gap {
     /// The lowest that was refused.
     sequence: i32,
@@ -58,6 +59,16 @@ impl SequenceGaps {
             );
         }
         error
+    }
+
+    /// Those of a partition that moves to another core.
+    pub fn take(&mut self, key: PartitionKey) -> Self {
+        Self(self.0.extract_if(|(other, _), _| *other == key).collect())
+    }
+
+    pub fn adopt(&mut self, moved: Self) {
+        let capacity = REFUSED_PRODUCERS_PER_CORE_MAX.saturating_sub(self.0.len());
+        self.0.extend(moved.0.into_iter().take(capacity));
     }
 
     pub(super) fn expire(&mut self, now: TimestampMs) {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use super::role::{Replication, RoleState};
 use super::{Partition, PartitionSetup, first_log_config, log_events, lowest_cut};
 use crate::partition::LeaderEpochs;
+use crate::partition::admission::gaps::SequenceGaps;
 use crate::partition::replayed::Replayed;
 use crate::partition::state::PartitionState;
 use ringmain_base::TimestampMs;
@@ -23,6 +24,8 @@ pub struct PartitionParts {
     replayed: Replayed,
     role: RoleState,
     log: LogParts,
+    /// The core has these, and adds them before it sends the parts.
+    pub(crate) gaps: SequenceGaps,
 }
 
 impl PartitionParts {
@@ -97,6 +100,7 @@ impl<D: Disk> Partition<D> {
             state: self.state.borrow().clone(),
             replayed: self.replayed.replace(nothing),
             log,
+            gaps: SequenceGaps::default(),
         }
     }
 
