@@ -184,6 +184,7 @@ fn assert_settled(broker: &Broker, frame: &[u8], what: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn counts_that_claim_more_than_the_frame_holds_are_refused() {
     beside_a_good_client(|broker| {
         let ranges = advertised(&mut broker.wire());
@@ -222,6 +223,7 @@ fn counts_that_claim_more_than_the_frame_holds_are_refused() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn truncated_requests_are_refused_at_every_length() {
     beside_a_good_client(|broker| {
         let topic = unique_topic("cut");
@@ -326,6 +328,7 @@ fn lengths_that_are_never_filled_cost_no_memory() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn garbage_disturbs_nobody() {
     beside_a_good_client(|broker| {
         let mut generator = SimRandom::new(1);
@@ -372,6 +375,7 @@ fn garbage_disturbs_nobody() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn half_open_and_silent_connections_are_borne() {
     beside_a_good_client(|broker| {
         let mut open: Vec<Wire> = (0..300).map(|_| broker.wire()).collect();
@@ -408,6 +412,7 @@ fn idle_connections_are_closed() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_slow_writer_is_answered_in_the_end() {
     beside_a_good_client(|broker| {
         let mut wire = broker.wire();
@@ -534,6 +539,7 @@ fn small_batches_that_unpack_to_much_cost_bounded_memory() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn pipelined_requests_beyond_reason_are_answered_in_order() {
     beside_a_good_client(|broker| {
         let mut wire = broker.wire();

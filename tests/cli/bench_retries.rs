@@ -125,6 +125,7 @@ fn paused_run<C>(start: impl Fn() -> (C, String), options: &str) -> (C, String, 
 }
 
 #[test]
+#[ignore = "gate"]
 fn any_number_of_connections_covers_all_leaders_once() {
     for connections in [1, 2, 3, 6] {
         let (_mock, at) = cluster();
@@ -266,6 +267,7 @@ fn other_errors_are_not_retried() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_lost_connection_ends_a_run_without_acknowledgements() {
     let broker = Broker::start();
     // The broker closes the connection because the batches are too large.

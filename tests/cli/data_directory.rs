@@ -49,6 +49,7 @@ fn assert_refused(watched: &Path, data_dir: &Path, reason: &str) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn another_brokers_data_is_refused_unchanged() {
     for (file, reason) in [
         ("meta.properties", "Apache Kafka log directory"),
@@ -91,6 +92,7 @@ fn a_directory_locked_with_fcntl_is_refused() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_lost_identity_or_metadata_is_refused_until_restored() {
     let mut broker = Settings::default().start();
     create_topic(&mut broker.wire(), "orders", 1);
@@ -134,6 +136,7 @@ fn a_checkpoint_whose_generation_would_overflow_is_refused() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_interrupted_first_startup_can_be_repeated() {
     for steps_undone in 0..4 {
         let home = temp_dir();

@@ -8,6 +8,7 @@ use crate::support::groups::{Consumer, commit, committed, find_coordinator};
 use crate::support::{Broker, unique_topic};
 
 #[test]
+#[ignore = "gate"]
 fn lag_includes_partitions_without_a_committed_offset() {
     let broker = Broker::start();
     let (at, mut wire) = (broker.bootstrap(), broker.wire());

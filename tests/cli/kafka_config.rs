@@ -33,10 +33,9 @@ impl Drop for Running {
 
 fn serve(home: &Path, properties: &str) -> Command {
     let path = home.join("server.properties");
-    let free = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let (reservation, free) = crate::support::reserve_port();
+    // For as long as the broker may start.
+    std::mem::forget(reservation);
     fs::write(
         &path,
         properties.replace("localhost:9093", &free.to_string()),
@@ -74,6 +73,7 @@ fn start(home: &Path, command: &mut Command) -> (i32, String, String) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_zookeeper_era_container_has_its_topics_at_once_and_says_that_it_runs_alone() {
     let home = temp_dir();
     let mut command = serve(home.path(), "ringmain.commit.log.bytes=16777216");

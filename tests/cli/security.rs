@@ -92,6 +92,7 @@ fn assert_fails(ended: Ended, code: i32, expected: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn users_acls_and_quotas_are_managed_and_take_effect() {
     let secured = Secured::start("");
     secured.as_admin("topic create orders", "");

@@ -171,6 +171,7 @@ fn commit(consumers: &[&GroupConsumer]) {
 
 /// KIP-345: a member that restarts within its session time costs the others nothing.
 #[test]
+#[ignore = "gate"]
 fn a_static_member_comes_back_to_its_partitions() {
     if lacks_own_process("a_static_member_comes_back_to_its_partitions") {
         return;

@@ -189,6 +189,7 @@ fn a_startup_reads_each_commit_log_once_and_none_after_a_clean_stop() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_clean_stop_of_many_small_partitions_writes_only_their_segments() {
     if lacks_own_process(&current_test()) {
         return;

@@ -155,6 +155,7 @@ fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_topic_is_deleted_while_its_partitions_move() {
     let Some(cores) = pair_of_cores() else { return };
     let mut broker = Settings::default()

@@ -38,6 +38,7 @@ fn assert_falls_back(broker: &mut Broker, remedy: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn whatever_keeps_the_ring_from_a_broker_it_warns_once_and_serves() {
     if lacks_own_process(&current_test()) || lacks_io_uring() {
         return;
@@ -80,6 +81,7 @@ fn a_kernel_that_calls_itself_old_keeps_its_ring() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_directory_moves_between_the_backends_after_a_kill() {
     if lacks_own_process(&current_test()) || lacks_io_uring() {
         return;
@@ -101,6 +103,7 @@ fn a_directory_moves_between_the_backends_after_a_kill() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn without_direct_io_fallocate_splice_and_affinity_it_serves_and_recovers() {
     if lacks_own_process(&current_test()) {
         return;
@@ -138,6 +141,7 @@ fn without_direct_io_fallocate_splice_and_affinity_it_serves_and_recovers() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn every_report_names_the_backend() {
     if lacks_own_process(&current_test()) {
         return;

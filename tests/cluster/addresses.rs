@@ -83,6 +83,7 @@ fn assert_no_duplicate_was_blamed(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn librdkafka_writes_and_reads_through_changes_of_all_addresses() {
     let mut cluster = Cluster::start(SETTINGS);
     cluster.create(TOPIC, &[1, 2, 3], &[]);
@@ -212,6 +213,7 @@ fn every_address_of_a_name_is_tried() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_broker_whose_only_voter_is_another_node_waits_for_it_and_joins() {
     let mut cluster = Cluster::configure(3, None, &[]);
     let (voter, address) = (cluster.voters(1), cluster[1].address(CONTROLLER_PORT));
@@ -280,6 +282,7 @@ fn nodes_missing_from_super_users_say_so_in_few_warnings() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_that_hears_the_controller_but_is_refused_by_it_says_why() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::PlainAndTls);

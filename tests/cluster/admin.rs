@@ -10,6 +10,7 @@ use crate::harness::{Cluster, wait_equal};
 use crate::support::calls;
 
 #[test]
+#[ignore = "gate"]
 fn the_preferred_leader_is_elected_on_request_but_replicas_do_not_move() {
     let elect = |node: &Node| -> Vec<i16> {
         let response = node.wire().call(

@@ -19,6 +19,7 @@ fn assert_unharmed(mut cluster: Cluster) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_second_node_with_the_same_id_is_refused() {
     let mut cluster = with_a_record();
     // Its own file is consistent, so only the cluster can object.
@@ -38,6 +39,7 @@ fn a_second_node_with_the_same_id_is_refused() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_directory_of_another_cluster_is_refused() {
     let (mut cluster, mut other) = (with_a_record(), with_a_record());
     let ids = [&cluster, &other].map(|it| it[1].metadata().cluster_id.unwrap().to_string());
@@ -73,6 +75,7 @@ fn voter_lists_that_disagree_found_no_cluster() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn unreachable_addresses_are_named() {
     let mut cluster = Cluster::configure(3, None, &[]);
     let closed = cluster[3].address(INTERNAL_PORT + 100).to_string();
@@ -91,6 +94,7 @@ fn unreachable_addresses_are_named() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn garbage_on_a_peer_port_closes_only_that_connection() {
     let cluster = with_a_record();
     let node = &cluster[3];

@@ -13,6 +13,7 @@ fn set_servers(cluster: &mut Cluster, node: i32, servers: &[i32]) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn empty_nodes_form_one_cluster_which_wiped_and_new_nodes_join() {
     let mut cluster = Cluster::configure(3, None, &[("offsets.topic.replication.factor", "4")]);
     for id in 1..=3 {
@@ -63,6 +64,7 @@ fn empty_nodes_form_one_cluster_which_wiped_and_new_nodes_join() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_that_lists_only_itself_starts_alone_and_others_join_it() {
     let mut cluster = Cluster::configure(3, None, &[]);
     // Not the lowest id, which would found the cluster if all were listed.

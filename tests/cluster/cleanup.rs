@@ -12,6 +12,7 @@ use crate::support::batch::{Batch, now_ms};
 use crate::support::calls::{self, EARLIEST};
 
 #[test]
+#[ignore = "gate"]
 fn followers_adopt_the_log_start_that_retention_leaves() {
     let mut cluster = Cluster::start(&[]);
     cluster.create(
@@ -67,6 +68,7 @@ fn a_log_start_inside_a_batch_survives_failovers() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_tombstone_stays_until_an_absent_replica_has_it() {
     let mut cluster = Cluster::start(&[]);
     cluster.create(
@@ -112,6 +114,7 @@ fn a_tombstone_stays_until_an_absent_replica_has_it() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_copy_of_a_compacted_log_does_not_roll_for_each_segment_ms() {
     let mut cluster = Cluster::start(&[]);
     // Either change keeps the follower from merging segments itself.
@@ -152,6 +155,7 @@ fn a_copy_of_a_compacted_log_does_not_roll_for_each_segment_ms() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_topic_whose_deletion_only_the_metadata_has_seen_is_removed_at_startup() {
     let mut cluster = Cluster::start(&[]);
     let (data_dir, copy) = (

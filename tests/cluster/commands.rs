@@ -8,6 +8,7 @@ use crate::harness::{Cluster, wait_equal, wait_until};
 use crate::support::calls::LATEST;
 
 #[test]
+#[ignore = "gate"]
 fn produce_and_consume_outlive_their_bootstrap_broker() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);
@@ -40,6 +41,7 @@ fn produce_leaves_a_leader_that_hangs() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn commands_work_while_metadata_still_names_a_dead_controller() {
     let mut cluster = Cluster::start(&[]);
     let (dead, other) = (cluster.controller(), cluster.controller() % 3 + 1);
@@ -94,6 +96,7 @@ fn bench_follows_a_new_leader() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn status_and_metrics_show_a_failure() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("three", &[1, 2, 3], &[]);

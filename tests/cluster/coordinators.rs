@@ -99,6 +99,7 @@ fn start() -> (Cluster, i32, Vec<i32>) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_topic_that_is_created_again_while_its_coordinator_is_paused_has_no_offsets() {
     let (mut cluster, node, others) = start();
     let ids = ids_on(&cluster, node, GROUP_KEY, 3);

@@ -35,6 +35,7 @@ fn describe_controllers() -> DescribeClusterRequest {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn three_controllers_run_a_cluster_without_serving_clients() {
     let mut cluster = configure(2, 3);
     // They need no broker to become ready.
@@ -106,6 +107,7 @@ fn three_controllers_run_a_cluster_without_serving_clients() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn kafkas_files_for_one_controller_and_one_broker_form_a_cluster() {
     for uses_voters in [true, false] {
         let mut cluster = configure(1, 1);
@@ -131,6 +133,7 @@ fn kafkas_files_for_one_controller_and_one_broker_form_a_cluster() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_node_becomes_a_controller_once_it_has_no_replicas_and_can_leave() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[3, 1], &[]);
@@ -178,6 +181,7 @@ fn a_node_becomes_a_controller_once_it_has_no_replicas_and_can_leave() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_quorum_is_recovered_from_one_controller() {
     let mut cluster = configure(1, 3);
     cluster.revive();

@@ -68,6 +68,7 @@ fn other_dir(cluster: &Cluster, node: i32) -> PathBuf {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn replicas_change_their_disks_and_stay_in_sync() {
     let mut cluster = start();
     cluster.create(TOPIC, &[1, 2], &[]);
@@ -104,6 +105,7 @@ fn replicas_change_their_disks_and_stay_in_sync() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_copy_follows_a_truncation_and_goes_when_its_replica_is_reassigned() {
     let mut cluster = start();
     let configs = [
@@ -215,6 +217,7 @@ fn a_replica_stays_if_its_target_fills_hangs_or_fails_and_can_leave_a_full_disk(
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_whose_directories_are_all_cordoned_gets_no_replicas() {
     let mut cluster = start();
     let both = |cluster: &Cluster, node| {

@@ -44,6 +44,7 @@ fn stop_the_rest(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn replicas_from_another_history_are_set_aside_and_copied_again() {
     let mut cluster = Cluster::start(&[("auto.leader.rebalance.enable", "false")]);
     // What a topic gets in the history that is given up and in the one that goes on, and the cause.

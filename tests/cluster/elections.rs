@@ -23,6 +23,7 @@ fn lose_the_leader(min_isr: &str, acks: i16, is_clean: bool) -> Cluster {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_eligible_replica_leads_and_the_old_leader_truncates() {
     for is_clean in [true, false] {
         let mut cluster = lose_the_leader("2", 1, is_clean);
@@ -43,6 +44,7 @@ fn an_eligible_replica_leads_and_the_old_leader_truncates() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_replica_that_lacks_committed_records_is_not_elected() {
     let mut cluster = lose_the_leader("1", -1, true);
     cluster.wait_state("t", NO_LEADER, &[]);
@@ -52,6 +54,7 @@ fn a_replica_that_lacks_committed_records_is_not_elected() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn an_unclean_election_happens_once_it_is_enabled() {
     let mut cluster = lose_the_leader("1", -1, true);
     cluster.wait_state("t", NO_LEADER, &[]);
@@ -64,6 +67,7 @@ fn an_unclean_election_happens_once_it_is_enabled() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn wiping_each_node_in_turn_loses_nothing() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[("segment.bytes", "1048576")]);

@@ -46,6 +46,7 @@ fn wait_reported(cluster: &Cluster, affected: i32, kind: &str, is_expected: bool
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_link_whose_source_is_down_is_reported_until_it_returns() {
     let mut source = Cluster::configure(1, None, &[("min.insync.replicas", "1")]);
     source.revive();
@@ -66,6 +67,7 @@ fn a_link_whose_source_is_down_is_reported_until_it_returns() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_failing_object_store_is_reported_until_it_returns() {
     let (mut cluster, mut store) = (Cluster::configure(3, None, &[]), ObjectStore::directory());
     cluster.nodes.iter_mut().for_each(|it| store.configure(it));

@@ -8,6 +8,7 @@ use crate::support::calls::{self, LATEST};
 use crate::support::skip;
 
 #[test]
+#[ignore = "gate, release"]
 fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
     let (mut source, mut target) = (Cluster::start(&[]), Cluster::start(&[]));
     source.create("t", &[1, 2, 3], &[]);
@@ -62,6 +63,7 @@ fn a_link_outlives_kills_on_both_sides_and_during_its_promotion() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_first_copy_skips_deleted_records_after_elections_on_both_sides() {
     let (mut source, mut target) = (Cluster::start(&[]), Cluster::start(&[]));
     source.create("t", &[1, 2, 3], &[]);

@@ -87,6 +87,7 @@ fn restart_and_replicate(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn changes_that_the_other_nodes_would_refuse_are_refused() {
     let mut cluster = secured(Peers::TlsAndScram);
     let (own, other) = (
@@ -135,6 +136,7 @@ fn changes_that_the_other_nodes_would_refuse_are_refused() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_authority_can_be_replaced_in_three_rounds_and_in_no_other_order() {
     for (peers, mutual) in [
         (Peers::TlsAndScram, CONTROLLER_KEYS),

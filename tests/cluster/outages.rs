@@ -68,6 +68,7 @@ fn wait_reason(node: &mut Node, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_waits_for_the_issuers_keys() {
     let mut cluster = single_node_with_oauth();
     let node = &mut cluster[1];
@@ -95,6 +96,7 @@ fn a_node_waits_for_the_issuers_keys() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_bad_configuration_ends_the_wait() {
     let mut cluster = single_node_with_oauth();
     let node = &mut cluster[1];

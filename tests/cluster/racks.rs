@@ -47,6 +47,7 @@ fn preferred(node: &Node, rack: &str) -> i32 {
 }
 
 #[test]
+#[ignore = "gate"]
 fn librdkafka_reads_committed_records_in_its_rack_and_outlives_that_replica() {
     let mut cluster = start();
     let config = || clients::config(&cluster.bootstrap());
@@ -103,6 +104,7 @@ fn librdkafka_reads_committed_records_in_its_rack_and_outlives_that_replica() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn leader_and_follower_answer_fetches_by_rack() {
     let cluster = start();
     for (rack, replica, batches) in [

@@ -20,6 +20,7 @@ fn move_to(cluster: &Cluster, target: &[i32]) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_replica_that_leaves_and_returns_survives_a_crash() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1], &[]);
@@ -45,6 +46,7 @@ fn a_replica_that_leaves_and_returns_survives_a_crash() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_reassignment_can_be_cancelled_and_outlasts_all_nodes() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2], &[]);

@@ -51,6 +51,7 @@ fn wait_repaired(node: &Node, count: u32) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn replicas_that_were_damaged_while_their_node_was_down_are_rebuilt() {
     let mut cluster = Cluster::start(&[]);
     let topics = ["cut", "id", "old", "hole", "epoch"];
@@ -79,6 +80,7 @@ fn replicas_that_were_damaged_while_their_node_was_down_are_rebuilt() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_running_leader_is_rebuilt_when_a_follower_or_a_consumer_meets_damage() {
     let mut cluster = Cluster::start(&[NO_SCRUBBING, ("ringmain.tail.cache.bytes", "0")]);
     cluster.create("copied", &[1, 2, 3], &[SMALL_SEGMENTS]);
@@ -99,6 +101,7 @@ fn a_running_leader_is_rebuilt_when_a_follower_or_a_consumer_meets_damage() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_only_in_sync_replica_serves_on_until_another_has_caught_up() {
     let mut cluster = Cluster::start(&[("ringmain.scrub.interval.ms", "200")]);
     cluster.create(
@@ -125,6 +128,7 @@ fn the_only_in_sync_replica_serves_on_until_another_has_caught_up() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_last_copy_that_cannot_be_opened_keeps_its_files() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2], &[("min.insync.replicas", "1")]);
@@ -144,6 +148,7 @@ fn a_last_copy_that_cannot_be_opened_keeps_its_files() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_replica_that_meets_damage_while_it_truncates_is_rebuilt() {
     let mut cluster = Cluster::start(&[NO_SCRUBBING, ("broker.session.timeout.ms", "3000")]);
     cluster.create("t", &[1, 2], &[]);
@@ -166,6 +171,7 @@ fn a_replica_that_meets_damage_while_it_truncates_is_rebuilt() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_damaged_commit_log_has_replicas_rebuilt_and_single_copies_kept() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[2, 1, 3], &[]);
@@ -275,6 +281,7 @@ fn full_disks_hand_over_and_stay_readable_and_return() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_requested_election_on_any_node_passes_over_a_damaged_follower() {
     let mut cluster = Cluster::start(&[("ringmain.scrub.interval.ms", "200")]);
     // Node 4 does not vote, and its absence keeps the damaged replica in an ISR at its minimum.

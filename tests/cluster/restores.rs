@@ -93,6 +93,7 @@ fn assert_refused(output: &Output, code: i32, reason: &str) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_restore_that_starts_the_newest_copy_first_keeps_all_that_it_holds() {
     let mut cluster = restored_from_a_rolling_backup();
     cluster[3].spawn();
@@ -106,6 +107,7 @@ fn a_restore_that_starts_the_newest_copy_first_keeps_all_that_it_holds() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_newest_copy_ends_if_the_older_ones_have_gone_on_without_it() {
     let mut cluster = restored_from_a_rolling_backup();
     cluster[1].spawn();
@@ -127,6 +129,7 @@ fn the_newest_copy_ends_if_the_older_ones_have_gone_on_without_it() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn one_survivor_of_three_is_recovered_and_the_former_voters_cannot_return() {
     let mut cluster = Cluster::start(&[SHORT_SESSIONS]);
     cluster.create("t", &[2, 3, 1], &[]);

@@ -40,6 +40,7 @@ fn counts(cluster: &Cluster) -> Vec<(usize, usize)> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_decommissioned_node_gets_nothing_until_it_is_recommissioned() {
     let cluster = Cluster::start(&[]);
     cluster.run("topic create before -p 6 -r 2");
@@ -86,6 +87,7 @@ fn placement_and_rebalance_spread_replicas_over_racks() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn running_moves_are_shown_cancelled_and_watched() {
     let cluster = Cluster::start(&[]);
     cluster.create("t", &[1], &[]);
@@ -125,6 +127,7 @@ fn running_moves_are_shown_cancelled_and_watched() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn impossible_and_dangerous_moves_are_refused() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);

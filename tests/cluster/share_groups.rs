@@ -51,6 +51,7 @@ pub fn member(cluster: &Cluster, group: &str, id: &str, topic: &str) -> Member {
 }
 
 #[test]
+#[ignore = "gate"]
 fn locks_outlast_the_coordinator_and_acknowledgements_the_leader() {
     let mut cluster = Cluster::start(LONG_LOCKS);
     let coordinator = coordinator(&cluster, GROUP);
@@ -75,6 +76,7 @@ fn locks_outlast_the_coordinator_and_acknowledgements_the_leader() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_commands_drain_describe_reset_and_delete_a_share_group() {
     let cluster = Cluster::start(LONG_LOCKS);
     cluster.create(TOPIC, &[2, 3, 1], &[]);
@@ -99,6 +101,7 @@ fn the_commands_drain_describe_reset_and_delete_a_share_group() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_reassignment_keeps_the_acknowledgements_and_the_locks_of_a_leader_that_stays() {
     let cluster = Cluster::start(LONG_LOCKS);
     cluster.create(TOPIC, &[1, 2, 3], &[("min.insync.replicas", "1")]);

@@ -147,6 +147,7 @@ fn a_thousand_clients_of_one_address_connect_before_any_logs_in() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_limit_per_address_applies_before_tls_on_a_listener_shared_with_nodes() {
     let mut cluster = Cluster::configure(3, None, &[("max.connections.per.ip", "50")]);
     cluster.secure(Peers::TlsAndScram);

@@ -13,6 +13,7 @@ use crate::harness::{Cluster, PATIENCE, wait_equal};
 use crate::support::calls;
 
 #[test]
+#[ignore = "gate"]
 fn a_sole_replica_on_a_failed_disk_has_no_leader_in_a_cluster() {
     fail_a_disk(Cluster::configure(3, None, &[]));
 }

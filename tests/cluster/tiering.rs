@@ -161,6 +161,7 @@ fn failure_of(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn any_offset_and_time_is_found_on_leaders_and_followers() {
     let (mut cluster, _store) = start(3, directory);
     cluster.create("t", &[1, 2, 3], TIERED);
@@ -203,6 +204,7 @@ fn any_offset_and_time_is_found_on_leaders_and_followers() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_share_group_gets_records_from_the_store_and_again_after_a_release() {
     let (cluster, _store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -222,6 +224,7 @@ fn a_share_group_gets_records_from_the_store_and_again_after_a_release() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn librdkafka_skips_aborted_transactions_in_the_store() {
     let (cluster, _store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -252,6 +255,7 @@ fn librdkafka_skips_aborted_transactions_in_the_store() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_new_replica_copies_only_the_local_part_and_knows_the_producers() {
     let (cluster, _store) = start(3, directory);
     let key = "follower.fetch.last.tiered.offset.enable";
@@ -328,6 +332,7 @@ fn deletion_frees_the_store(new_store: NewStore) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn deletion_frees_a_directory() {
     deletion_frees_the_store(directory);
 }
@@ -385,6 +390,7 @@ fn an_outage_loses_nothing(new_store: NewStore) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_outage_of_a_directory_loses_nothing() {
     an_outage_loses_nothing(directory);
 }
@@ -409,6 +415,7 @@ fn minio_refuses_a_wrong_secret_and_the_log_names_that() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_missing_or_damaged_object_is_named_and_can_be_put_back() {
     let (cluster, store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -442,6 +449,7 @@ fn a_missing_or_damaged_object_is_named_and_can_be_put_back() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_cluster_comes_back_from_its_store_alone() {
     let (mut former, store) = start(1, directory);
     former.create("t", &[1], TIERED);
@@ -500,6 +508,7 @@ fn a_cluster_comes_back_from_its_store_alone() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_replica_with_another_store_keeps_its_records() {
     let (mut cluster, _store) = start(3, directory);
     let other = ObjectStore::directory();
@@ -517,6 +526,7 @@ fn a_replica_with_another_store_keeps_its_records() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_new_replica_joins_without_the_manifest() {
     let (cluster, store) = start(3, directory);
     cluster.create("t", &[1], TIERED);
@@ -528,6 +538,7 @@ fn a_new_replica_joins_without_the_manifest() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn uploads_that_older_metadata_lacks_are_taken_over() {
     let (mut cluster, store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -565,6 +576,7 @@ fn a_cluster_does_not_restore_its_own_topic() {
 
 /// `tests/fixtures/tier/README.md` says what it holds.
 #[test]
+#[ignore = "gate"]
 fn a_store_of_the_first_format_is_restored() {
     let (cluster, store) = start(1, directory);
     let fixture = concat!(
@@ -594,6 +606,7 @@ fn a_store_of_the_first_format_is_restored() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_tiered_mirror_follows_its_sources_log_start() {
     let (source, _source_store) = start(1, directory);
     let (cluster, store) = start(1, directory);

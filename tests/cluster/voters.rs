@@ -144,6 +144,7 @@ fn every_node_describes_the_quorum_and_refuses_wrong_changes() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_id_of_a_removed_voter_is_used_again_at_another_address() {
     let mut cluster = Cluster::start(&[("broker.session.timeout.ms", "3000")]);
     let unregister = |cluster: &Cluster| {

@@ -188,6 +188,7 @@ fn a_log_that_is_written_faster_than_the_throttle_moves_all_the_same() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_throttled_move_outlasts_a_kill_and_ends_by_a_cancel_a_higher_rate_or_a_deletion() {
     let Some((mut broker, [a, b])) = start(&format!("{MOVE_RATE} = 1000")) else {
         return;
@@ -221,6 +222,7 @@ fn a_throttled_move_outlasts_a_kill_and_ends_by_a_cancel_a_higher_rate_or_a_dele
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_compacted_log_moves_with_its_gaps_and_is_compacted_again() {
     let Some((mut broker, [a, b])) = start("log.cleaner.backoff.ms = 50") else {
         return;
@@ -263,6 +265,7 @@ fn disk_json(broker: &Broker, words: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_drained_disk_can_be_removed_and_offsets_and_open_transactions_stay() {
     let config = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 2";
     let Some((mut broker, [a, b])) = start(config) else {
@@ -327,6 +330,7 @@ fn a_drained_disk_can_be_removed_and_offsets_and_open_transactions_stay() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_committed_move_is_finished_by_a_start_without_its_source() {
     let Some((mut broker, [a, b])) = start("") else {
         return;
@@ -347,6 +351,7 @@ fn a_committed_move_is_finished_by_a_start_without_its_source() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_copied_part_of_a_last_copy_stays_when_its_disk_fails() {
     for is_running in [true, false] {
         let Some((mut broker, [a, b])) = start(&format!("{MOVE_RATE} = 1000")) else {
@@ -371,6 +376,7 @@ fn the_copied_part_of_a_last_copy_stays_when_its_disk_fails() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_drain_also_takes_a_replica_that_is_on_its_way_to_the_disk() {
     let Some((broker, [a, b])) = start(&format!("{MOVE_RATE} = 1000")) else {
         return;
@@ -384,6 +390,7 @@ fn a_drain_also_takes_a_replica_that_is_on_its_way_to_the_disk() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_cancelled_drain_leaves_the_replicas_and_lifts_the_cordon() {
     let Some((broker, [a, b])) = start("") else {
         return;

@@ -51,6 +51,7 @@ fn assert_verifies(broker: &Broker, partitions: usize) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn such_topics_survive_kills_and_changes_of_the_core_count() {
     let topics = [
         "core-000",
@@ -121,6 +122,7 @@ fn move_to_legacy_shard_100(dir: &Path) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_legacy_core_folder_is_replayed_even_when_a_partition_shares_it() {
     for partitions in [1, 101] {
         let mut broker = Settings {

@@ -68,6 +68,7 @@ fn verify(dirs: impl IntoIterator<Item = PathBuf>) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn partitions_are_spread_evenly_and_survive_kills_with_any_number_of_cores() {
     let disks = ["a", "b", "c"];
     let Some(mut broker) = start(&disks, "") else {
@@ -113,6 +114,7 @@ fn partitions_are_spread_evenly_and_survive_kills_with_any_number_of_cores() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_gains_a_directory_and_its_mount_points_may_be_swapped() {
     let Some(mut broker) = start(&["a"], "") else {
         return;
@@ -142,6 +144,7 @@ fn a_node_gains_a_directory_and_its_mount_points_may_be_swapped() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_directory_without_replicas_may_go_and_the_last_one_has_the_former_format() {
     let Some(mut broker) = start(&["a"], "") else {
         return;
@@ -221,6 +224,7 @@ fn listing(dir: &Path) -> BTreeMap<PathBuf, String> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
     let Some(mut broker) = start(&["a", "b"], "") else {
         return;
@@ -290,6 +294,7 @@ fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_moved_folder_is_refused_although_nothing_else_tells_of_its_records() {
     let disks = ["a", "b"];
     let Some(mut broker) = start(&disks, "log.flush.interval.messages = 1000") else {

@@ -24,6 +24,7 @@ const DISKS: [&str; 2] = ["a", "b"];
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
 #[test]
+#[ignore = "gate, release"]
 fn released_directories_open_on_the_two_cores_that_wrote_them() {
     if pair_of_cores().is_some() {
         open_archives(&two_cores());
@@ -31,6 +32,7 @@ fn released_directories_open_on_the_two_cores_that_wrote_them() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn released_directories_open_on_one_core() {
     open_archives(two_cores().split(',').next().unwrap());
 }
@@ -43,11 +45,13 @@ fn freshly_written_directories_open() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn two_freshly_written_directories_open() {
     write_and_open(&DISKS);
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn released_directories_gain_a_second_one() {
     if lacks_own_process(&skip::current_test()) {
         return;

@@ -123,6 +123,7 @@ fn connections_are_not_kept_alive_while_all_request_slots_are_taken() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_throttled_or_waiting_reader_holds_up_nobody() {
     let broker = Settings::default().start();
     create_topic(&mut broker.wire(), "orders", 1);
@@ -255,6 +256,7 @@ fn settings_admit_remote_callers_and_further_names() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_user_has_its_own_rights_on_every_node() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::TlsAndScram);
@@ -528,6 +530,7 @@ fn start_with_tls(authority: &Authority, more: &str) -> Broker {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_certificate_is_a_login_once_admin_http_asks_for_it() {
     let authority = Authority::create();
     let config = format!(

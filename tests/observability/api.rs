@@ -17,6 +17,7 @@ use crate::http::Http;
 
 /// One cluster serves all parts, since starting it takes longer than any of them.
 #[test]
+#[ignore = "gate, release"]
 fn three_nodes_are_administered_through_one() {
     let mut cluster = Cluster::start(&[("transaction.partition.verification.enable", "false")]);
     let http = Http::of_node(&cluster[1]);

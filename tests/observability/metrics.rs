@@ -114,6 +114,7 @@ fn wait_line(broker: &Broker, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn traffic_is_counted_once_and_survives_a_migration() {
     let (broker, http) = start("ringmain.placement.interval.ms = 0\n");
     let mut wire = broker.wire();
@@ -211,6 +212,7 @@ fn traffic_is_counted_once_and_survives_a_migration() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn refused_requests_are_counted_by_code_and_logged_within_a_limit() {
     let (broker, http) = start("");
     let mut wire = broker.wire();
@@ -384,6 +386,7 @@ fn what_exceeds_the_bounds_is_summed_and_counted() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn only_the_coordinator_reports_lag_wherever_the_leaders_are() {
     let mut cluster = Cluster::start(&[("ringmain.log.slow.request.ms", "300")]);
     cluster.create("safe", &[1, 2, 3], &[]);

@@ -48,6 +48,7 @@ fn ringmain(line: &str) -> Output {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn any_node_shows_the_whole_cluster_and_what_is_left_of_it() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("orders", &[2, 3, 1], &[]);
@@ -160,6 +161,7 @@ fn any_node_shows_the_whole_cluster_and_what_is_left_of_it() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn pages_name_only_what_the_caller_may_describe() {
     let mut cluster = Cluster::configure(
         1,

@@ -54,6 +54,7 @@ fn await_offsets(wire: &mut Wire, expected: &[i64]) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_fetch_starts_with_a_record_however_many_empty_batches_precede_it() {
     for producers in [0, 200] {
         let (mut broker, mut wire) = start(&[]);

@@ -30,6 +30,7 @@ fn write_until_stopped(mut wire: Wire, id: &str, rounds: &AtomicUsize) -> i64 {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_clean_stop_under_load_keeps_commits_and_does_not_warn() {
     let config = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 2\n";
     let mut broker = Settings::default().config(config).start();

@@ -108,6 +108,7 @@ fn least_messages(broker: &Broker, mut work: impl FnMut()) -> u64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_empty_poll_sends_no_message_and_a_record_is_read_once() {
     let broker = start(8, "");
     let mut producer = broker.wire();
@@ -148,6 +149,7 @@ fn a_wait_for_min_bytes_reads_the_records_once() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn owners_read_what_the_response_holds_and_partitions_take_turns() {
     const PARTITIONS: i32 = 64;
     let mut broker = start(32, "");
@@ -270,6 +272,7 @@ fn a_later_request_of_a_session_ends_the_wait_of_the_earlier_one() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_record_reaches_a_share_member_in_five_messages_and_its_acknowledgement_takes_four() {
     const PARTITIONS: i32 = 16;
     let broker = start(8, "");
@@ -314,6 +317,7 @@ fn a_record_reaches_a_share_member_in_five_messages_and_its_acknowledgement_take
 }
 
 #[test]
+#[ignore = "gate"]
 fn idle_share_members_send_no_message_and_records_reach_those_that_fetch() {
     let broker = start(8, "");
     let mut admin = broker.wire();

@@ -515,6 +515,7 @@ fn an_empty_partition_has_both_ends_at_0() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn look_ups_work_across_many_segments() {
     let broker = Broker::start();
     let mut wire = broker.wire();

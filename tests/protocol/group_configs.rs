@@ -36,6 +36,7 @@ fn member_count(wire: &mut Wire, group: &str) -> usize {
 }
 
 #[test]
+#[ignore = "gate"]
 fn configs_apply_to_their_group_only_and_survive_a_kill() {
     let config = "group.consumer.session.timeout.ms = 600000\n\
                   group.consumer.max.session.timeout.ms = 600000\n\

@@ -235,6 +235,7 @@ fn groups_are_listed_and_described() {
 
 /// What was answered before is answered after, whatever happened to the broker in between.
 #[test]
+#[ignore = "gate, release"]
 fn members_and_offsets_survive_a_killed_broker() {
     if lacks_own_process("members_and_offsets_survive_a_killed_broker") {
         return;
@@ -486,6 +487,7 @@ fn the_log_of_the_offsets_topic_stays_short() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_settings_of_groups_have_their_effect() {
     if lacks_own_process("the_settings_of_groups_have_their_effect") {
         return;

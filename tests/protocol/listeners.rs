@@ -45,6 +45,7 @@ fn advertised(wire: &mut Wire) -> [String; 4] {
 }
 
 #[test]
+#[ignore = "gate"]
 fn each_listener_advertises_its_own_address_for_the_same_data() {
     let config = format!(
         "listeners = 'INTERNAL://127.0.0.1:0,EXTERNAL://127.0.0.1:0,NAT://127.0.0.1:0'

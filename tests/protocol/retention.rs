@@ -33,6 +33,7 @@ fn first_offset(wire: &mut Wire, topic: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn old_records_go_and_offsets_go_on() {
     if lacks_own_process("old_records_go_and_offsets_go_on") {
         return;
@@ -72,6 +73,7 @@ fn old_records_go_and_offsets_go_on() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn files_of_old_segments_and_deleted_topics_stay_as_long_as_they_should() {
     if lacks_own_process("files_of_old_segments_and_deleted_topics_stay_as_long_as_they_should") {
         return;
@@ -156,11 +158,13 @@ fn segments_of_many_partitions_do_not_roll_at_once() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn records_without_timestamps_age_from_the_last_write() {
     check_untimed_records(false);
 }
 
 #[test]
+#[ignore = "gate"]
 fn an_old_timestamp_does_not_expire_the_records_without_one_beside_it() {
     check_untimed_records(true);
 }

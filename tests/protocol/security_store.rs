@@ -81,6 +81,7 @@ fn counts(wire: &mut Wire) -> [usize; 3] {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_fixture_is_served_made_private_and_changed_within_limits() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/security");
     let home = temp_dir();

@@ -200,6 +200,7 @@ fn a_fetch_waits_for_min_bytes_without_locks() {
 
 /// No partition runs dry, and each poll takes two requests.
 #[test]
+#[ignore = "gate"]
 fn a_member_that_acknowledges_explicitly_reads_every_partition_even_if_it_is_slow() {
     let queue = Queue::empty("", &[]);
     let wire = &mut queue.broker.wire();
@@ -249,6 +250,7 @@ fn a_member_that_acknowledges_explicitly_reads_every_partition_even_if_it_is_slo
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_slow_member_gets_the_records_of_all_partitions_in_one_fetch() {
     let queue = Queue::empty("", &[]);
     let wire = &mut queue.broker.wire();
@@ -287,6 +289,7 @@ fn a_slow_member_gets_the_records_of_all_partitions_in_one_fetch() {
 
 /// The member fails on every response with the poison record. Partition 4 gets a new record before each fetch.
 #[test]
+#[ignore = "gate"]
 fn a_poison_record_is_archived_without_records_of_other_partitions() {
     const POISON: (i32, i64) = (1, 1);
     let queue = Queue::empty("", &[]);
@@ -343,6 +346,7 @@ fn the_command_drains_a_topic_right_after_a_restart() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn added_partitions_are_delivered_from_their_first_record() {
     let queue = Queue::empty("", &[]);
     queue.append(&Batch::of(&["before the group"]));
@@ -616,6 +620,7 @@ fn a_reset_needs_an_empty_group_and_reaches_an_idle_leader() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_reset_reaches_a_session_that_has_outlived_its_membership() {
     let queue = Queue::start("", &[]);
     let mut one = queue.member("one");
@@ -651,6 +656,7 @@ fn a_group_id_has_one_type() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn locks_move_with_their_partition_to_another_core() {
     let Some(cores) = pair_of_cores() else {
         return skip::unsupported("a move of a share-partition", "it needs two cores");

@@ -724,6 +724,7 @@ fn the_cluster_is_described() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_topic_that_clients_are_told_of_takes_their_records() {
     const PARTITIONS: i32 = 8;
     let broker = Broker::start();

@@ -47,6 +47,7 @@ fn listed(wire: &mut Wire, states: &[&str]) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_transaction_ends_whenever_the_broker_is_killed() {
     if lacks_own_process("a_transaction_ends_whenever_the_broker_is_killed") {
         return;

@@ -88,7 +88,7 @@ pub fn temp_dir() -> TempDir {
 
 /// A free loopback port that the kernel gives to no other test while the socket lives. It refuses connections until a
 /// broker listens on it.
-fn reserve_port() -> (OwnedFd, SocketAddr) {
+pub fn reserve_port() -> (OwnedFd, SocketAddr) {
     let socket = net::socket_with(
         AddressFamily::INET,
         SocketType::STREAM,

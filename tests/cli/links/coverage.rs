@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "gate, release"]
 fn topics_without_a_mirror_fail_verify_and_a_full_promotion_until_they_are_excluded() {
     let pair = Pair::start(&[
         "a.aborted",
@@ -55,6 +56,7 @@ fn topics_without_a_mirror_fail_verify_and_a_full_promotion_until_they_are_exclu
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_topic_that_appears_without_a_mirror_cancels_a_waiting_promotion() {
     let pair = Pair::start(&["t"]);
     let (source, target) = (&pair.source, &pair.target);

@@ -4,6 +4,7 @@ use super::*;
 
 /// The first append behind the gap fails too, since the gap is too short to abort both transactions.
 #[test]
+#[ignore = "gate"]
 fn a_first_copy_skips_deleted_records_through_restarts_and_a_later_gap_stops_the_mirror() {
     let mut pair = Pair::start(&["t"]);
     begin(&pair.source, "x", "t", "open");
@@ -34,6 +35,7 @@ fn a_first_copy_skips_deleted_records_through_restarts_and_a_later_gap_stops_the
 }
 
 #[test]
+#[ignore = "gate"]
 fn an_empty_mirror_that_was_caught_up_stops_at_records_that_it_has_missed_while_down() {
     let mut pair = Pair::start(&["idle", "t"]);
     pair.create("");

@@ -30,6 +30,7 @@ fn follow_and_fail_over(pair: &Pair) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn librdkafka_keeps_running_through_a_failover_and_all_that_is_acknowledged_is_stored() {
     let home = temp_dir();
     let standby = || Settings::default().config(SETTINGS).data_dir(home.path());
@@ -67,6 +68,7 @@ fn librdkafka_keeps_running_through_a_failover_and_all_that_is_acknowledged_is_s
 }
 
 #[test]
+#[ignore = "gate"]
 fn no_producer_id_repeats_along_a_chain_of_failovers_and_back() {
     let mut pair = Pair::start(&["t"]);
     let mut idle = Settings::default().config(SETTINGS).start();

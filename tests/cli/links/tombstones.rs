@@ -30,11 +30,13 @@ fn compact_second_record(source: &Broker, mut timestamp_ms: i64) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_timestamp_in_the_future_hides_no_missed_tombstone() {
     miss_a_tombstone(500);
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_retention_that_is_lowered_during_an_outage_hides_no_missed_tombstone() {
     miss_a_tombstone(86_400_000);
 }
@@ -79,6 +81,7 @@ fn a_restart_does_not_stop_a_mirror_that_was_quiet_for_longer_than_tombstones_ar
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_mirror_among_many_stops_compacting_with_the_next_pass() {
     let pair = Pair::with_default_timers(&[]);
     let (source, target) = (&pair.source, &pair.target);

@@ -27,6 +27,7 @@ fn without(path: &Path, store: &ObjectStore, action: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_restore_rebuilds_a_lost_manifest_or_fails() {
     let (mut former, store) = uploaded();
     wait_until("the saved tier end", || {
@@ -60,6 +61,7 @@ fn a_restore_rebuilds_a_lost_manifest_or_fails() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn what_was_absent_for_one_start_is_read_once_it_is_back() {
     let (mut cluster, store) = uploaded();
     let last_upload = store.logs()[2].parent().unwrap().to_owned();
@@ -88,6 +90,7 @@ fn what_was_absent_for_one_start_is_read_once_it_is_back() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn an_unmounted_directory_is_not_taken_for_a_new_store() {
     let (mut cluster, mut store) = start(1, directory);
     cluster[1].stop();
@@ -109,6 +112,7 @@ fn an_unmounted_directory_is_not_taken_for_a_new_store() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_that_has_never_had_the_shared_directory_uploads_nothing() {
     let (mut cluster, store, mut other) = (
         configure(3),

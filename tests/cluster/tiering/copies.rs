@@ -45,6 +45,7 @@ fn wait_blocked(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn a_restored_backup_keeps_its_new_records_and_the_abandoned_ones() {
     let (mut original, backup, store) = original_and_copy();
     original[1].start();
@@ -85,6 +86,7 @@ fn a_restored_backup_keeps_its_new_records_and_the_abandoned_ones() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_snapshot_of_a_running_cluster_deletes_nothing_and_does_not_disturb_it() {
     let (mut original, copy, store) = original_and_copy();
     original[1].start();
@@ -123,6 +125,7 @@ fn wait_heartbeat(store: &ObjectStore) {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn an_idle_copy_that_starts_first_leaves_the_originals_uploads_and_topics() {
     let (mut original, copy, store) = original_and_copy();
     let copy = start_on(copy, &store);
@@ -146,6 +149,7 @@ fn an_idle_copy_that_starts_first_leaves_the_originals_uploads_and_topics() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn adoption_is_refused_while_it_would_delete_anothers_records() {
     let (mut former, store) = start(1, directory);
     former.create("t", &[1], TIERED);

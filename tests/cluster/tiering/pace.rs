@@ -49,6 +49,7 @@ fn a_trickle_shows_its_age_and_is_uploaded_after_the_delay() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_future_timestamp_keeps_nothing_local() {
     let (cluster, _store) = start(1, directory);
     cluster.create(

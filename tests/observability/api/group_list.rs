@@ -28,6 +28,7 @@ fn wait_page(user: &Http, nodes: &[&Http], query: &str, expected: Value) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_page_describes_only_its_own_groups() {
     let broker = Settings::default()
         .config("group.consumer.session.timeout.ms = 600000")
@@ -92,6 +93,7 @@ fn a_page_describes_only_its_own_groups() {
 }
 
 #[test]
+#[ignore = "gate, release"]
 fn the_groups_of_all_nodes_are_ranked_by_the_topics_that_the_user_may_describe() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::PlainAndTls);
