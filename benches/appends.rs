@@ -1,5 +1,5 @@
 //! What the commit log gains: appends of all sizes to many partitions of one core, each waited for until
-//! it is flushed, three ways. `cargo bench --bench appends` prints a Markdown table (ten minutes);
+//! it is flushed, three ways. `cargo bench -p ringmain --bench appends` prints a Markdown table (ten minutes);
 //! `-- --help` tells how to measure a part of it.
 //!
 //! The log engine is the broker's; there is no network. "One flush" answers all the flushes that wait

@@ -1,5 +1,5 @@
 //! What every record batch passes on its way through a core, each step alone:
-//! `cargo bench --bench hot_paths`.
+//! `cargo bench -p ringmain --bench hot_paths`.
 //!
 //! One core at 1 GB/s handles about 4,000 batches of 256 KiB a second, or 60,000 of 16 KiB: the
 //! steps that look at the bytes (CRC, records) count per byte, all others per batch.

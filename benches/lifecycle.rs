@@ -1,5 +1,5 @@
 //! What the life of a log costs one core: compaction, alone and beside small appends, and the removal of
-//! old segments. `cargo bench --bench lifecycle` prints a Markdown table (a minute, 4 GiB of disk).
+//! old segments. `cargo bench -p ringmain --bench lifecycle` prints a Markdown table (a minute, 4 GiB of disk).
 //!
 //! The log engine is the broker's; there is no network.
 

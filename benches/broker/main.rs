@@ -1,4 +1,4 @@
-//! Measurements of a running broker. `cargo bench --bench broker [NAME]...` runs the named ones, or all.
+//! Measurements of a running broker. `cargo bench -p ringmain --bench broker [NAME]...` runs the named ones, or all.
 
 #[path = "../../tests/support/mod.rs"]
 mod support;
