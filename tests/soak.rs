@@ -2,7 +2,7 @@
 //! retention and by compaction, their partitions move between cores, and the broker is stopped and killed;
 //! then it runs on undisturbed, and memory, files and latency must stay as they are.
 //!
-//! `cargo test --test soak` runs it for twenty seconds. An hour, with figures:
+//! `cargo test --profile checked --test soak` runs it for twenty seconds. An hour, with figures:
 //! `RINGMAIN_SOAK_SECONDS=3600 cargo test --release --test soak -- --nocapture`. From an hour on, latency
 //! that grows is a failure, too.
 

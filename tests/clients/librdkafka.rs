@@ -67,7 +67,17 @@ fn digest(hash: &mut Sha256, offset: i64, timestamp_ms: i64, parts: [&[u8]; 3]) 
 
 fn many_records_survive(compression: &str) {
     // Either way, a partition gets more than two full batches hold.
-    let records: usize = sized(100_000, 1_000_000);
+    records_survive(compression, sized(100_000, 1_000_000));
+}
+
+#[test]
+fn a_few_records_survive_each_compression() {
+    for compression in ["gzip", "snappy", "lz4", "zstd"] {
+        records_survive(compression, 600);
+    }
+}
+
+fn records_survive(compression: &str, records: usize) {
     let broker = Broker::start();
     let bootstrap = broker.bootstrap();
     let topic = unique_topic(&format!("million-{compression}"));

@@ -42,7 +42,7 @@ fn moved(broker: &Broker) -> BTreeMap<String, (usize, String)> {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn partitions_that_move_under_load_lose_nothing_and_keep_the_order() {
     let test = "partitions_that_move_under_load_lose_nothing_and_keep_the_order";
     let Some(cores) = pair_of_cores() else { return };

@@ -8,7 +8,7 @@
 //! - committed offsets never go back;
 //! - in the end all that was produced is committed.
 //!
-//! The gate runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --test clients rebalance:: -- --ignored`
+//! The gate runs each for ten seconds; `RINGMAIN_REBALANCE_SECONDS=600 cargo test --profile checked --test clients rebalance:: -- --ignored`
 //! runs it longer. A failure prints its seed, which `RINGMAIN_REBALANCE_SEED` repeats: the choices, not
 //! the order of threads.
 
@@ -255,7 +255,7 @@ fn no_rebalance_of_a_classic_group_breaks_a_promise() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn no_rebalance_of_a_consumer_group_breaks_a_promise() {
     run(|shared, random| consumer::Member::new(shared, random).run());
 }

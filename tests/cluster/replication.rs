@@ -238,7 +238,6 @@ fn a_replica_whose_directory_was_removed_is_copied_again() {
 }
 
 #[test]
-#[ignore = "gate"]
 fn a_batch_behind_a_refused_one_gets_the_same_error_also_on_another_core() {
     let Some(cores) = pair_of_cores() else { return };
     let send = |cluster: &Cluster, producer, sequence| {

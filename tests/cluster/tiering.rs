@@ -576,7 +576,6 @@ fn a_cluster_does_not_restore_its_own_topic() {
 
 /// `tests/fixtures/tier/README.md` says what it holds.
 #[test]
-#[ignore = "gate"]
 fn a_store_of_the_first_format_is_restored() {
     let (cluster, store) = start(1, directory);
     let fixture = concat!(

@@ -181,7 +181,7 @@ fn try_call<R: Request>(wire: &mut Wire, version: i16, request: &R) -> Option<R:
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn topics_and_their_configs_survive_kills_at_any_moment() {
     if lacks_own_process("topics_and_their_configs_survive_kills_at_any_moment") {
         return;
@@ -363,7 +363,6 @@ fn check(wire: &mut Wire, model: &Model) {
 }
 
 #[test]
-#[ignore = "gate"]
 fn a_kill_right_after_the_answer_keeps_topic_and_record() {
     if lacks_own_process("a_kill_right_after_the_answer_keeps_topic_and_record") {
         return;

@@ -265,7 +265,6 @@ fn disk_json(broker: &Broker, words: &[&str]) -> Value {
 }
 
 #[test]
-#[ignore = "gate"]
 fn a_drained_disk_can_be_removed_and_offsets_and_open_transactions_stay() {
     let config = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 2";
     let Some((mut broker, [a, b])) = start(config) else {

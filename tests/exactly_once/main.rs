@@ -7,7 +7,7 @@
 //! - the copy has each record exactly once;
 //! - the last stable offset never passes an open transaction, and no transaction stays open for good.
 //!
-//! The gate runs three rounds; `RINGMAIN_EXACTLY_ONCE_ROUNDS=50 cargo test --test exactly_once -- --ignored` runs
+//! The gate runs three rounds; `RINGMAIN_EXACTLY_ONCE_ROUNDS=50 cargo test --profile checked --test exactly_once -- --ignored` runs
 //! more. A failure prints its seed, which `RINGMAIN_EXACTLY_ONCE_SEED` repeats: the choices, not their
 //! moments.
 
@@ -52,7 +52,7 @@ fn child_process() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn every_record_is_copied_exactly_once() {
     let rounds = from_environment("RINGMAIN_EXACTLY_ONCE_ROUNDS", 3);
     let random_seed = std::time::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;

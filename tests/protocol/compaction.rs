@@ -1,6 +1,6 @@
 //! Of each key the newest record stays, at its offset and with its time, and older ones go: the same as
 //! with Apache Kafka, against which this runs too (`tests/interop/with-kafka --config
-//! tests/protocol/compaction.toml cargo test --test protocol compaction::`).
+//! tests/protocol/compaction.toml cargo test --test protocol compaction:: -- --include-ignored`).
 
 use std::collections::HashMap;
 use std::process::Command;

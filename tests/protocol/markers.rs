@@ -1,5 +1,5 @@
 //! Transactions as partitions see them, without a coordinator: WriteTxnMarkers ends them. To ask Apache Kafka
-//! the same: `tests/interop/with-kafka --config tests/protocol/markers.toml cargo test --test protocol markers::`.
+//! the same: `tests/interop/with-kafka --config tests/protocol/markers.toml cargo test --test protocol markers:: -- --include-ignored`.
 
 use std::collections::BTreeSet;
 use std::process::Command;

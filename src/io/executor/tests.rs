@@ -268,9 +268,9 @@ fn the_heart_beats_quickly_only_while_there_is_work() {
 /// preempt period makes it likely; without the heartbeat this hangs within seconds (see it with
 /// `RINGMAIN_TEST_NO_HEARTBEAT=1`). `RINGMAIN_LONG=1` runs it for a minute.
 #[test]
+#[ignore = "gate, alone"]
 fn a_mailbox_between_cores_survives_contention() {
-    let long = std::env::var("RINGMAIN_LONG").is_ok_and(|value| value == "1");
-    let duration = Duration::from_secs(if long { 60 } else { 4 });
+    let duration = Duration::from_secs(ringmain_base::testing::sized(4, 60));
     let with_heartbeat = std::env::var("RINGMAIN_TEST_NO_HEARTBEAT").is_err();
 
     let cores = cores();

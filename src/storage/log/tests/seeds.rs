@@ -337,7 +337,7 @@ fn crash_seeds_lose_nothing_acknowledged() {
             Err(_) => "it panicked".to_owned(),
         };
         println!(
-            "seed {seed}: {error}\nrepeat: RINGMAIN_CRASH_SEED={seed} cargo test --release --lib crash_seeds -- --nocapture"
+            "seed {seed}: {error}\nrepeat: RINGMAIN_CRASH_SEED={seed} cargo test --lib crash_seeds -- --nocapture"
         );
         failed.push((seed, error));
     }
