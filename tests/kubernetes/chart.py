@@ -157,7 +157,7 @@ def check() -> None:
         done = helm("template", RELEASE, values=values)
         assert done.returncode != 0 and reason in done.stderr, f"{values}: {done.stderr}"
 
-    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == version, "update Chart.yaml"
 
     objects = render(EVERYTHING)
