@@ -102,6 +102,8 @@ fn clients_lose_nothing_while_nodes_fail() {
     let queue = queue::Queue::start(&mut readers);
     inject_faults(&mut cluster, network.as_ref(), &readers.shared, seed);
     cluster.wait_healthy();
+    // Otherwise an election could fall between the requests of a check.
+    cluster.wait_preferred_leaders();
     writers.stop();
     wait_for_transactions(&cluster, &readers.shared);
     queue.check(&readers.shared);

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 use super::node::Node;
 use super::{Cluster, wait_equal, wait_for};
 use crate::support::batch::{Batch, Received};
-use crate::support::calls::{self, LATEST, PRODUCE_BY_NAME};
+use crate::support::calls::{self, LATEST, PRODUCE_BY_NAME, code};
 
 pub const NO_LEADER: i32 = -1;
 
@@ -91,6 +91,17 @@ impl Cluster {
         }
     }
 
+    /// Waits until every broker that is up shows each partition's first replica as its leader.
+    pub fn wait_preferred_leaders(&self) {
+        wait_equal("partitions without their preferred leader", vec![], || {
+            let topics = self.brokers_up().flat_map(|it| it.metadata().topics);
+            let partitions = topics.flat_map(|it| it.partitions);
+            partitions
+                .filter(|it| it.leader_id != it.replica_nodes[0])
+                .collect()
+        });
+    }
+
     /// Writes with `acks=all` and returns the base offset.
     pub fn append(&self, topic: &str, batch: &Batch) -> i64 {
         calls::produce_ok(&mut self.leader(topic).wire(), topic, 0, batch.build())
@@ -100,8 +111,14 @@ impl Cluster {
         self.append(topic, &Batch::of(&[value]))
     }
 
+    /// Follows a leader that has just changed, as clients do.
     pub fn offset(&self, topic: &str, time: i64) -> i64 {
-        calls::list_offsets(&mut self.leader(topic).wire(), topic, 0, time).offset
+        wait_for(&format!("an offset of {topic}"), || {
+            let found = calls::list_offsets(&mut self.leader(topic).wire(), topic, 0, time);
+            (found.error_code != code::NOT_LEADER_OR_FOLLOWER)
+                .then_some(found.offset)
+                .ok_or(found)
+        })
     }
 
     /// The batches from the log start to the high watermark.
