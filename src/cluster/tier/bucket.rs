@@ -14,6 +14,7 @@ mod upload;
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -199,10 +200,15 @@ impl Bucket {
         task: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Outcome<T> {
         let (sender, outcome) = flume::bounded(1);
-        if let Some(runtime) = &self.0.runtime {
-            runtime.spawn(async move { drop(sender.try_send(task.await)) });
-        }
+        self.spawn_boxed(Box::pin(async move { drop(sender.try_send(task.await)) }));
         Outcome(outcome)
+    }
+
+    /// tokio's task code is compiled again for each type of task.
+    fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        if let Some(runtime) = &self.0.runtime {
+            runtime.spawn(task);
+        }
     }
 
     fn client(&self) -> Arc<Client> {
@@ -320,17 +326,22 @@ impl Client {
             Ok(output)
         };
         let result: Result<T, StoreError> = checked.await;
+        self.report(operation, result.as_ref().err());
+        result
+    }
+
+    fn report(&self, operation: Operation, error: Option<&StoreError>) {
         let url = &self.config.url;
-        match &result {
-            Ok(_) if self.metrics.count_success(operation) => {
+        match error {
+            None if self.metrics.count_success(operation) => {
                 info!(
                     url,
                     operation = operation.name(),
                     "the object store works again"
                 );
             }
-            Ok(_) => {}
-            Err(error) => {
+            None => {}
+            Some(error) => {
                 let is_outage = matches!(error, StoreError::Unavailable(_));
                 self.metrics
                     .count_failure(operation, error.to_string(), is_outage);
@@ -339,7 +350,6 @@ impl Client {
                 }
             }
         }
-        result
     }
 
     async fn write<T>(

@@ -1,4 +1,7 @@
 //! Requests of other threads to the shards.
+//!
+//! An `async fn` is compiled in its caller's crate, with all that it reaches. So jobs that run the engine's tasks are
+//! sent by plain functions.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -105,13 +108,23 @@ impl ShardsHandle {
         } else {
             Duration::ZERO
         };
-        let handover = self.spawn_on(from, move |shard| {
+        let handover = self.start_moves(from, moves, patience);
+        handover.recv_async().await.ok()
+    }
+
+    #[inline(never)]
+    fn start_moves(
+        &self,
+        from: ShardId,
+        moves: Owners,
+        patience: Duration,
+    ) -> flume::Receiver<Handover> {
+        self.spawn_on(from, move |shard| {
             Box::pin(async move {
                 let _lock = shard.replicas().image_lock().acquire(1).await;
                 move_to_cores(&*shard, moves, patience).await
             })
-        });
-        handover.recv_async().await.ok()
+        })
     }
 
     /// What the partitions cost since this was asked last, by shard.
@@ -147,11 +160,17 @@ impl ShardsHandle {
     /// Resolves when the shards of a directory that replaces a forgotten one have started their stores in it.
     #[doc(hidden)]
     pub async fn add_stores(&self, dirs: Arc<LogDirs>, dir: DirIndex) {
+        let _ = self.start_stores(&dirs, dir).recv_async().await;
+    }
+
+    /// The channel closes when all have started.
+    #[inline(never)]
+    fn start_stores(&self, dirs: &Arc<LogDirs>, dir: DirIndex) -> flume::Receiver<()> {
         let (path, count) = (&dirs.get(dir).path, dirs.get(dir).shard_count());
         let reader = Arc::new(StartupReader::new(path, count, placement::shard_of));
         let (running, ended) = flume::bounded::<()>(0);
         for address in &self.0 {
-            let (dirs, reader, running) = (Arc::clone(&dirs), Arc::clone(&reader), running.clone());
+            let (dirs, reader, running) = (Arc::clone(dirs), Arc::clone(&reader), running.clone());
             let add = move |shard: &Rc<Shard>| {
                 // The map is without the directory's replicas now, so this ends the routes of those that had migrated.
                 shard.router().routes().follow_dirs(&dirs);
@@ -164,8 +183,7 @@ impl ShardsHandle {
             };
             let _ = address.send_job(Job::Run(Box::new(add)));
         }
-        drop(running);
-        let _ = ended.recv_async().await;
+        ended
     }
 
     /// Runs a task on the first shard. The caller bounds their number. There is no result if the shard stops.
