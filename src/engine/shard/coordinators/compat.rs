@@ -6,8 +6,10 @@ mod kind;
 
 use std::any::Any;
 use std::borrow::Borrow;
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::marker::PhantomData;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,7 +101,19 @@ fn never_adapted() -> ! {
 }
 
 /// One partition's coordinator.
-pub struct Hosted<K: Kind>(Rc<dyn AnyHosted>, PhantomData<(K::Machine, K::Output)>);
+pub struct Hosted<K: Kind> {
+    key: PartitionKey,
+    live: Weak<dyn AnyHosted>,
+    kind: PhantomData<(K::Machine, K::Output)>,
+}
+
+/// A live coordinator and its [`Hosted`].
+type Wrapped = (Weak<dyn Any>, Rc<dyn Any>);
+
+thread_local! {
+    /// By the coordinator's address. Each keeps one [`Hosted`], because callers may compare or downgrade its `Rc`.
+    static WRAPPED: RefCell<HashMap<usize, Wrapped>> = RefCell::default();
+}
 
 trait AnyHosted: Any {
     fn key(&self) -> PartitionKey;
@@ -118,24 +132,39 @@ impl<L: live::Kind> AnyHosted for live::Hosted<L> {
 
 impl<K: Kind> Hosted<K> {
     pub fn key(&self) -> PartitionKey {
-        self.0.key()
+        self.key
     }
 
     /// Whether the machine knows all that the log has, and its place was not taken.
     pub fn is_active(&self) -> bool {
-        self.0.is_active()
+        self.live.upgrade().is_some_and(|it| it.is_active())
     }
 
     fn wrap(hosted: &Rc<impl AnyHosted>) -> Rc<Self> {
-        Rc::new(Self(hosted.clone(), PhantomData))
+        WRAPPED.with_borrow_mut(|all| {
+            let address = Rc::as_ptr(hosted).addr();
+            if let Some(Ok(known)) = all.get(&address).map(|it| Rc::clone(&it.1).downcast()) {
+                return known;
+            }
+            all.retain(|_, (live, _)| live.strong_count() > 0);
+            let live = Rc::downgrade(hosted);
+            let wrapper = Rc::new(Self {
+                key: hosted.key(),
+                live: live.clone(),
+                kind: PhantomData,
+            });
+            all.insert(address, (live, wrapper.clone()));
+            wrapper
+        })
     }
 
-    fn live(&self) -> Rc<live::Hosted<K>>
+    /// `None` after it was unloaded, when nobody waits for it any more.
+    fn live(&self) -> Option<Rc<live::Hosted<K>>>
     where
         K: live::Kind,
     {
-        let hosted: Rc<dyn Any> = self.0.clone();
-        hosted.downcast().unwrap_or_else(|_| never_adapted())
+        let hosted: Rc<dyn Any> = self.live.upgrade()?;
+        Some(hosted.downcast().unwrap_or_else(|_| never_adapted()))
     }
 }
 
@@ -236,8 +265,11 @@ impl TransactionCoordinators {
 
     /// The partitions have their marker, or were deleted.
     pub fn note_marked(&self, ending: &HostedEnding, partitions: Vec<TopicPartition>) {
+        let Some(hosted) = ending.hosted.live() else {
+            return;
+        };
         let ending = live::transactions::HostedEnding {
-            hosted: ending.hosted.live(),
+            hosted,
             ending: ending.ending.clone(),
         };
         self.live().note_marked(&ending, partitions);

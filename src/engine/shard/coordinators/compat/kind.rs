@@ -254,13 +254,19 @@ macro_rules! forward_to_live {
             record.encode()
         }
         fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
-            <Self as live::Kind>::loaded(host.live(), &hosted.live());
+            if let Some(hosted) = hosted.live() {
+                <Self as live::Kind>::loaded(host.live(), &hosted);
+            }
         }
         fn catch_up(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {
-            <Self as live::Kind>::catch_up(host.live(), &hosted.live());
+            if let Some(hosted) = hosted.live() {
+                <Self as live::Kind>::catch_up(host.live(), &hosted);
+            }
         }
         fn deliver(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>, output: Self::Output) {
-            <Self as live::Kind>::deliver(host.live(), &hosted.live(), output);
+            if let Some(hosted) = hosted.live() {
+                <Self as live::Kind>::deliver(host.live(), &hosted, output);
+            }
         }
         fn note_usage(host: &Coordinators<Self>) {
             <Self as live::Kind>::note_usage(host.live());

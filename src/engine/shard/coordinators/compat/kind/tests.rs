@@ -100,3 +100,33 @@ fn a_built_in_kind_keeps_the_age_that_was_set_before_an_event() {
     Transactions::handle(&mut machine, TimestampMs(0), transaction::Event::Tick);
     assert_eq!(*machine.age_mut(), age);
 }
+
+#[test]
+fn a_coordinator_has_one_handle_while_it_is_loaded() {
+    use ringmain_base::{PartitionKey, TopicId};
+
+    struct Loaded(i32);
+    impl super::super::AnyHosted for Loaded {
+        fn key(&self) -> PartitionKey {
+            PartitionKey {
+                topic_id: TopicId::ZERO,
+                partition: self.0,
+            }
+        }
+        fn is_active(&self) -> bool {
+            true
+        }
+    }
+    let wrap = Hosted::<Journal>::wrap;
+    let (first, second) = (Rc::new(Loaded(0)), Rc::new(Loaded(1)));
+    let weak = Rc::downgrade(&wrap(&first));
+    assert_eq!(wrap(&second).key().partition, 1);
+    let handle = weak.upgrade().unwrap();
+    assert!(Rc::ptr_eq(&handle, &wrap(&first)) && handle.is_active());
+
+    drop(first);
+    assert!(!handle.is_active());
+    drop(handle);
+    wrap(&Rc::new(Loaded(2)));
+    assert!(weak.upgrade().is_none());
+}
