@@ -3,8 +3,8 @@
 //! then it runs on undisturbed, and memory, files and latency must stay as they are.
 //!
 //! `cargo test --profile checked --test soak` runs it for twenty seconds. An hour, with figures:
-//! `RINGMAIN_SOAK_SECONDS=3600 cargo test --release --test soak -- --nocapture`. From an hour on, latency
-//! that grows is a failure, too.
+//! `RINGMAIN_SOAK_SECONDS=3600 cargo test --release -p ringmain --test soak -- --nocapture`. From an hour on,
+//! latency that grows is a failure, too.
 
 mod support;
 
