@@ -41,8 +41,8 @@ impl LoggerName {
     }
 }
 
-/// The new prefix, and the rest of the path.
-const fn replace_prefix(path: &str) -> (&'static str, &str) {
+/// The released prefix of a module's or a function's path, and the rest of the path.
+pub const fn replace_prefix(path: &str) -> (&'static str, &str) {
     let mut row = 0;
     while row < PREFIXES.len() {
         let (old, new) = PREFIXES[row];

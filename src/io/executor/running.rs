@@ -44,7 +44,8 @@ fn path_of(type_name: &str) -> String {
             _ => {}
         }
     }
-    let path = path.replace("::{{closure}}", "");
+    let (prefix, rest) = ringmain_base::log::replace_prefix(&path);
+    let path = [prefix, rest].concat().replace("::{{closure}}", "");
     match path.strip_prefix("ringmain::") {
         Some(path) => path.to_owned(),
         // A method of a trait has its path within the brackets.
@@ -146,14 +147,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_task_is_not_named_after_its_crate() {
+        async fn task() {}
+        let name = named(task()).name.to_string();
+        assert_eq!(
+            name,
+            "io::executor::running::tests::a_task_is_not_named_after_its_crate::task"
+        );
+    }
+
+    #[test]
     fn a_task_has_the_path_of_its_function() {
         let table = [
             (
-                "ringmain::shard::runtime::take_answers::{{closure}}",
+                "ringmain_engine::shard::runtime::take_answers::{{closure}}",
                 "shard::runtime::take_answers",
             ),
             (
-                "ringmain::storage::CommitLog<ringmain::io::Disk<u8>>::run<A, B>::{{closure}}::{{closure}}",
+                "ringmain_storage::CommitLog<ringmain_io::Disk<u8>>::run<A, B>::{{closure}}::{{closure}}",
                 "storage::CommitLog::run",
             ),
             ("other::task", "other::task"),
