@@ -3,60 +3,53 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders, and paths that their code must not name. These are the layers within a crate.
-const FORBIDDEN: [(&str, &[&str]); 11] = [
+/// The layers within a crate, lowest first. A folder may name only itself and those before it.
+const LAYERS: [(&str, &[&str]); 4] = [
+    ("cluster", &["tier"]),
+    (
+        "engine",
+        &["net", "partition", "replica_manager", "shard", "broker"],
+    ),
+    ("node", &["tasks", "admin", "mirror", "console"]),
+    ("tools", &["command", "bench", "inspect"]),
+];
+
+/// Folders, and what they must not name of the crates that their own depends on.
+const FORBIDDEN: [(&str, &[&str]); 3] = [
     (
         "engine/net",
         &[
-            "crate::partition",
-            "crate::replica_manager",
-            "crate::shard",
-            "crate::broker",
             "ringmain_storage",
             "ringmain_cluster",
             "ringmain_coordinator",
         ],
     ),
     (
-        "engine/partition",
-        &["crate::replica_manager", "crate::shard", "crate::broker"],
-    ),
-    ("engine/replica_manager", &["crate::shard", "crate::broker"]),
-    ("engine/shard", &["crate::broker"]),
-    (
         "simulation",
-        &["ringmain_engine::shard", "ringmain_engine::broker"],
-    ),
-    (
-        "cluster/tier",
         &[
-            "crate::image",
-            "crate::MetadataImage",
-            "crate::control",
-            "crate::quorum",
-            "crate::plane",
+            "ringmain_engine::{",
+            "ringmain_engine::shard",
+            "ringmain_engine::broker",
         ],
     ),
     (
         "node/admin",
         &[
-            "crate::mirror",
-            "crate::console",
             "ringmain_io",
             "ringmain_storage",
             "ringmain_client",
             "ringmain_coordinator",
+            "ringmain_engine::{",
             "ringmain_engine::partition",
             "ringmain_engine::replica_manager",
             "ringmain_engine::broker",
         ],
     ),
-    ("node/mirror", &["crate::console"]),
-    ("tools/command", &["crate::bench", "crate::inspect"]),
-    ("tools/bench", &["crate::inspect"]),
-    // A group would hide the folders from this test.
-    ("engine", &["crate::{"]),
 ];
+
+fn is_separator(letter: char) -> bool {
+    !letter.is_alphanumeric() && letter != '_'
+}
 
 fn files(folder: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -86,7 +79,33 @@ fn files_with(folder: &str, suffix: &str, text: &str) -> Vec<String> {
 
 #[test]
 fn imports_within_a_crate_point_downward() {
-    assert_ne!(files_with("engine/broker", ".rs", "crate::shard"), [""; 0]);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    for (name, layers) in LAYERS {
+        for (level, layer) in layers.iter().enumerate() {
+            let folder = root.join(name).join(layer);
+            let sources = match folder.is_dir() {
+                true => files(&folder, ".rs"),
+                false => vec![folder.with_extension("rs")],
+            };
+            for file in sources {
+                let source = fs::read_to_string(&file).unwrap();
+                let code = source.lines().filter(|it| !it.trim().starts_with("//"));
+                for path in code.flat_map(|it| it.split("crate::").skip(1)) {
+                    let module = path.split(is_separator).next().unwrap();
+                    assert!(
+                        layers[..=level].contains(&module),
+                        "{} names crate::{path}",
+                        file.display()
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn some_folders_do_without_dependencies_of_their_crate() {
+    assert_ne!(files_with("engine/shard", ".rs", "ringmain_io"), [""; 0]);
     for (folder, paths) in FORBIDDEN {
         for path in paths {
             assert_eq!(
@@ -116,7 +135,7 @@ fn events_are_logged_with_the_macros_of_base() {
         let source = fs::read_to_string(root.join(&file)).unwrap();
         for after in source.split("tracing::").skip(1) {
             let path = after.split([';', '(']).next().unwrap();
-            let mut names = path.split(|it: char| !it.is_alphanumeric() && it != '_');
+            let mut names = path.split(is_separator);
             let macros = ["trace", "debug", "info", "warn", "error", "event"];
             assert!(
                 !names.any(|it| macros.contains(&it)),
