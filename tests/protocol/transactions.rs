@@ -174,7 +174,7 @@ fn the_settings_of_transactions_have_their_effect() {
     if lacks_own_process("the_settings_of_transactions_have_their_effect") {
         return;
     }
-    let config = "transaction.max.timeout.ms = 2000\n\
+    let config = "transaction.max.timeout.ms = 600000\n\
                   transaction.abort.timed.out.transaction.cleanup.interval.ms = 100\n\
                   transaction.remove.expired.transaction.cleanup.interval.ms = 100\n\
                   transactional.id.expiration.ms = 3000\n\
@@ -209,15 +209,21 @@ fn the_settings_of_transactions_have_their_effect() {
     );
     assert_eq!(value("cleanup.policy"), Some("compact"));
 
-    let refused = init(&mut wire, 4, &init_request("tx", 2001)).error_code;
+    let refused = init(&mut wire, 4, &init_request("tx", 600_001)).error_code;
     assert_eq!(refused, code::INVALID_TRANSACTION_TIMEOUT);
-    let begun = init(&mut wire, 4, &init_request("tx", 500));
+    let begun = init(&mut wire, 4, &init_request("tx", 600_000));
     let session = (begun.producer_id.0, begun.producer_epoch);
     assert_eq!(add(&mut wire, "tx", session, &topic, &[0]), 0);
     assert_eq!(
         listed(&mut wire, &["Ongoing"]),
         [("tx".into(), "Ongoing".into())]
     );
+    assert_eq!(end(&mut wire, 4, "tx", session, true).error_code, 0);
+    await_state(&mut wire, "tx", "CompleteCommit");
+
+    let begun = init(&mut wire, 4, &init_request("tx", 500));
+    let session = (begun.producer_id.0, begun.producer_epoch);
+    assert_eq!(add(&mut wire, "tx", session, &topic, &[0]), 0);
     await_state(&mut wire, "tx", "CompleteAbort");
     let fenced = end(&mut wire, 4, "tx", session, true).error_code;
     assert_eq!(fenced, code::PRODUCER_FENCED);

@@ -29,6 +29,8 @@ type Heads = Arc<Mutex<Vec<String>>>;
 /// An HTTP server. `respond` gets a request's head and number. The key `slow` trickles in both directions.
 fn mock(respond: impl Fn(&str, usize) -> (u16, String) + Send + Sync + 'static) -> (String, Heads) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    // The client sees no progress while the mock drains this buffer, which the kernel would let grow to many MiB.
+    rustix::net::sockopt::set_socket_recv_buffer_size(&listener, 128 << 10).unwrap();
     let (url, heads) = (
         format!("http://{}", listener.local_addr().unwrap()),
         Heads::default(),
