@@ -410,7 +410,7 @@ fn run(seed: u64) -> Cluster {
 
 #[test]
 fn share_seeds_keep_the_invariants() {
-    run_seeds("share_seeds", sized(1, 10), run);
+    run_seeds("share_seeds", sized(2, 10), run);
 }
 
 #[test]

@@ -66,7 +66,7 @@ async fn disturb_store(world: Rc<World>) {
 
 #[test]
 fn tiered_seeds_keep_the_invariants() {
-    run_seeds("tiered_seeds", sized(1, 80), run);
+    run_seeds("tiered_seeds", sized(2, 80), run);
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn produce(node: &Node, topic: &str) -> i16 {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn a_failed_disk_takes_only_its_replicas_offline_and_its_replacement_is_rebuilt() {
     let Some(mut cluster) = start(1, &[]) else {
         return;

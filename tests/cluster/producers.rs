@@ -124,7 +124,7 @@ fn a_smaller_budget_than_the_leaders_holds_during_a_copy_and_keeps_the_newest_pr
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn a_restart_keeps_all_producers_that_fit_the_budget_whatever_their_timestamps() {
     let budget = BUDGET_BYTES.to_string();
     let mut cluster = Cluster::start(&[("min.insync.replicas", "1"), (BUDGET, budget.as_str())]);

@@ -238,7 +238,7 @@ fn is_skipped(test: &str) -> bool {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space() {
     if is_skipped("a_full_disk_refuses_appends_and_takes_them_again_when_there_is_space") {
         return;
@@ -422,7 +422,7 @@ fn a_disk_that_fills_up_gives_up_what_topics_need_not_keep() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate"]
 fn a_kill_on_a_full_disk_loses_nothing() {
     if is_skipped("a_kill_on_a_full_disk_loses_nothing") {
         return;
