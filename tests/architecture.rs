@@ -4,13 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The layers within a crate, lowest first. A folder may name only itself and those before it.
-const LAYERS: [(&str, &[&str]); 4] = [
+const LAYERS: [(&str, &[&str]); 5] = [
     ("cluster", &["tier"]),
     (
         "engine",
         &["net", "partition", "replica_manager", "shard", "broker"],
     ),
-    ("node", &["tasks", "admin", "mirror", "console"]),
+    ("services", &["tasks", "admin", "mirror"]),
+    ("node", &["admin", "console"]),
     ("tools", &["command", "bench", "inspect"]),
 ];
 
@@ -33,7 +34,7 @@ const FORBIDDEN: [(&str, &[&str]); 3] = [
         ],
     ),
     (
-        "node/admin",
+        "services/admin",
         &[
             "ringmain_io",
             "ringmain_storage",

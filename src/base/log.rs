@@ -8,12 +8,14 @@ pub use tracing;
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
 /// Prefixes of module paths, and what replaces them. The first match counts.
-const PREFIXES: [(&str, &str); 6] = [
+const PREFIXES: [(&str, &str); 8] = [
     ("ringmain_cluster::tier", "ringmain::tier"),
     ("ringmain_engine", "ringmain"),
     ("ringmain_node::admin", "ringmain::admin"),
     ("ringmain_node::console", "ringmain::console"),
-    ("ringmain_node::mirror", "ringmain::mirror"),
+    ("ringmain_services::admin", "ringmain::admin"),
+    ("ringmain_services::mirror", "ringmain::mirror"),
+    ("ringmain_services", "ringmain::node"),
     ("ringmain_", "ringmain::"),
 ];
 
@@ -103,6 +105,9 @@ mod tests {
             ("ringmain_node", "ringmain::node"),
             ("ringmain_node::tiering", "ringmain::node::tiering"),
             ("ringmain_node::admin", "ringmain::admin"),
+            ("ringmain_services::admin::stats", "ringmain::admin::stats"),
+            ("ringmain_services::mirror::sync", "ringmain::mirror::sync"),
+            ("ringmain_services::transport", "ringmain::node::transport"),
             ("ringmain_cli::serve", "ringmain::cli::serve"),
             ("ringmain::compat", "ringmain::compat"),
         ] {

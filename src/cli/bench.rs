@@ -1,6 +1,15 @@
 //! `ringmain bench`: runs a benchmark of [`ringmain_tools::bench`], and prints its results.
+//!
+//! [`all`] combines the benchmarks into [`results`], [`scale`] runs `produce` against [`scratch`] brokers, [`compare`] reads saved
+//! results, and [`page`] writes `--report`.
 
+mod all;
 mod compare;
+mod host;
+mod page;
+mod results;
+mod scale;
+pub(crate) mod scratch;
 
 use std::io::{self, Write};
 
@@ -12,13 +21,11 @@ pub use consume::ConsumeArgs;
 pub use disk::DiskArgs;
 pub use end_to_end::EndToEndArgs;
 pub use net::NetArgs;
+use page::Page;
 pub use produce::ProduceArgs;
 use ringmain_io::backend;
-use ringmain_tools::bench::page::Page;
 use ringmain_tools::bench::report::Report;
-use ringmain_tools::bench::{
-    OutputArgs, TargetArgs, all, consume, disk, end_to_end, host, net, produce, scale,
-};
+use ringmain_tools::bench::{OutputArgs, TargetArgs, consume, disk, end_to_end, net, produce};
 use ringmain_tools::output::print_result;
 
 /// Benchmark a broker, or this machine's disk and network.
@@ -94,7 +101,7 @@ fn measure(output: &OutputArgs, run: &dyn Fn() -> Result<Report, Failure>) -> Re
     let mut report = run()?;
     report.set("host", serde_json::json!(host::this_host()));
     let printed = print(&report, output).map_err(Failure::run);
-    output.page.write(|| Page::of(&report))?;
+    output.page.write(|| Page::of(&report).document())?;
     printed
 }
 
@@ -118,6 +125,7 @@ fn measure_scaling(args: &scale::ScaleArgs) -> Result<(), Failure> {
     args.page.check()?;
     let scaling = scale::measure(args)?;
     let printed = print_result(args.json, &scaling, || scale::output::text(&scaling));
-    args.page.write(|| scale::output::page(&scaling))?;
+    args.page
+        .write(|| scale::output::page(&scaling).document())?;
     printed
 }

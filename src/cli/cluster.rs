@@ -21,9 +21,9 @@ use ringmain_client::{ClusterInfo, TopicInfo};
 use ringmain_config::flush::RelaxedFlush;
 use ringmain_config::io::IO_BACKEND;
 use ringmain_config::{flush, zookeeper};
-use ringmain_node::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
-use ringmain_node::admin::disk_problems::DiskProblem;
-use ringmain_node::admin::remote_problems::RemoteProblem;
+use ringmain_services::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
+use ringmain_services::admin::disk_problems::DiskProblem;
+use ringmain_services::admin::remote_problems::RemoteProblem;
 use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing, tell};
 use ringmain_tools::output::print_result;
 

@@ -17,7 +17,7 @@ use ringmain_client::Cluster;
 use ringmain_client::connector::Connector;
 use ringmain_cluster::links::{LinkSpec, NameFilter};
 use ringmain_config::client::{ClientProperties, SentProperties};
-use ringmain_node::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
+use ringmain_services::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
 use ringmain_tools::command::options::{ConnectArgs, parse_address};
 use ringmain_tools::output::{Consent, confirm, print_json, print_result};
 

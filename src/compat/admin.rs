@@ -2,10 +2,11 @@
 //! where they belong (`balancer`), all on the main thread.
 
 pub use crate::compat::adapters::admin::serve;
-pub use ringmain_node::admin::{
-    AdminError, AdminState, MovedPartition, OfflinePartition, ShardStatus, Status, serve_until,
+pub use ringmain_node::admin::{AdminError, serve_until};
+pub use ringmain_services::admin::{
+    AdminState, MovedPartition, OfflinePartition, ShardStatus, Status,
 };
 
 pub mod balancer {
-    pub use ringmain_node::admin::balancer::{Balancer, MoveTurn};
+    pub use ringmain_services::admin::balancer::{Balancer, MoveTurn};
 }

@@ -5,20 +5,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tasks::spawn;
 use ringmain_base::log::{info, warn};
+use ringmain_services::tasks::spawn;
 use tokio::time::sleep;
 
 use super::lifecycle::{Service, Signals};
-use super::quorum_thread::QuorumLink;
 use super::settings::InForce;
 use super::{NodeError, clean_stop, security};
-use crate::admin::AdminState;
 use ringmain_cluster::plane::{BrokerIdentity, Event};
 use ringmain_cluster::reports::{Incarnation, ReplicaReport};
 use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::ClusterConfig;
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
+use ringmain_services::quorum_thread::QuorumLink;
 
 pub(super) struct DedicatedController {
     pub config: Arc<BrokerConfig>,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::tasks::spawn;
 use ringmain_base::log::warn;
+use ringmain_services::tasks::spawn;
 
 use ringmain_cluster::controller::NewTopic;
 use ringmain_cluster::{Command, ControlHandle, ControllerErrorKind, Reply};

@@ -7,14 +7,14 @@
 //!                                                        (signals, admin HTTP, balancer)
 //! ```
 //!
-//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_thread`], [`transport`], [`quorum_clients`].
-//! Its services are [`admin`] (HTTP and the balancer), `console` and [`mirror`] (cluster links).
+//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_clients`], then [`admin`] (HTTP) and `console`.
+//!
+//! This crate is never optimised. Work for each record or message belongs in [`ringmain_services`].
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
 
 pub mod admin;
 mod console;
-pub mod mirror;
 
 mod clean_stop;
 mod dedicated;
@@ -23,16 +23,12 @@ mod lifecycle;
 mod listeners;
 mod log_dirs;
 mod quorum_clients;
-mod quorum_thread;
 mod security;
 mod settings;
 mod shutdown_timeout;
-mod tasks;
 mod tiering;
-mod transport;
 mod waiting;
 
-use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,7 +36,6 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::info;
 use tokio::task::LocalSet;
 
-use crate::admin::AdminState;
 use crate::console::Console;
 use dedicated::DedicatedController;
 use lifecycle::{Lifecycle, Signals};
@@ -48,7 +43,6 @@ use listeners::{Listeners, bind_admin, cannot_listen};
 use log_dirs::HeldDirs;
 pub use log_dirs::check_apart;
 use quorum_clients::QuorumClients;
-use quorum_thread::QuorumThread;
 use ringmain_cluster::identity::read_identity;
 use ringmain_cluster::plane::{ControlPlane, PlaneSettings, check_controller_role};
 use ringmain_cluster::quorum::{Quorum, QuorumSettings};
@@ -60,6 +54,9 @@ use ringmain_engine::shard::broker_config;
 use ringmain_io::open_files::OpenFiles;
 use ringmain_observability::MetricsRegistry;
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::{AdminState, stats};
+use ringmain_services::quorum_thread::QuorumThread;
+use ringmain_services::tasks::runtime;
 use settings::{InForce, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
 
@@ -269,7 +266,7 @@ impl Node {
             state.clone(),
             console.routes(),
         ));
-        runtime.spawn(admin::stats::sample(state.clone(), Arc::clone(&config)));
+        runtime.spawn(stats::sample(state.clone(), Arc::clone(&config)));
         let lifecycle = Lifecycle {
             config,
             cluster,
@@ -331,12 +328,3 @@ fn stored_config(config: &BrokerConfig) -> Result<BrokerConfig, NodeError> {
         ))
     })
 }
-
-fn runtime() -> io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-}
-
-#[cfg(fuzzing)]
-pub use transport::fuzzing;

@@ -6,20 +6,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tasks::{spawn, spawn_blocking};
 use ringmain_base::log::{info, warn};
+use ringmain_services::tasks::{spawn, spawn_blocking};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
-use super::quorum_thread::QuorumLink;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, initial_topics, security, tiering};
-use crate::admin::AdminState;
-use crate::admin::balancer::{Balancer, MoveTurn};
-use crate::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::MetadataImage;
@@ -39,6 +35,10 @@ use ringmain_engine::shard::{ClusterLink, Shards, ShardsHandle, ShardsSetup, bro
 use ringmain_io::open_files::OpenFiles;
 use ringmain_observability::{ShardMetrics, logging};
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
+use ringmain_services::admin::balancer::{Balancer, MoveTurn};
+use ringmain_services::mirror::{Mirrors, QUEUED_CALLS_MAX};
+use ringmain_services::quorum_thread::QuorumLink;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -270,7 +270,7 @@ impl Lifecycle {
             config: Arc::clone(&self.config),
             turn: Arc::clone(moving),
         };
-        spawn(balancer.run());
+        balancer.start();
     }
 
     fn identity(

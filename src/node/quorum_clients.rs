@@ -19,8 +19,6 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use super::transport::KafkaClient;
-use crate::admin::AdminState;
 use ringmain_cluster::ControlHandle;
 use ringmain_engine::broker::features;
 use ringmain_engine::broker::quorum::{self, QuorumAccess};
@@ -31,6 +29,8 @@ use ringmain_protocol::versions::{APIS, ApiRange};
 use ringmain_security::acl::{Caller, Operation};
 use ringmain_security::audit;
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
+use ringmain_services::transport::KafkaClient;
 
 const SERVED: [ApiKey; 7] = [
     ApiKey::SaslHandshake,

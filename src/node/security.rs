@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tasks::spawn_blocking;
 use ringmain_base::log::{info, warn};
+use ringmain_services::tasks::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -12,7 +12,6 @@ use ringmain_base::log::{info, warn};
 use tokio::time::sleep;
 
 use super::NodeError;
-use crate::admin::AdminState;
 use heartbeats::Heartbeats;
 use ringmain_base::{TimestampMs, TopicId};
 use ringmain_cluster::controller::tiers::TierRequest;
@@ -28,6 +27,7 @@ use ringmain_config::tier::{INTERNAL_TOPICS, URL, is_tiered};
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_observability::MetricsRegistry;
 use ringmain_security::image::SecurityChange;
+use ringmain_services::admin::AdminState;
 use writer_file::WriterFile;
 
 const TICK: Duration = Duration::from_secs(1);

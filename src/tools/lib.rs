@@ -1,6 +1,6 @@
 //! The commands that handle every record or byte, and so need an optimised build.
 //!
-//! [`produce`], [`consume`] and [`log`] are whole commands. [`mod@bench`] has the load generators and their reports, and
+//! [`produce`], [`consume`] and [`log`] are whole commands. [`mod@bench`] has the load generators, and
 //! [`inspect`] works on a data directory without a broker. All commands share [`command`] (failures, options, tables),
 //! [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times) and `record_json` (records as JSON lines).
 

@@ -4,7 +4,7 @@ use super::StatusArgs;
 use super::admin::locate;
 use crate::cluster::admin::StatusPages;
 use ringmain_base::text::printable;
-use ringmain_node::admin::can_stop::StopCheck;
+use ringmain_services::admin::can_stop::StopCheck;
 use ringmain_tools::command::{AdminClient, Failure};
 use ringmain_tools::output::{print_json, print_line};
 

@@ -10,8 +10,8 @@ use std::thread;
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::bench::scratch::serve_command;
 use files::NodeFile;
-use ringmain_tools::bench::scratch::serve_command;
 use ringmain_tools::command::interrupt::on_signal;
 use ringmain_tools::command::options::parse_pair;
 use ringmain_tools::command::{Failure, tell};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringmain_base::text::printable;
 use ringmain_client::{BrokerInfo, Cluster};
-use ringmain_node::admin::disk_problems::{DiskProblem, DiskState};
+use ringmain_services::admin::disk_problems::{DiskProblem, DiskState};
 
 /// A broker that is slow to respond is skipped.
 const TIMEOUT: Duration = Duration::from_secs(2);

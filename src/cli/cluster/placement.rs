@@ -14,9 +14,9 @@ use ringmain_base::units::show_bytes;
 use ringmain_client::Cluster;
 use ringmain_config::format_cores;
 use ringmain_config::per_core::EffectiveSetting;
-use ringmain_node::admin::MovedPartition;
-use ringmain_node::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
-use ringmain_node::admin::stats::query::CoreStats;
+use ringmain_services::admin::MovedPartition;
+use ringmain_services::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
+use ringmain_services::admin::stats::query::CoreStats;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 
 /// Of a core's topics, so many are named in text.

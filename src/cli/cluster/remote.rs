@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use ringmain_base::text::printable;
-use ringmain_node::admin::remote_problems::RemoteProblem;
+use ringmain_services::admin::remote_problems::RemoteProblem;
 use ringmain_tools::command::AdminClient;
 
 /// `None` if the caller may not see the console's overview, or it does not come in time.

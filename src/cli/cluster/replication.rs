@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use super::can_stop;
 use ringmain_base::text::{counted, printable};
-use ringmain_node::admin::can_stop::StopCheck;
-use ringmain_node::admin::cluster::{
+use ringmain_services::admin::can_stop::StopCheck;
+use ringmain_services::admin::cluster::{
     BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary,
 };
 

@@ -11,7 +11,7 @@ use crate::cluster::admin::StatusPages;
 use crate::cluster::find_admin;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
-use ringmain_node::admin::forget::{ForgetPlan, ForgetRequest};
+use ringmain_services::admin::forget::{ForgetPlan, ForgetRequest};
 use ringmain_tools::command::progress::poll_until_done;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 use ringmain_tools::output::{confirm, print_json, print_lines};

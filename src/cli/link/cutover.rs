@@ -11,7 +11,7 @@ use super::status::{ago, causes, causes_in, time_left};
 use super::{Selection, listed};
 use ringmain_base::text::counted;
 use ringmain_client::Cluster;
-use ringmain_node::mirror::api::{
+use ringmain_services::mirror::api::{
     self, LinkStatus, PartitionState, Request, Stage, explain_unmirrored,
 };
 use ringmain_tools::command::options::parse_timeout;

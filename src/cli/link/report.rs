@@ -3,7 +3,7 @@
 use super::{CreateArgs, listed};
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
-use ringmain_node::mirror::api::{Note, Report, ReportedTopic};
+use ringmain_services::mirror::api::{Note, Report, ReportedTopic};
 use ringmain_tools::command::{Column, Failure, Listing};
 use ringmain_tools::output::{print_line, print_lines};
 

@@ -10,7 +10,7 @@ use super::report::print_notes;
 use ringmain_base::TimestampMs;
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
-use ringmain_node::mirror::api::{self, LinkStatus, PartitionState, Stage};
+use ringmain_services::mirror::api::{self, LinkStatus, PartitionState, Stage};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{print_json, print_line, print_lines};
 

@@ -11,7 +11,7 @@ use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
 use ringmain_client::Client;
 use ringmain_engine::partition::mirror::comparison::Tally;
-use ringmain_node::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
+use ringmain_services::mirror::api::{self, EXCLUSION_ADVICE, Note, Request, Stage, Verified};
 use ringmain_tools::command::{Column, Failure, Listing};
 use ringmain_tools::output::{print_json, print_line, print_lines};
 

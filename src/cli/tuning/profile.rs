@@ -22,6 +22,7 @@ use indicatif::ProgressBar;
 
 use super::check::Plan;
 use super::topology::without;
+use crate::bench::scratch::ScratchBroker;
 use busy::Disturbance;
 pub(crate) use goal::Goal;
 use goal::{Candidate, Figure, Load};
@@ -35,7 +36,6 @@ use ringmain_config::cores::core_list;
 use ringmain_config::io::IO_BACKEND;
 use ringmain_config::memory::COMMIT_LOG;
 use ringmain_io::{backend, features};
-use ringmain_tools::bench::scratch::ScratchBroker;
 use ringmain_tools::command::Failure;
 use text::Profile;
 

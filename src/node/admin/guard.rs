@@ -9,10 +9,10 @@ use axum::response::{IntoResponse, Response};
 
 use super::listener::Peer;
 use super::login::{Credentials, VIA, log_in};
-use super::state::AdminState;
 use ringmain_security::acl::{Caller, Operation};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
 
 /// What [`guard`] needs.
 #[derive(Clone)]

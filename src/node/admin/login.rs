@@ -9,11 +9,11 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use super::state::AdminState;
-use crate::tasks::spawn_blocking;
 use ringmain_security::audit;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::sasl::Login;
+use ringmain_services::admin::AdminState;
+use ringmain_services::tasks::spawn_blocking;
 
 pub(super) const VIA: &str = "admin HTTP";
 

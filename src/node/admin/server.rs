@@ -12,19 +12,19 @@ use axum::{Json, Router, middleware};
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 
-use super::can_stop::{self, StopCheck};
-use super::cluster::{BrokerRow, ClusterStatus};
-use super::disk_problems::{self, DiskProblem};
-use super::disks::{self, DiskStatus};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
-use super::placement::{self, CoresInUse, PoolStatus};
-use super::remote_problems::RemoteProblem;
-use super::state::AdminState;
-use super::status::Status;
-use crate::tasks::spawn_blocking;
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
+use ringmain_services::admin::AdminState;
+use ringmain_services::admin::Status;
+use ringmain_services::admin::can_stop::{self, StopCheck};
+use ringmain_services::admin::cluster::{BrokerRow, ClusterStatus};
+use ringmain_services::admin::disk_problems::{self, DiskProblem};
+use ringmain_services::admin::disks::{self, DiskStatus};
+use ringmain_services::admin::placement::{self, CoresInUse, PoolStatus};
+use ringmain_services::admin::remote_problems::RemoteProblem;
+use ringmain_services::tasks::spawn_blocking;
 
 /// How long answers in flight may take once the server is asked to stop. Then they are cut off: an
 /// idle keep-alive connection must not hold up the broker's end.

@@ -26,7 +26,6 @@ use axum::http::StatusCode;
 use axum::routing::any;
 use axum::{Router, middleware};
 
-use crate::admin::AdminState;
 use cookies::Logins;
 use error::ApiError;
 use extract::{Json, Path, Query};
@@ -34,6 +33,7 @@ use nodes::Nodes;
 use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
 use session::{Need, Session};
 
 /// Clones are the same.

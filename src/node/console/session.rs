@@ -11,13 +11,13 @@ use tokio::time::timeout;
 
 use super::access::{Admission, Visitor};
 use super::{ApiError, Console};
-use crate::admin::{AdminState, stats};
-use crate::tasks::{AnyOutput, spawn_blocking};
 use ringmain_base::NodeId;
 use ringmain_client::Cluster;
 use ringmain_engine::net::console_link::User;
 use ringmain_security::acl::{AclSet, Caller, Operation, PatternType, ResourceType};
 use ringmain_security::{ANONYMOUS, audit};
+use ringmain_services::admin::{AdminState, stats};
+use ringmain_services::tasks::{AnyOutput, spawn_blocking};
 
 const VIA: &str = "console";
 const CALLS_MAX: usize = 16;

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::admin::AdminState;
 use ringmain_cluster::ConfigResource;
 use ringmain_cluster::control::ControlHandle;
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit};
 use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_config::Entries;
 use ringmain_config::dir_moves::{CORDONED_DIRS, CordonedDirs, set_all_dirs_cordoned};
+use ringmain_services::admin::AdminState;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -7,15 +7,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tasks::spawn_blocking;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::log::warn;
+use ringmain_services::tasks::spawn_blocking;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 use super::{Locks, lock_checked};
-use crate::admin::AdminState;
-use crate::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use ringmain_base::sync::lock;
 use ringmain_base::{ShardId, TopicId};
 use ringmain_cluster::MetadataImage;
@@ -31,6 +29,8 @@ use ringmain_engine::shard::{ShardsHandle, broker_config};
 use ringmain_io::device::within;
 use ringmain_io::disk::Space;
 use ringmain_observability::logging;
+use ringmain_services::admin::AdminState;
+use ringmain_services::admin::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
 use ringmain_storage::log_manager::PartitionKey;
 
 /// For the controller to take the replicas out of ISR and ELR.

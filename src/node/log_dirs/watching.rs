@@ -9,12 +9,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Locks;
-use crate::admin::AdminState;
-use crate::admin::disk_problems::FAILED_ACTION;
 use ringmain_base::sync::lock;
 use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::log_dirs::failure::{is_unconfirmed, or_disk_change};
 use ringmain_observability::logging;
+use ringmain_services::admin::AdminState;
+use ringmain_services::admin::disk_problems::FAILED_ACTION;
 
 /// The wait for a confirmation is counted in such steps, so a pause of the process does not use it up.
 const INTERVAL: Duration = Duration::from_millis(100);

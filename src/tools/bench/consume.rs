@@ -133,10 +133,7 @@ fn connect(args: &ConsumeArgs) -> Result<Vec<Receiver>, Failure> {
     Ok(readers)
 }
 
-pub(super) fn read_until_over(
-    mut receiver: Receiver,
-    load: &Load,
-) -> Result<Histogram<u64>, String> {
+pub fn read_until_over(mut receiver: Receiver, load: &Load) -> Result<Histogram<u64>, String> {
     let mut latency = new_histogram();
     loop {
         receiver.send(load, load.next_request())?;

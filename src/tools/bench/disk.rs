@@ -30,7 +30,7 @@ use ringmain_io::disk::Space;
 use ringmain_io::mounts;
 
 /// Of the scratch file, in bytes, unless the disk has too little space.
-pub(super) const FILE_BYTES_DEFAULT: u64 = 2 << 30;
+pub const FILE_BYTES_DEFAULT: u64 = 2 << 30;
 /// Of each timed test, and of the long write.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Shorter trials measure chance.
@@ -214,7 +214,7 @@ fn check_all(dirs: &[PathBuf], plan: &Plan, is_saved: bool) -> Result<(), Failur
 /// The limits of the disk under `dir`, and the report of `bench disk`, in about `budget`; 15 seconds
 /// are enough. The scratch file has at most `file_bytes`, and at most half of the free space.
 /// `on_progress` gets the share that is done, from 0 to 1.
-pub(super) fn find_limit(
+pub fn find_limit(
     dir: &Path,
     file_bytes: u64,
     budget: Duration,

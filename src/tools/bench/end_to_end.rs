@@ -109,10 +109,7 @@ pub fn run(args: &EndToEndArgs, network_limit: Option<f64>) -> Result<Report, Fa
 }
 
 /// Takes the producers of `prepared`, and adds up to `consumers` that together read all that those write.
-pub(super) fn add_consumers(
-    prepared: &mut Prepared,
-    consumers: usize,
-) -> Result<Vec<Worker>, String> {
+pub fn add_consumers(prepared: &mut Prepared, consumers: usize) -> Result<Vec<Worker>, String> {
     let consumers = connect_consumers(&prepared.target, &prepared.topic, consumers)?;
     let mut senders = std::mem::take(&mut prepared.senders);
     let flights = Arc::new(Flights::new(prepared.topic.partitions.len(), senders.len()));
@@ -155,7 +152,7 @@ fn connect_consumers(
         .collect()
 }
 
-pub(super) struct Worker {
+pub struct Worker {
     role: Role,
     flights: Arc<Flights>,
 }

@@ -21,7 +21,7 @@ use ringmain_protocol::frame::patch_length;
 const RESPONSE_SLACK_BYTES: usize = 128 << 20;
 
 #[derive(Debug)]
-pub(super) struct FetchShape {
+pub struct FetchShape {
     pub topic: String,
     /// The most that a response should have, up to 1 GiB.
     pub fetch_bytes: i32,
@@ -31,13 +31,13 @@ pub(super) struct FetchShape {
 
 /// When a fetch was sent, and whether it is measured.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Attempt {
+pub struct Attempt {
     pub since: Instant,
     pub counts: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Response {
+pub struct Response {
     pub attempt: Attempt,
     pub fetched: Fetched,
     /// Partitions that left the connection, with their retriable error codes.

@@ -8,14 +8,14 @@ use ringmain_io::bench_disk::sweep::{Sweep, WINDOWS};
 use ringmain_io::link::Link;
 
 /// Beyond this share of a limit, the limit was measured too low.
-pub(super) const SHARE_MAX: f64 = 1.05;
+pub const SHARE_MAX: f64 = 1.05;
 /// A write rate that ends below this share of its peak, and stays there, was a burst.
 const BURST_SHARE: f64 = 0.7;
 /// Two measurements of one limit agree at least so well.
 const STEADY_SHARE: f64 = 0.75;
 
 /// The warning that goes with a share of a limit, where 1 is all of it.
-pub(super) fn share_warning(share: f64) -> Option<String> {
+pub fn share_warning(share: f64) -> Option<String> {
     (share > SHARE_MAX).then(|| {
         format!(
             "the limit is unsure: the broker reached {:.0} % of it, so the hardware's speed varies or was measured too low",
@@ -26,7 +26,7 @@ pub(super) fn share_warning(share: f64) -> Option<String> {
 
 /// All rates but the burst are means of long runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct DiskLimit {
+pub struct DiskLimit {
     #[serde(rename = "read_megabytes_per_second")]
     pub read: f64,
     /// Without fsync, so a volatile cache may flatter it. It is at least `durable_write`.
@@ -103,7 +103,7 @@ impl DiskLimit {
 /// Where a network limit comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum NetworkSource {
+pub enum NetworkSource {
     /// A measurement against a second host.
     SecondHost,
     /// The speed that this host's interface reports, less the headers of TCP, IP and Ethernet.
@@ -113,7 +113,7 @@ pub(super) enum NetworkSource {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct NetworkLimit {
+pub struct NetworkLimit {
     pub source: NetworkSource,
     /// Of this host; `None` for loopback.
     pub interface: Option<String>,

@@ -2,46 +2,39 @@
 //!
 //! Reading order: [`produce`] with [`workload`], [`sender`], [`skew`] and [`request`] (encoded once, sent often), [`consume`]
 //! with [`fetcher`] and [`fetching`], [`end_to_end`] (both, with [`flights`] between them), [`disk`]
-//! and [`net`] (each measures a [`limit`], which [`save`] stores), [`all`], then what they share: [`load`] (duration and progress),
+//! and [`net`] (each measures a [`limit`], which [`save`] stores), then what they share: [`load`] (duration and progress),
 //! [`meter`] (processor time of both sides), [`resources`] (who was busy), [`histogram`] and [`report`].
 //! Producers (over a [`pipeline`] per broker) and consumers ([`receiver`]) follow the leaders of the
-//! [`target`] topic through a [`router`]. [`scale`] runs `produce` against [`scratch`] brokers, [`compare`] reads
-//! saved results, and [`page`] writes `--report`.
+//! [`target`] topic through a [`router`].
 //!
 //! Deliberately absent: the ordinary client's batching. The generator sends the same bytes again
 //! and again, so that a broker is measured and not the client.
 
-pub mod all;
-pub mod compare;
 pub mod consume;
 pub mod disk;
 mod disk_report;
 pub mod end_to_end;
-mod fetcher;
-mod fetching;
+pub mod fetcher;
+pub mod fetching;
 mod flights;
 mod histogram;
-pub mod host;
-mod limit;
-mod load;
-mod meter;
+pub mod limit;
+pub mod load;
+pub mod meter;
 pub mod net;
 mod net_traffic;
-pub mod page;
+mod page_args;
 mod pipeline;
 pub mod produce;
-mod receiver;
+pub mod receiver;
 pub mod report;
 mod request;
-mod resources;
-mod results;
+pub mod resources;
 mod router;
-mod save;
-pub mod scale;
-pub mod scratch;
-mod sender;
+pub mod save;
+pub mod sender;
 mod skew;
-mod target;
+pub mod target;
 mod workload;
 
 #[cfg(test)]
@@ -53,7 +46,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::command::client_config::CommandConfigArgs;
-use page::PageArgs;
+pub use page_args::PageArgs;
 use ringmain_base::units::parse_seconds;
 use ringmain_client::{ClientError, Cluster, broker_settings};
 use ringmain_config::io::IO_BACKEND;
@@ -68,32 +61,32 @@ pub struct TargetArgs {
         value_name = "HOST:PORT",
         env = "RINGMAIN_BOOTSTRAP"
     )]
-    bootstrap: Option<String>,
+    pub bootstrap: Option<String>,
     #[command(flatten)]
-    config: CommandConfigArgs,
+    pub config: CommandConfigArgs,
     /// Topic to use; `produce` creates it if it is missing, with the cluster's default replication factor.
     #[arg(long, default_value = "ringmain-bench")]
-    topic: String,
+    pub topic: String,
     /// Number of connections, each on its own thread. A thread whose partitions have several
     /// leaders connects to each of them.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    connections: u16,
+    pub connections: u16,
     /// How long to retry a request after a retriable error or a lost connection; 0 disables retries.
     #[arg(long, value_name = "SECONDS", default_value_t = 60.0, value_parser = parse_seconds)]
-    retry_seconds: f64,
+    pub retry_seconds: f64,
     /// Broker process ID, for reporting CPU time [default: found by port for a local broker].
     #[arg(long, value_name = "PID")]
-    broker_pid: Option<u32>,
+    pub broker_pid: Option<u32>,
     #[command(flatten)]
     pub output: OutputArgs,
 }
 
 impl TargetArgs {
-    fn bootstrap(&self) -> &str {
+    pub fn bootstrap(&self) -> &str {
         self.config.bootstrap(self.bootstrap.as_deref())
     }
 
-    fn connect(&self) -> Result<Cluster, ClientError> {
+    pub fn connect(&self) -> Result<Cluster, ClientError> {
         let connector = self.config.connector(request::connect_options());
         Cluster::connect_with(self.bootstrap(), &connector)
     }

@@ -124,7 +124,7 @@ pub fn run(args: &NetArgs) -> Result<Report, Failure> {
 ///
 /// With a server it is measured. Without one it is loopback for a broker on this host, and else the
 /// link speed of the interface that leads to it; `None` if that interface is virtual.
-pub(super) fn find_limit(
+pub fn find_limit(
     broker: &str,
     server: Option<&str>,
     budget: Duration,

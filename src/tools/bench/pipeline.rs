@@ -21,7 +21,7 @@ const SENT_TOGETHER_BYTES_MAX: usize = 16 << 10;
 
 /// One transmission of a request, or of some of its batches.
 #[derive(Debug)]
-pub(super) struct Attempt {
+pub struct Attempt {
     /// Where the sender tracks the request.
     pub slot: usize,
     /// Its position in the workload.
@@ -46,7 +46,7 @@ impl Attempt {
 }
 
 #[derive(Debug)]
-pub(super) struct Pipeline {
+pub struct Pipeline {
     client: Client,
     encoder: Encoder,
     small: SmallRequests,

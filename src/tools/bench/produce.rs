@@ -60,10 +60,12 @@ pub struct ProduceArgs {
     /// Stop after this many bytes of record batches [default: 2GiB, unless --seconds or --records
     /// is set].
     #[arg(long, value_parser = parse_bytes)]
-    pub(super) bytes: Option<u64>,
+    #[doc(hidden)]
+    pub bytes: Option<u64>,
     /// Stop after this many seconds.
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
-    pub(super) seconds: Option<f64>,
+    #[doc(hidden)]
+    pub seconds: Option<f64>,
     /// Stop after this many records.
     #[arg(long)]
     pub(super) records: Option<u64>,
@@ -91,7 +93,7 @@ fn parse_skew(text: &str) -> Result<f64, String> {
 }
 
 /// A length of time from seconds, refused where it makes no sense.
-pub(super) fn seconds(value: f64, option: &str) -> Result<Duration, Failure> {
+pub fn seconds(value: f64, option: &str) -> Result<Duration, Failure> {
     Duration::try_from_secs_f64(value).map_err(|_| {
         Failure::usage(format!(
             "--{option} {value}: give a number of seconds of 0 or more"
@@ -135,7 +137,7 @@ pub fn run(args: &ProduceArgs, network_limit: Option<f64>) -> Result<Report, Fai
 }
 
 /// All that is there before the first request.
-pub(super) struct Prepared {
+pub struct Prepared {
     pub target: Arc<Target>,
     pub topic: TopicInfo,
     pub senders: Vec<Sender>,
@@ -153,7 +155,7 @@ impl Prepared {
 
 /// What a request carries; with keys, the rounded means.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RequestShape {
+pub struct RequestShape {
     records: u64,
     bytes: u64,
     batches: u64,
@@ -179,7 +181,7 @@ fn rounded_quotient(dividend: u64, divisor: u64) -> u64 {
 }
 
 /// Makes the topic if it is missing, builds the requests, and connects.
-pub(super) fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
+pub fn prepare(args: &ProduceArgs) -> Result<Prepared, Failure> {
     let compression = args.compression.compression();
     let records = Records::new(args.record_size, args.batch_bytes, args.keys, compression)
         .map_err(Failure::usage)?;
@@ -336,7 +338,7 @@ pub(super) fn share_disjointly(topic: &TopicInfo, consumers: usize) -> BTreeSet<
 
 /// Each consumer's partitions, of a topic that has all its leaders: disjoint while they last, and of
 /// a single leader if there are enough workers.
-pub(super) fn share_partitions(topic: &TopicInfo, connections: usize) -> Vec<Vec<i32>> {
+pub fn share_partitions(topic: &TopicInfo, connections: usize) -> Vec<Vec<i32>> {
     let mut by_leader: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in &topic.partitions {
         if let Some(leader) = &partition.leader {

@@ -12,7 +12,7 @@ use super::target::Target;
 use ringmain_client::{ClientError, TopicInfo};
 
 #[derive(Debug)]
-pub(super) struct Receiver {
+pub struct Receiver {
     router: Router<Fetcher>,
     shape: FetchShape,
     /// Partitions that wait for a route.

@@ -30,7 +30,7 @@ pub struct Counters {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Thread {
+pub struct Thread {
     pub name: String,
     core: i32,
     pub cpu_seconds: f64,
@@ -123,7 +123,7 @@ fn parse_cores(text: &str) -> BTreeMap<usize, (f64, f64)> {
 }
 
 /// By thread id.
-pub(super) fn read_threads(pid: u32) -> BTreeMap<i32, Thread> {
+pub fn read_threads(pid: u32) -> BTreeMap<i32, Thread> {
     let Ok(tasks) = fs::read_dir(format!("/proc/{pid}/task")) else {
         return BTreeMap::new();
     };

@@ -30,7 +30,7 @@ const REFRESH_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A producer's or a consumer's connection.
-pub(super) trait Connection: Sized {
+pub trait Connection: Sized {
     fn open(client: Client) -> Result<Self, ClientError>;
     fn client(&self) -> &Client;
     /// The events to wait for; none if the connection is not to be polled.
@@ -44,7 +44,7 @@ pub(super) type Event = (usize, Result<(), ClientError>);
 
 /// Brokers are identified by their position, which never changes.
 #[derive(Debug)]
-pub(super) struct Router<C> {
+pub struct Router<C> {
     target: Arc<Target>,
     partitions: BTreeSet<i32>,
     /// By partition: its leader, if that is known and connected.

@@ -6,10 +6,10 @@ use super::limit::{DiskLimit, NetworkLimit, NetworkSource};
 use crate::command::{Failure, tell};
 use ringmain_base::TimestampMs;
 use ringmain_cluster::identity::read_identity;
-use ringmain_node::admin::stats::limits::{Limit, Resource, Source};
+use ringmain_services::admin::stats::limits::{Limit, Resource, Source};
 
 /// Call it before measuring, so that a wrong directory fails at once.
-pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {
+pub fn check_data_dir(dir: &Path) -> Result<(), Failure> {
     match read_identity(dir).map_err(Failure::run)? {
         Some(_) => Ok(()),
         None => Err(Failure::usage(format!(
@@ -20,13 +20,13 @@ pub(super) fn check_data_dir(dir: &Path) -> Result<(), Failure> {
 }
 
 /// Saves the write rate that lasts.
-pub(super) fn disk(limit: &DiskLimit, dir: &Path) -> Result<(), Failure> {
+pub fn disk(limit: &DiskLimit, dir: &Path) -> Result<(), Failure> {
     save(Resource::Disk, limit.sustained_write, Source::Sweep, dir)
 }
 
 /// Saves a measurement against a second host, and returns whether it was one. A node finds its link
 /// speed by itself.
-pub(super) fn network(limit: &NetworkLimit, dir: &Path) -> Result<bool, Failure> {
+pub fn network(limit: &NetworkLimit, dir: &Path) -> Result<bool, Failure> {
     if limit.source != NetworkSource::SecondHost {
         tell(&format!(
             "warning: no network limit is saved, because {} is not a measurement of the NIC; run `ringmain bench net --serve` on a second host, and here `{}`",

@@ -20,7 +20,7 @@ use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
 
 /// Shared by all workers of a run.
 #[derive(Debug)]
-pub(super) struct Target {
+pub struct Target {
     pub topic: String,
     pub retry_time: Duration,
     pub connector: Connector,

@@ -20,7 +20,7 @@ const KEYED_BYTES: usize = 16 << 20;
 const KEYED_REQUESTS_MAX: usize = 16_384;
 
 #[derive(Debug)]
-pub(super) struct Workload {
+pub struct Workload {
     pub topic: String,
     pub acks: i16,
     pub requests: Vec<Request>,
@@ -28,7 +28,7 @@ pub(super) struct Workload {
 
 /// All requests of a workload have the same number of records.
 #[derive(Debug)]
-pub(super) struct Request {
+pub struct Request {
     pub partitions: Vec<i32>,
     batches: Payload,
     /// Of all batches.

@@ -2,9 +2,9 @@
 
 use axum::http::StatusCode;
 
-use crate::admin::forget::{ForgetError, ForgetPlan, ForgetRequest};
 use crate::console::{ApiError, Json, Session};
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_services::admin::forget::{ForgetError, ForgetPlan, ForgetRequest};
 
 pub(super) async fn forget(
     session: Session,

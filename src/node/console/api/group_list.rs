@@ -11,8 +11,6 @@ use super::groups::UNKNOWN_STATE;
 use super::paging::{LIMIT_DEFAULT, Page, Window, matcher};
 use super::sorting::{Field, Key, Order};
 use super::{find_topic, internal_topics};
-use crate::admin::stats::query::GroupTotals;
-use crate::admin::stats::{self, Answer};
 use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_base::compact::SortCompact;
 use ringmain_client::Cluster;
@@ -20,6 +18,8 @@ use ringmain_client::groups::GroupListing;
 use ringmain_client::lag::{LagReader, topics_of};
 use ringmain_client::survey::{GROUPS_PER_REQUEST_MAX, Survey, SurveyedGroup};
 use ringmain_security::acl::{Operation, ResourceType};
+use ringmain_services::admin::stats::query::GroupTotals;
+use ringmain_services::admin::stats::{self, Answer};
 
 const FIELDS: &[Field<GroupSummary>] = &[
     ("id", |it| Key::Text(&it.id)),

@@ -3,9 +3,9 @@
 use serde::Serialize;
 
 use crate::console::{ApiError, Json, Need, Session};
-use crate::mirror::api::{LinkStatus, status};
 use ringmain_client::Cluster;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_services::mirror::api::{LinkStatus, status};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Links {

@@ -16,7 +16,6 @@ use crate::admin::tier::{
     TierStatus, Verified, VerifyRequest, ownership,
 };
 use crate::console::{ApiError, Json, Need, Query, Session};
-use crate::tasks::spawn_blocking;
 use ringmain_base::text::{printable, shortened};
 use ringmain_client::Cluster;
 use ringmain_client::survey::Survey;
@@ -27,6 +26,7 @@ use ringmain_cluster::tier::store::Store;
 use ringmain_config::tier::{ENABLE, is_tiered};
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_services::tasks::spawn_blocking;
 
 const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Verifications and restores at a time.

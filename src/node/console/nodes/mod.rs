@@ -14,10 +14,9 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::tasks::spawn;
 use ringmain_base::log::warn;
+use ringmain_services::tasks::spawn;
 
-use crate::admin::AdminState;
 use pool::Pool;
 use ringmain_base::NodeId;
 use ringmain_base::sync::lock;
@@ -29,6 +28,7 @@ use ringmain_engine::net::peer::PeerError;
 use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
 
 /// A node that takes longer to respond is probed on a new connection.
 const PROBE_AFTER: Duration = Duration::from_millis(500);

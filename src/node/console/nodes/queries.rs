@@ -9,12 +9,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{Nodes, handshake};
-use crate::admin::AdminState;
-use crate::admin::stats::{self, Answer, Query};
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_engine::net::console_link::{Purpose, REQUEST_BYTES_MAX};
 use ringmain_engine::shard::connections::StatsQuery;
+use ringmain_services::admin::AdminState;
+use ringmain_services::admin::stats::{self, Answer, Query};
 
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 /// For a node that is alive.

@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::{CLUSTER, require_cluster, wrong_answer};
-use crate::admin::MovedPartition;
-use crate::admin::placement::{CoresInUse, PoolStatus};
-use crate::admin::stats::limits::{self, Resource, Source};
-use crate::admin::stats::query::{CoreStats, NodeCores};
-use crate::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
 use crate::console::{ApiError, Json, Session};
 use ringmain_security::acl::{Operation, ResourceType};
+use ringmain_services::admin::MovedPartition;
+use ringmain_services::admin::placement::{CoresInUse, PoolStatus};
+use ringmain_services::admin::stats::limits::{self, Resource, Source};
+use ringmain_services::admin::stats::query::{CoreStats, NodeCores};
+use ringmain_services::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
 
 /// Of one node. Padding the series of any number of cores would multiply the size of a response.
 const CORES_MAX: usize = 1024;

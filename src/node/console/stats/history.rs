@@ -2,8 +2,10 @@
 
 use serde::Serialize;
 
-use crate::admin::stats::query::{LagPoint, NodeOverview, TopicPoint};
-use crate::admin::stats::{LAG_POINTS, LAG_STEP_MS, SAMPLE_MS, TOPIC_SECONDS, TOPIC_STEP_MS};
+use ringmain_services::admin::stats::query::{LagPoint, NodeOverview, TopicPoint};
+use ringmain_services::admin::stats::{
+    LAG_POINTS, LAG_STEP_MS, SAMPLE_MS, TOPIC_SECONDS, TOPIC_STEP_MS,
+};
 
 const POINTS_MAX: u32 = 300;
 /// A second is sampled when it has ended, and clocks differ a little.
@@ -184,7 +186,7 @@ impl TopicHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::stats::query::TrafficStep;
+    use ringmain_services::admin::stats::query::TrafficStep;
 
     const BOUNDS: [f64; 2] = [1.0, 3.0];
 

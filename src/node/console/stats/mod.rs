@@ -13,10 +13,10 @@ use axum::routing::get;
 use serde::Deserialize;
 
 use super::{ApiError, Console, Json, Path, Query, Session};
-use crate::admin::stats::{self, Answer};
 use history::{LagHistory, TopicHistory};
 use ringmain_base::TimestampMs;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
+use ringmain_services::admin::stats::{self, Answer};
 
 pub(super) fn routes() -> Router<Console> {
     Router::new()

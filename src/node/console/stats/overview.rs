@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::history::{History, Steps};
 use super::problems::{self, Problem, Severity};
 use super::{require_cluster, wrong_answer};
-use crate::admin::cluster::{BrokerState, ClusterStatus};
-use crate::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
-use crate::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
 use crate::console::{ApiError, Json, Query, Session};
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_base::{NodeId, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::flush::{self, RelaxedFlush};
 use ringmain_security::acl::{Operation, ResourceType};
+use ringmain_services::admin::cluster::{BrokerState, ClusterStatus};
+use ringmain_services::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
+use ringmain_services::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
 
 const WINDOW_SECONDS_DEFAULT: u32 = 900;
 const HOT_TOPICS: usize = 10;

@@ -3,17 +3,17 @@
 use serde::Serialize;
 
 use super::overview::Reports;
-use crate::admin::cluster::{
-    BrokerState, BrokerStatus, ClusterStatus, why_leaderless, why_sole_replica_is_offline,
-};
-use crate::admin::disk_problems::{DiskProblem, DiskState};
-use crate::admin::stats::query::{GrowingLag, NodeOverview};
-use crate::admin::stats::shell_word;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::{listed, needs_escape, shortened_to};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::zookeeper;
 use ringmain_security::acl::ResourceType;
+use ringmain_services::admin::cluster::{
+    BrokerState, BrokerStatus, ClusterStatus, why_leaderless, why_sole_replica_is_offline,
+};
+use ringmain_services::admin::disk_problems::{DiskProblem, DiskState};
+use ringmain_services::admin::stats::query::{GrowingLag, NodeOverview};
+use ringmain_services::admin::stats::shell_word;
 
 /// Partitions or cores that one problem names.
 const NAMED_MAX: usize = 3;

@@ -1,0 +1,37 @@
+//! Progress on standard error: a line for each part, and at a terminal what the part is doing.
+
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish};
+
+use ringmain_tools::command::progress::{is_watched, style, tell};
+
+pub(super) struct Progress {
+    begun: usize,
+    parts: usize,
+    is_shown: bool,
+}
+
+impl Progress {
+    /// A program that asks for JSON gets no progress.
+    pub fn new(parts: usize, is_json: bool) -> Self {
+        Self {
+            begun: 0,
+            parts,
+            is_shown: is_watched() || !is_json,
+        }
+    }
+
+    /// The bar takes the part's messages, and disappears when it is dropped.
+    pub fn begin(&mut self, part: &str) -> ProgressBar {
+        self.begun += 1;
+        if self.is_shown {
+            tell(&format!("[{}/{}] {part}", self.begun, self.parts));
+        }
+        let bar = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+        bar.set_style(style("  {spinner} {elapsed} {wide_msg}"));
+        // Slowly, since it shares the generator's CPU.
+        bar.enable_steady_tick(Duration::from_millis(250));
+        bar
+    }
+}

@@ -1,0 +1,296 @@
+//! The JSON form of `bench scale`, which `bench compare` reads back. A share of 1 is 100 %.
+
+use clap::{Args, value_parser};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::plan::Placement;
+use super::verdict::verdict;
+use crate::bench::results::{Host, Verdict};
+use ringmain_base::compact::SortCompact;
+use ringmain_base::units::{parse_bytes, show_bytes};
+use ringmain_tools::command::options::parse_pair;
+
+/// The most that `bench produce` takes.
+const CONNECTIONS_MAX: usize = 1024;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Scaling {
+    pub kind: String,
+    pub version: String,
+    pub started_at_ms: i64,
+    pub host: Host,
+    pub io_backend: String,
+    pub data_dir: String,
+    pub load: Load,
+    pub steps: Vec<Step>,
+    pub warnings: Vec<String>,
+}
+
+// Small batches by default, so that the cores fill before the disk does.
+#[derive(Debug, Clone, Default, Args, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Load {
+    /// Size of each record's value.
+    #[arg(long = "record-size", value_name = "BYTES", default_value = "100", value_parser = parse_bytes)]
+    pub record_size_bytes: u64,
+    /// Maximum batch size; a batch holds at least one record.
+    #[arg(long, value_name = "BYTES", default_value = "1", value_parser = parse_bytes)]
+    pub batch_bytes: u64,
+    /// Batches per request, each for a different partition; at most --partitions-per-core are used.
+    #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = value_parser!(u16).range(1..=1024))]
+    pub batches_per_request: u16,
+    /// Partitions for each core of the broker.
+    #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = value_parser!(u16).range(1..=1024))]
+    pub partitions_per_core: u16,
+    /// Connections for each core of the broker, each on its own thread; at most 1,024 in all.
+    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u16).range(1..=1024))]
+    pub connections_per_core: u16,
+    /// In-flight requests per connection.
+    #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = value_parser!(u16).range(1..=1024))]
+    pub in_flight: u16,
+    /// Broker setting; can be repeated.
+    #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    pub settings: Vec<(String, String)>,
+}
+
+impl Load {
+    pub fn partitions(&self, cores: usize) -> usize {
+        cores * usize::from(self.partitions_per_core)
+    }
+
+    pub fn connections(&self, cores: usize) -> usize {
+        (cores * usize::from(self.connections_per_core)).min(CONNECTIONS_MAX)
+    }
+
+    /// Names and values for people.
+    pub fn facts(&self) -> Vec<(String, String)> {
+        let batch = match self.batch_bytes > self.record_size_bytes {
+            true => format!("up to {}", show_bytes(self.batch_bytes)),
+            false => "1 record".to_owned(),
+        };
+        let settings: Vec<_> = self
+            .settings
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        let settings = if settings.is_empty() {
+            "defaults".to_owned()
+        } else {
+            settings.join(", ")
+        };
+        let facts = [
+            ("record size", show_bytes(self.record_size_bytes)),
+            ("batch size", batch),
+            ("batches per request", self.batches_per_request.to_string()),
+            ("partitions per core", self.partitions_per_core.to_string()),
+            (
+                "connections per core",
+                self.connections_per_core.to_string(),
+            ),
+            ("requests in flight", self.in_flight.to_string()),
+            ("broker settings", settings),
+        ];
+        facts.map(|(name, value)| (name.to_owned(), value)).into()
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Step {
+    pub cores: usize,
+    pub broker_cores: Vec<usize>,
+    pub generator_cores: Vec<usize>,
+    pub generator_shares_cores: bool,
+    pub partitions: usize,
+    pub connections: usize,
+    /// The sample with the median throughput, which the fields below are about.
+    #[serde(flatten)]
+    pub median: Sample,
+    /// Throughput over that of one core.
+    pub speedup: f64,
+    /// The speedup over the number of cores.
+    pub efficiency: f64,
+    /// `None` on one core.
+    pub independent: Option<Independent>,
+    pub verdict: Verdict,
+    /// In rising order of throughput.
+    pub samples: Vec<Sample>,
+}
+
+impl Step {
+    /// `first` is the step with one core, unless this is it.
+    pub fn new(
+        placement: &Placement,
+        load: &Load,
+        mut samples: Vec<Sample>,
+        independent: &[Vec<Sample>],
+        first: Option<&Self>,
+        cpu_quota: Option<f64>,
+    ) -> Self {
+        let independent = Independent::of(&samples, independent);
+        samples.sort_compact_by(|a, b| a.records_per_second.total_cmp(&b.records_per_second));
+        let median = samples
+            .get(samples.len().saturating_sub(1) / 2)
+            .cloned()
+            .unwrap_or_default();
+        let speedup = first.map_or(1.0, |first| {
+            median.records_per_second / first.median.records_per_second
+        });
+        let cores = placement.broker.len();
+        Self {
+            cores,
+            broker_cores: placement.broker.clone(),
+            generator_cores: placement.generator.clone(),
+            generator_shares_cores: placement.is_shared(),
+            partitions: load.partitions(cores),
+            connections: load.connections(cores),
+            speedup,
+            efficiency: speedup / cores as f64,
+            verdict: verdict(placement, &median, cpu_quota),
+            independent,
+            median,
+            samples,
+        }
+    }
+
+    /// The lowest and highest sample, if there are several.
+    pub fn range(&self, figure: fn(&Sample) -> f64) -> Option<(f64, f64)> {
+        let values = self.samples.iter().map(figure);
+        let range = values.clone().reduce(f64::min).zip(values.reduce(f64::max));
+        range.filter(|_| self.samples.len() > 1)
+    }
+}
+
+/// Brokers of one core each that share nothing, on a step's cores and with its load in all. They meet the same disk and
+/// generator, so they are the limit for one broker on this host.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Independent {
+    /// Of all together, in the round with the median ratio.
+    pub records_per_second: f64,
+    pub cpu_us_per_record: f64,
+    pub fsyncs_per_record: f64,
+    /// The one broker's throughput over theirs, in the same round.
+    pub ratio: f64,
+    /// The lowest and the highest of all rounds.
+    pub ratio_range: [f64; 2],
+}
+
+impl Independent {
+    /// Both are by round.
+    fn of(together: &[Sample], apart: &[Vec<Sample>]) -> Option<Self> {
+        let rounds = together.iter().zip(apart).map(|(together, apart)| {
+            let rate: f64 = apart.iter().map(|it| it.records_per_second).sum();
+            let per_record = |of: fn(&Sample) -> f64| {
+                apart
+                    .iter()
+                    .map(|it| of(it) * it.records_per_second / rate)
+                    .sum()
+            };
+            Self {
+                records_per_second: rate,
+                cpu_us_per_record: per_record(|it| it.cpu_us_per_record),
+                fsyncs_per_record: per_record(|it| it.counts.fsyncs_per_record),
+                ratio: together.records_per_second / rate,
+                ..Self::default()
+            }
+        });
+        let mut rounds: Vec<Self> = rounds.collect();
+        rounds.sort_compact_by(|a, b| a.ratio.total_cmp(&b.ratio));
+        Some(Self {
+            ratio_range: [rounds.first()?.ratio, rounds.last()?.ratio],
+            ..rounds.swap_remove((rounds.len() - 1) / 2)
+        })
+    }
+}
+
+/// Over the creation of the topic, the warm-up and the sample.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    pub fsyncs_per_record: f64,
+    pub wakeups_per_record: f64,
+    /// Between cores.
+    pub messages_per_record: f64,
+}
+
+/// One measurement of one scratch broker.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sample {
+    pub seconds: f64,
+    pub records_per_second: f64,
+    pub megabytes_per_second: f64,
+    /// Of all the broker's threads.
+    pub cpu_us_per_record: f64,
+    pub latency_p99_ms: f64,
+    /// CPU seconds a second.
+    pub broker_cpu_cores: f64,
+    pub generator_cpu_cores: f64,
+    /// Whatever ran there, in the order of `broker_cores`.
+    pub broker_core_busy_shares: Vec<f64>,
+    pub generator_core_busy_share: f64,
+    pub busiest_generator_thread_share: f64,
+    pub disk_busy_share: f64,
+    pub steal_share: f64,
+    #[serde(flatten)]
+    pub counts: Counts,
+}
+
+impl Sample {
+    /// From the JSON form of `bench produce`; none if no record was acknowledged.
+    pub fn of(produced: &Value, placement: &Placement, counts: Counts) -> Option<Self> {
+        let number = |pointer: &str| produced.pointer(pointer).and_then(Value::as_f64);
+        let resource = |name: &str| number(&format!("/usage/resources/{name}")).unwrap_or_default();
+        let busy = |cores: &[usize]| -> Vec<f64> {
+            cores
+                .iter()
+                .map(|core| resource(&format!("core_busy_shares/{core}")))
+                .collect()
+        };
+        let seconds = number("/seconds")?;
+        Some(Self {
+            seconds,
+            records_per_second: number("/records_per_second").filter(|it| *it > 0.0)?,
+            megabytes_per_second: number("/megabytes_per_second")?,
+            cpu_us_per_record: number("/broker_cpu_seconds_per_million_records")?,
+            latency_p99_ms: number("/latency_ms/p99")?,
+            broker_cpu_cores: number("/usage/broker/cpu_seconds")? / seconds,
+            generator_cpu_cores: number("/usage/client_cpu_seconds")? / seconds,
+            broker_core_busy_shares: busy(&placement.broker),
+            generator_core_busy_share: mean(&busy(&placement.generator)),
+            busiest_generator_thread_share: resource("client_thread_busy_share"),
+            disk_busy_share: resource("busiest_disk/busy_share").min(1.0),
+            steal_share: number("/steal_share")?,
+            counts,
+        })
+    }
+}
+
+pub fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len().max(1) as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn independent_brokers_are_compared_round_by_round() {
+        let sample = |records_per_second, cpu_us_per_record| Sample {
+            records_per_second,
+            cpu_us_per_record,
+            ..Sample::default()
+        };
+        let apart = [1.0, 2.0, 4.0].map(|it| vec![sample(25.0 * it, 8.0), sample(75.0 * it, 4.0)]);
+        let found =
+            Independent::of(&[75.0, 180.0, 200.0].map(|it| sample(it, 0.0)), &apart).unwrap();
+        assert_eq!((found.ratio, found.ratio_range), (0.75, [0.5, 0.9]));
+        assert_eq!(
+            (found.records_per_second, found.cpu_us_per_record),
+            (100.0, 5.0)
+        );
+    }
+}

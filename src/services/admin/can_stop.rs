@@ -1,0 +1,220 @@
+//! Whether each node can be stopped now without losing the quorum, a leader or `min.insync.replicas`.
+//!
+//! This node's image may be stale, and even a current one shows a hung node as in sync until it is fenced. So every
+//! check probes the nodes and then has the quorum confirm the image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+use super::cluster::QuorumSummary;
+use super::state::AdminState;
+use ringmain_base::NodeId;
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::text::listed;
+use ringmain_cluster::MetadataImage;
+use ringmain_config::Endpoint;
+use ringmain_engine::net::dialing::first_success;
+use ringmain_engine::net::duplex;
+use ringmain_engine::net::peer_login::PeerLoginError;
+use ringmain_security::node::NodeSecurity;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Partitions that a reason names.
+const EXAMPLES_MAX: usize = 3;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StopCheck {
+    pub node: i32,
+    pub can_stop: bool,
+    pub reasons: Vec<String>,
+}
+
+impl StopCheck {
+    fn new(node: NodeId, reasons: Vec<String>) -> Self {
+        Self {
+            node: node.0,
+            can_stop: reasons.is_empty(),
+            reasons,
+        }
+    }
+}
+
+/// One result for each registered node.
+pub async fn check(state: &AdminState) -> Vec<StopCheck> {
+    let refuse_all = |reason: &str| {
+        state
+            .image()
+            .nodes()
+            .map(|node| StopCheck::new(node, vec![reason.to_owned()]))
+            .collect()
+    };
+    if state.quorum().is_none() {
+        return refuse_all("it is the only node");
+    }
+    // In this order, a node that restarts in between has left its ISRs in the image.
+    let security = state.security().cloned().unwrap_or_default();
+    let image = state.image();
+    // A dedicated controller has no inter-broker listener, and no credentials for those of others.
+    let is_probed = |node: &NodeId| state.has_broker_role() && image.broker(*node).is_some();
+    let (probed, others) = (image.nodes())
+        .filter(|it| image.is_in_service(*it))
+        .partition(is_probed);
+    let (mut responsive, members) = tokio::join!(
+        responsive_brokers(&image, probed, security),
+        responsive_members(state, others)
+    );
+    responsive.extend(members);
+    match timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await {
+        Ok(Some(quorum)) => evaluate(&state.image(), &quorum, &responsive),
+        _ => refuse_all(&format!(
+            "node {} cannot confirm its metadata with a majority of the voters",
+            state.node_id()
+        )),
+    }
+}
+
+/// Those of `nodes` that respond to the quorum's leader after this call.
+async fn responsive_members(state: &AdminState, nodes: Vec<NodeId>) -> Vec<NodeId> {
+    let mut silent = nodes.clone();
+    let election_timeout = state.config().map(|it| it.cluster().election_timeout);
+    let limit = election_timeout.unwrap_or_default().max(PROBE_TIMEOUT);
+    let started = Instant::now();
+    let _ = timeout(limit, async {
+        while !silent.is_empty() {
+            sleep(QUORUM_POLL_INTERVAL).await;
+            let elapsed = started.elapsed();
+            let quorum = state.describe_quorum().await;
+            for member in quorum.iter().flat_map(|it| &it.members) {
+                if member.since_response.is_some_and(|it| it < elapsed) {
+                    silent.retain(|node| *node != member.node);
+                }
+            }
+        }
+    })
+    .await;
+    nodes
+        .into_iter()
+        .filter(|it| !silent.contains(it))
+        .collect()
+}
+
+async fn responsive_brokers(
+    image: &MetadataImage,
+    nodes: Vec<NodeId>,
+    security: Arc<NodeSecurity>,
+) -> BTreeSet<NodeId> {
+    let mut probes = JoinSet::new();
+    for node in nodes {
+        if let Some(registration) = image.registration(node) {
+            let probe = timeout(
+                PROBE_TIMEOUT,
+                probe(registration.inter_broker.clone(), Arc::clone(&security)),
+            );
+            probes.spawn(async move { matches!(probe.await, Ok(true)).then_some(node) });
+        }
+    }
+    probes
+        .join_all()
+        .await
+        .into_iter()
+        .flatten()
+        .collect_compact()
+}
+
+/// Whether a broker responds at any address of the name.
+async fn probe(endpoint: Endpoint, security: Arc<NodeSecurity>) -> bool {
+    let name = endpoint.clone();
+    let Ok(Ok(addresses)) = spawn_blocking(move || name.resolve_all()).await else {
+        return false;
+    };
+    let attempt = |address| probe_at(address, &endpoint.host, &security);
+    first_success(addresses, attempt, sleep).await.is_ok()
+}
+
+/// The kernel accepts connections for a paused process too, so only a response counts.
+async fn probe_at(
+    address: SocketAddr,
+    host: &str,
+    security: &NodeSecurity,
+) -> Result<(), PeerLoginError> {
+    /// Length, API key 18, version 0, correlation id, empty client id.
+    const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0, 0];
+    let socket = TcpStream::connect(address).await?;
+    let mut stream = duplex::dial(socket, host, security, security.inter_broker()).await?;
+    stream.write_all(&API_VERSIONS).await?;
+    stream.flush().await?;
+    let length = stream.read_u32().await?;
+    tokio::io::copy(&mut stream.take(length.into()), &mut tokio::io::sink()).await?;
+    Ok(())
+}
+
+fn evaluate(
+    image: &MetadataImage,
+    quorum: &QuorumSummary,
+    responsive: &BTreeSet<NodeId>,
+) -> Vec<StopCheck> {
+    let is_up = |node: NodeId| responsive.contains(&node) && image.is_in_service(node);
+    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
+    for topic in image.topics() {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            let required = image.min_in_sync(topic.key(index));
+            for &node in &partition.replicas {
+                let risk = match partition
+                    .isr
+                    .iter()
+                    .filter(|it| **it != node && is_up(**it))
+                    .count()
+                {
+                    0 if partition.replicas.len() == 1 => "it has the only copy of",
+                    0 => "no other replica is up and in sync for",
+                    left if left < required => {
+                        "fewer than min.insync.replicas would be up and in sync for"
+                    }
+                    _ => continue,
+                };
+                risks
+                    .entry(node)
+                    .or_default()
+                    .entry(risk)
+                    .or_default()
+                    .push((&*topic.name, index));
+            }
+        }
+    }
+    // A voter that is also a learner has a new disk, and has not replaced its old vote yet.
+    let votes = |id: &&i32| is_up(NodeId(**id)) && !quorum.learners.contains(id);
+    let check = |node: NodeId| {
+        let (voters, mut reasons) = (quorum.voters.len(), Vec::new());
+        let left = quorum
+            .voters
+            .iter()
+            .filter(votes)
+            .filter(|id| **id != node.0)
+            .count();
+        if 2 * left <= voters {
+            reasons.push(format!(
+                "the quorum would lose its majority, with {left} of {voters} voters up"
+            ));
+        }
+        let risks = risks.get(&node).into_iter().flatten();
+        reasons.extend(risks.map(|(risk, partitions)| format!("{risk} {}", examples(partitions))));
+        StopCheck::new(node, reasons)
+    };
+    image.nodes().map(check).collect()
+}
+
+fn examples(partitions: &[(&str, i32)]) -> String {
+    let named = partitions.iter().take(EXAMPLES_MAX);
+    let names = named.map(|(topic, index)| format!("{topic}-{index}"));
+    listed(names, partitions.len())
+}

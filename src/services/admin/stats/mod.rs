@@ -1,0 +1,95 @@
+//! This node's recent history, for the console's charts.
+//!
+//! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`], [`topics`] and [`lag`] (what is kept),
+//! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured) and
+//! [`hardware`] (which of them hold).
+//!
+//! Samples are aligned to the wall clock, so that those of several nodes add up. Nothing is stored on disk.
+
+mod answer;
+mod hardware;
+mod hot;
+mod lag;
+pub mod limits;
+pub mod query;
+mod sampler;
+mod series;
+mod topics;
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+pub use answer::{answer, latency_bounds_seconds};
+pub use hot::HOTTEST_PER_CORE;
+pub use lag::{LAG_POINTS, LAG_STEP_MS};
+pub use query::{Answer, Query};
+pub use sampler::sample;
+pub use topics::{TOPIC_SECONDS, TOPIC_STEP_MS};
+
+use hardware::Hardware;
+use hot::Hot;
+use lag::LagHistory;
+use series::{CoreSample, Series, TrafficSample};
+use topics::TopicHistory;
+
+pub const SAMPLE_MS: i64 = 1000;
+/// One hour.
+pub const TRAFFIC_SAMPLES: usize = 3600;
+/// Two minutes.
+pub const CORE_SAMPLES: usize = 120;
+/// Current rates are means over this many samples.
+const RECENT_SAMPLES: usize = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    samples: Mutex<Samples>,
+    /// Asks for the limits to be read again.
+    limits_wanted: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Samples {
+    traffic: Series<TrafficSample, TRAFFIC_SAMPLES>,
+    /// Each has an entry for each shard.
+    cores: Series<Box<[CoreSample]>, CORE_SAMPLES>,
+    hot: Hot,
+    topics: TopicHistory,
+    lag: LagHistory,
+    /// Bytes written per second, by the position of the directory in `log.dirs`.
+    dir_writes: Series<BTreeMap<u16, f32>, RECENT_SAMPLES>,
+    hardware: Hardware,
+    data_dir: String,
+}
+
+impl History {
+    fn samples(&self) -> MutexGuard<'_, Samples> {
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Samples {
+    fn memory_bytes(&self) -> usize {
+        let cores = self.cores.iter().map(|(_, cores)| size_of_val(&**cores));
+        self.traffic.memory_bytes()
+            + self.cores.memory_bytes()
+            + cores.sum::<usize>()
+            + self.hot.memory_bytes()
+            + self.topics.memory_bytes()
+            + self.lag.memory_bytes()
+    }
+}
+
+/// The text as one word of a shell command.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_-./:".contains(it);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests;
