@@ -6,6 +6,7 @@ import json
 import os
 import re
 import subprocess
+import threading
 import time
 import uuid
 
@@ -32,28 +33,34 @@ class Kafka:
             install(folder, source, ["javac", "-d", classes, "-cp", path, source])
         # Short runs on few cores: compiling well costs more than it brings.
         quick = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
-        self.java = ["java", *quick, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path]
+        self.plain_java = ["java", *quick, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path]
+        self.archive = os.path.join(self.jars, "classes.jsa")
         self.can_share = "sharing" in subprocess.check_output(["java", "--version"], text=True)
+        self.archiving = threading.Lock()
+
+    @property
+    def java(self):
+        shared = ["-Xlog:disable", f"-XX:SharedArchiveFile={self.archive}"]
+        return self.plain_java + (shared if os.path.exists(self.archive) else [])
 
     @contextlib.contextmanager
-    def class_sharing(self, name):
-        """JVM options that archive a tool's classes in its first run, so that later runs start faster."""
-        archive = os.path.join(self.jars, f"{name}.jsa")
-        if not self.can_share or "." not in name:  # our own classes are in no jar and cannot be archived
-            yield []
-        elif os.path.exists(archive):
-            yield ["-Xlog:disable", f"-XX:SharedArchiveFile={archive}"]
-        else:
-            partial = f"{archive}.{uuid.uuid4()}"
-            yield ["-Xlog:disable", f"-XX:ArchiveClassesAtExit={partial}", "-cp", f"{self.jars}/*"]
-            if os.path.exists(partial):
-                os.replace(partial, archive)
+    def java_for(self, name):
+        """The first run of kafka-topics archives its classes. Most programs use the same, and then start in half the time."""
+        is_first = self.can_share and name.endswith(".TopicCommand") and not os.path.exists(self.archive)
+        if not is_first or not self.archiving.acquire(blocking=False):
+            yield self.java
+            return
+        partial = f"{self.archive}.{uuid.uuid4()}"
+        # The class path of an archive may have only jars.
+        yield [*self.plain_java, "-Xlog:disable", f"-XX:ArchiveClassesAtExit={partial}", "-cp", f"{self.jars}/*"]
+        if os.path.exists(partial):
+            os.replace(partial, self.archive)
 
     def tool(self, name, *words, stdin=None, timeout=180):
         """What it prints; the exit code must be 0."""
-        with self.class_sharing(name) as options:
+        with self.java_for(name) as java:
             done = subprocess.run(
-                [*self.java, *options, name, *words],
+                [*java, name, *words],
                 input=stdin, stdout=subprocess.PIPE, stderr=subprocess.PIPE, timeout=timeout, text=True,
             )
         assert done.returncode == 0, f"{name} {words}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
