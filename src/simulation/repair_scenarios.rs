@@ -30,7 +30,7 @@ impl Script {
 #[ignore = "gate"]
 fn a_power_loss_at_any_step_of_a_rebuild_loses_nothing() {
     let node = NodeId(1);
-    for operation in 1.. {
+    for operation in (1..).step_by(ringmain_base::testing::sized(3, 1)) {
         let script = Script::start(plan(2, 2, Cleanup::Never));
         script.write_and_damage(1);
         script.scrub_damaged();

@@ -199,9 +199,9 @@ fn slight_growth_starts_no_second_rebalance() {
 
 #[test]
 #[ignore = "gate"]
-fn twenty_nodes_join_eighty_with_200_000_partitions() {
+fn twenty_nodes_join_eighty_with_many_partitions() {
     let mut random = StdRng::seed_from_u64(1);
-    let sizes: Vec<u64> = (0..200_000)
+    let sizes: Vec<u64> = (0..ringmain_base::testing::sized(50_000, 200_000))
         .map(|_| random.random_range(0..1000_u64).pow(3))
         .collect();
     let mut before = layout(100, 4, 80, 3, &sizes);

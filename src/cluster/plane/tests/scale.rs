@@ -125,7 +125,10 @@ impl Network {
 fn a_large_cluster_fails_over() {
     let (nodes, count) = (
         size("RINGMAIN_SCALE_NODES", 20) as i32,
-        size("RINGMAIN_SCALE_PARTITIONS", 4000),
+        size(
+            "RINGMAIN_SCALE_PARTITIONS",
+            ringmain_base::testing::sized(1500, 4000),
+        ),
     );
     assert!(nodes >= 10, "the steps need ten nodes");
     let mut network = Network::new(VOTERS);

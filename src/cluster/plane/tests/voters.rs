@@ -159,7 +159,7 @@ fn a_sole_voter_restarts_without_the_others_but_not_as_a_single_node() {
 #[ignore = "gate"]
 fn a_change_outlasts_the_death_of_the_controller_at_any_step() {
     for (node, is_voter) in [(5, true), (2, false), (3, false)] {
-        for delay_ms in (0..160).step_by(10) {
+        for delay_ms in (0..160).step_by(ringmain_base::testing::sized(20, 10)) {
             let mut network = with_nodes(5);
             network.set_voter(4, 4, true).unwrap();
             let answer = network.begin_set_voter(5, node, is_voter);

@@ -139,6 +139,11 @@ fn every_operation(scenario: Scenario) -> Result<(), String> {
     Ok(())
 }
 
+fn seeds_and_kills() -> impl Iterator<Item = (u64, u64)> {
+    let all = [(1, 1), (4, 2), (6, 3), (2, 1), (3, 1), (5, 2)];
+    all.into_iter().take(sized(3, all.len()))
+}
+
 const STRICT: Scenario = Scenario {
     seed: 0,
     crash_at: None,
@@ -164,7 +169,7 @@ fn power_losses_at_every_operation_lose_nothing_acknowledged() {
 #[test]
 #[ignore = "gate"]
 fn kills_at_every_operation_lose_nothing_acknowledged_even_when_the_power_fails_later() {
-    for (seed, kills) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3)] {
+    for (seed, kills) in seeds_and_kills() {
         let scenario = Scenario {
             seed,
             kills,
@@ -220,7 +225,7 @@ fn power_losses_at_every_operation_lose_nothing_that_the_commit_log_has() {
 #[test]
 #[ignore = "gate"]
 fn kills_at_every_operation_lose_nothing_that_the_commit_log_has() {
-    for (seed, kills) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3)] {
+    for (seed, kills) in seeds_and_kills() {
         let scenario = Scenario {
             seed,
             kills,
