@@ -16,7 +16,7 @@ const LAYERS: [(&str, &[&str]); 5] = [
 ];
 
 /// Folders, and what they must not name of the crates that their own depends on.
-const FORBIDDEN: [(&str, &[&str]); 3] = [
+const FORBIDDEN: [(&str, &[&str]); 4] = [
     (
         "engine/net",
         &[
@@ -33,19 +33,19 @@ const FORBIDDEN: [(&str, &[&str]); 3] = [
             "ringmain_engine::broker",
         ],
     ),
-    (
-        "services/admin",
-        &[
-            "ringmain_io",
-            "ringmain_storage",
-            "ringmain_client",
-            "ringmain_coordinator",
-            "ringmain_engine::{",
-            "ringmain_engine::partition",
-            "ringmain_engine::replica_manager",
-            "ringmain_engine::broker",
-        ],
-    ),
+    ("services/admin", NOT_FOR_ADMIN),
+    ("node/admin", NOT_FOR_ADMIN),
+];
+
+const NOT_FOR_ADMIN: &[&str] = &[
+    "ringmain_io",
+    "ringmain_storage",
+    "ringmain_client",
+    "ringmain_coordinator",
+    "ringmain_engine::{",
+    "ringmain_engine::partition",
+    "ringmain_engine::replica_manager",
+    "ringmain_engine::broker",
 ];
 
 fn is_separator(letter: char) -> bool {

@@ -9,7 +9,7 @@
 //!
 //! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_clients`], then [`admin`] (HTTP) and `console`.
 //!
-//! This crate is never optimised. Work for each record or message belongs in [`ringmain_services`].
+//! This crate is never optimised. Work for each record, message or partition belongs in [`ringmain_services`].
 //!
 //! Deliberately absent: decisions about the cluster. They are in `cluster`, where the simulation reaches them.
 
@@ -26,7 +26,6 @@ mod quorum_clients;
 mod security;
 mod settings;
 mod shutdown_timeout;
-mod tiering;
 mod waiting;
 
 use std::net::TcpListener;
@@ -57,6 +56,7 @@ use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::{AdminState, stats};
 use ringmain_services::quorum_thread::QuorumThread;
 use ringmain_services::tasks::runtime;
+use ringmain_services::tiering;
 use settings::{InForce, controller_context};
 use waiting::{BindAddresses, BindNames, wait_for_services};
 
@@ -198,7 +198,7 @@ impl Node {
         );
         state.set_security(Arc::clone(&self.security));
         if cluster.has_broker_role
-            && let Some(bucket) = tiering::open(&config, &registry)?
+            && let Some(bucket) = tiering::open(&config, &registry).map_err(NodeError::Config)?
         {
             state.set_bucket(bucket);
         }

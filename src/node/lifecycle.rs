@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::settings::{InForce, update_connection_limits};
-use super::{NodeError, clean_stop, initial_topics, security, tiering};
+use super::{NodeError, clean_stop, initial_topics, security};
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::MetadataImage;
@@ -39,6 +39,7 @@ use ringmain_services::admin::AdminState;
 use ringmain_services::admin::balancer::{Balancer, MoveTurn};
 use ringmain_services::mirror::{Mirrors, QUEUED_CALLS_MAX};
 use ringmain_services::quorum_thread::QuorumLink;
+use ringmain_services::tiering;
 
 /// How long a stop waits for a partition that moves to another core.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -81,7 +82,8 @@ impl Lifecycle {
             never = self.listeners.refuse_clients() => match never {},
         };
         self.state.set_image(Arc::clone(&image));
-        let heartbeats = tiering::prepare(self.state.bucket(), &self.config, &image)?;
+        let heartbeats = tiering::prepare(self.state.bucket(), &self.config, &image)
+            .map_err(NodeError::Config)?;
         let data_dir = self.config.data_dir.clone();
         let joined = Joined {
             identity: Identity {

@@ -8,22 +8,14 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router, middleware};
-use serde::Serialize;
+use axum::{Router, middleware};
 use tokio::sync::{Semaphore, watch};
 
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
-use ringmain_services::admin::AdminState;
-use ringmain_services::admin::Status;
-use ringmain_services::admin::can_stop::{self, StopCheck};
-use ringmain_services::admin::cluster::{BrokerRow, ClusterStatus};
-use ringmain_services::admin::disk_problems::{self, DiskProblem};
-use ringmain_services::admin::disks::{self, DiskStatus};
-use ringmain_services::admin::placement::{self, CoresInUse, PoolStatus};
-use ringmain_services::admin::remote_problems::RemoteProblem;
+use ringmain_services::admin::{AdminState, can_stop, disk_problems, status_json};
 use ringmain_services::tasks::spawn_blocking;
 
 /// How long answers in flight may take once the server is asked to stop. Then they are cut off: an
@@ -145,53 +137,16 @@ async fn metrics(State(state): State<AdminState>) -> Response {
     }
 }
 
-#[derive(Serialize)]
-struct StatusBody {
-    #[serde(flatten)]
-    node: Status,
-    is_dedicated_controller: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    io_backend: Option<&'static str>,
-    /// On a dedicated controller, which serves no Metadata request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    brokers: Option<Vec<BrokerRow>>,
-    disk_problems: Vec<DiskProblem>,
-    remote_problems: Vec<RemoteProblem>,
-    disks: Vec<DiskStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cluster: Option<ClusterStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stop_checks: Option<Vec<StopCheck>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pools: Vec<PoolStatus>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    placement_warnings: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cores_in_use: Option<CoresInUse>,
-}
-
-async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> Json<StatusBody> {
+async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> Response {
     // Only on request: the checks cost a round of the quorum, and wait for hung nodes.
     let stop_checks = match query.as_deref() {
         Some("stop_checks" | "stop_checks=true") => Some(can_stop::check(&state).await),
         _ => None,
     };
-    let (pools, warnings) = placement::pools(&state, None);
-    let is_dedicated_controller = !state.has_broker_role();
-    Json(StatusBody {
-        is_dedicated_controller,
-        io_backend: state.metrics().node().io_backend(),
-        brokers: is_dedicated_controller.then(|| BrokerRow::all(&state.image())),
-        pools,
-        placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
-        cores_in_use: state.cores_in_use(),
-        node: Status::of(&state),
-        disk_problems: DiskProblem::all(&state),
-        remote_problems: RemoteProblem::all(&state),
-        disks: disks::list(&state),
-        cluster: state.cluster(),
-        stop_checks,
-    })
+    match spawn_blocking(move || status_json(&state, stop_checks)).await {
+        Ok(Ok(json)) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+        _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
 #[cfg(test)]

@@ -352,6 +352,18 @@ impl Collector for ClusterStatus {
     }
 }
 
+/// How many of each a node has.
+pub fn leaders_and_replicas(image: &MetadataImage) -> BTreeMap<NodeId, (usize, usize)> {
+    let mut counts: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
+    for partition in image.topics().flat_map(|topic| &topic.partitions) {
+        counts.entry(partition.leader).or_default().0 += 1;
+        for replica in &partition.replicas {
+            counts.entry(*replica).or_default().1 += 1;
+        }
+    }
+    counts
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,7 +15,7 @@ pub struct DiskStatus {
 }
 
 /// In the order of `log.dirs`. Empty until the node has joined its cluster.
-pub fn list(state: &AdminState) -> Vec<DiskStatus> {
+pub(super) fn list(state: &AdminState) -> Vec<DiskStatus> {
     let Some((dirs, config)) = state.log_dirs().zip(state.config()) else {
         return Vec::new();
     };

@@ -1,4 +1,4 @@
-//! What a node knows about itself and its cluster, for admin HTTP and the console. All of it runs on the main thread.
+//! What a node knows about itself and its cluster, for admin HTTP and the console.
 //!
 //! Reading order: [`AdminState`], [`Status`] and [`cluster`], then [`stats`] (the history for charts) and [`balancer`] (keeps
 //! partitions on the cores where they belong).
@@ -7,13 +7,15 @@ pub mod balancer;
 pub mod can_stop;
 pub mod cluster;
 pub mod disk_problems;
-pub mod disks;
+mod disks;
 pub mod forget;
 pub mod placement;
 pub mod remote_problems;
 mod state;
 pub mod stats;
 mod status;
+mod status_body;
 
 pub use state::{AdminState, MovedPartition};
 pub use status::{OfflinePartition, ShardStatus, Status};
+pub use status_body::status_json;

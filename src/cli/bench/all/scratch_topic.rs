@@ -1,5 +1,5 @@
 //! The topic that the search writes to. It takes at most half of the brokers' free space, and is deleted
-//! at the end and on Ctrl-C.
+//! at the end and on Ctrl-C, but not after a kill or a panic.
 
 use std::sync::{Arc, Mutex};
 use std::thread;

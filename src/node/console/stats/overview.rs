@@ -8,14 +8,15 @@ use super::history::{History, Steps};
 use super::problems::{self, Problem, Severity};
 use super::{require_cluster, wrong_answer};
 use crate::console::{ApiError, Json, Query, Session};
+use ringmain_base::TimestampMs;
 use ringmain_base::compact::{CollectCompact, SortCompact};
-use ringmain_base::{NodeId, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::flush::{self, RelaxedFlush};
 use ringmain_security::acl::{Operation, ResourceType};
-use ringmain_services::admin::cluster::{BrokerState, ClusterStatus};
+use ringmain_services::admin::cluster::{BrokerState, ClusterStatus, leaders_and_replicas};
 use ringmain_services::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
 use ringmain_services::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
+use ringmain_services::tasks::spawn_blocking;
 
 const WINDOW_SECONDS_DEFAULT: u32 = 900;
 const HOT_TOPICS: usize = 10;
@@ -86,7 +87,7 @@ pub(super) async fn get(
         viewer,
     };
     let answers = session.ask_nodes(query).await.into_iter();
-    let mut reports: Reports = answers
+    let reports: Reports = answers
         .map(|(id, answer)| match answer {
             Ok(Answer::Overview(mut report)) => {
                 // A node of an earlier release reports totals to everybody.
@@ -97,6 +98,12 @@ pub(super) async fn get(
             other => (id.0, Err(other.err().unwrap_or_else(wrong_answer))),
         })
         .collect_compact();
+    let summary = spawn_blocking(move || summarize(&session, reports, steps, parameters.node));
+    summary.await.map(Json).map_err(ApiError::unavailable)
+}
+
+/// This visits every partition, which takes too long for the main thread.
+fn summarize(session: &Session, mut reports: Reports, steps: Steps, node: Option<i32>) -> Overview {
     let image = session.state().image();
     let cluster = ClusterStatus::of(session.state(), &image);
     for broker in &cluster.brokers {
@@ -106,10 +113,10 @@ pub(super) async fn get(
     let may_see = |resource, name: &str| session.may(Operation::Describe, resource, name);
     let problems = problems::find(&image, &cluster, &reports, &may_see);
     let answered = || {
-        let wanted = (reports.iter()).filter(|(id, _)| parameters.node.is_none_or(|it| it == **id));
+        let wanted = (reports.iter()).filter(|(id, _)| node.is_none_or(|it| it == **id));
         wanted.filter_map(|(_, it)| it.as_deref().ok())
     };
-    Ok(Json(Overview {
+    Overview {
         cluster_id: image.cluster_id().to_string(),
         health: match problems.iter().map(|it| it.severity).min() {
             Some(Severity::Critical) => "critical",
@@ -126,7 +133,7 @@ pub(super) async fn get(
         hot_topics: hot_topics(answered(), |topic| {
             image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)
         }),
-    }))
+    }
 }
 
 fn controllers(cluster: &ClusterStatus) -> Vec<ControllerSummary> {
@@ -161,13 +168,7 @@ fn relaxed_flush(
 }
 
 fn nodes(image: &MetadataImage, cluster: &ClusterStatus, reports: &Reports) -> Vec<NodeSummary> {
-    let mut counts: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    for partition in image.topics().flat_map(|topic| &topic.partitions) {
-        counts.entry(partition.leader).or_default().0 += 1;
-        for replica in &partition.replicas {
-            counts.entry(*replica).or_default().1 += 1;
-        }
-    }
+    let counts = leaders_and_replicas(image);
     let brokers = image.brokers().zip(&cluster.brokers);
     let summaries = brokers.map(|(broker, status)| {
         let (leaders, replicas) = counts.get(&broker.id).copied().unwrap_or_default();

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::tasks::spawn_blocking;
 use ringmain_base::log::{error, info, warn};
-use ringmain_services::tasks::spawn_blocking;
 use tokio::time::sleep;
 
 use super::writer_file::WriterFile;
 use super::{TICK, wait_until};
+use crate::admin::AdminState;
 use ringmain_base::TimestampMs;
 use ringmain_base::time::monotonic_now;
 use ringmain_cluster::MetadataImage;
@@ -25,7 +26,6 @@ use ringmain_config::BrokerConfig;
 use ringmain_config::tier::is_tiered;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_observability::tier::Scope;
-use ringmain_services::admin::AdminState;
 
 /// Beyond so many, the sequences of processes without a heartbeat in the store are dropped.
 const SEQUENCES_MAX: usize = 64;
@@ -50,7 +50,7 @@ enum Problem {
     Unshared,
 }
 
-pub(crate) struct Heartbeats {
+pub struct Heartbeats {
     data_dir: PathBuf,
     interval: Duration,
     file: WriterFile,

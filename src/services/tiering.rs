@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::{info, warn};
 use tokio::time::sleep;
 
-use super::NodeError;
-use heartbeats::Heartbeats;
+use crate::admin::AdminState;
+use crate::tasks::Task;
+pub use heartbeats::Heartbeats;
 use ringmain_base::{TimestampMs, TopicId};
 use ringmain_cluster::controller::tiers::TierRequest;
 use ringmain_cluster::image::tiers::Purge;
@@ -27,17 +28,13 @@ use ringmain_config::tier::{INTERNAL_TOPICS, URL, is_tiered};
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_observability::MetricsRegistry;
 use ringmain_security::image::SecurityChange;
-use ringmain_services::admin::AdminState;
 use writer_file::WriterFile;
 
 const TICK: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// `None` without tiered storage.
-pub(super) fn open(
-    config: &BrokerConfig,
-    registry: &MetricsRegistry,
-) -> Result<Option<Bucket>, NodeError> {
+pub fn open(config: &BrokerConfig, registry: &MetricsRegistry) -> Result<Option<Bucket>, String> {
     let Some(store) = config.object_store(registry.shards().len()) else {
         return Ok(None);
     };
@@ -45,23 +42,23 @@ pub(super) fn open(
     bucket.map(Some).map_err(unusable)
 }
 
-fn unusable(reason: String) -> NodeError {
-    NodeError::Config(format!("the store of `{URL}` cannot be used: {reason}"))
+fn unusable(reason: String) -> String {
+    format!("the store of `{URL}` cannot be used: {reason}")
 }
 
 /// Before the shards start. `None` without tiered storage.
-pub(super) fn prepare(
+pub fn prepare(
     bucket: Option<&Bucket>,
     config: &BrokerConfig,
     image: &MetadataImage,
-) -> Result<Option<Heartbeats>, NodeError> {
+) -> Result<Option<Heartbeats>, String> {
     let tiered = image.topics().find(|it| is_tiered(&it.overrides));
     let Some(bucket) = bucket else {
-        return tiered.map_or(Ok(None), |topic| Err(NodeError::Config(format!(
+        return tiered.map_or(Ok(None), |topic| Err(format!(
             "the topic `{}` is tiered, and this node has no object store; set `{URL}` as on the other nodes, \
              and do not set `remote.log.storage.system.enable` to false",
             topic.name
-        ))));
+        )));
     };
     let stored = WriterFile::load(&config.data_dir);
     let url = bucket.url().trim_end_matches('/');
@@ -82,12 +79,11 @@ pub(super) fn prepare(
 }
 
 /// Runs until the task is dropped.
-pub(super) async fn keep_up(
-    link: TierLink,
-    own: Writer,
-    heartbeats: Heartbeats,
-    state: AdminState,
-) {
+pub fn keep_up(link: TierLink, own: Writer, heartbeats: Heartbeats, state: AdminState) -> Task {
+    Box::pin(run(link, own, heartbeats, state))
+}
+
+async fn run(link: TierLink, own: Writer, heartbeats: Heartbeats, state: AdminState) {
     let probe = async {
         // The store logs a failure, so wrong credentials show before the first upload.
         while link.bucket.list(CATALOGS.to_owned()).await.is_err() {
