@@ -103,7 +103,7 @@ mod tests {
             ("ringmain_cluster::tier::cache", "ringmain::tier::cache"),
             ("ringmain_cluster::plane", "ringmain::cluster::plane"),
             ("ringmain_node", "ringmain::node"),
-            ("ringmain_node::tiering", "ringmain::node::tiering"),
+            ("ringmain_node::waiting", "ringmain::node::waiting"),
             ("ringmain_node::admin", "ringmain::admin"),
             ("ringmain_services::admin::stats", "ringmain::admin::stats"),
             ("ringmain_services::mirror::sync", "ringmain::mirror::sync"),
