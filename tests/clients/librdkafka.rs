@@ -72,9 +72,11 @@ fn many_records_survive(compression: &str) {
 
 #[test]
 fn a_few_records_survive_each_compression() {
-    for compression in ["gzip", "snappy", "lz4", "zstd"] {
-        records_survive(compression, 600);
-    }
+    std::thread::scope(|scope| {
+        for compression in ["gzip", "snappy", "lz4", "zstd"] {
+            scope.spawn(move || records_survive(compression, 600));
+        }
+    });
 }
 
 fn records_survive(compression: &str, records: usize) {

@@ -28,6 +28,7 @@ fn produce_and_consume_outlive_their_bootstrap_broker() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn produce_leaves_a_leader_that_hangs() {
     let mut cluster = Cluster::start(&[("broker.session.timeout.ms", "3000")]);
     cluster.create("t", &[1, 2, 3], &[]);

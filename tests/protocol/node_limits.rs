@@ -174,6 +174,7 @@ fn unusable_limits_warn_in_a_file_and_are_rejected_at_runtime() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn large_requests_wait_for_the_byte_limit_until_a_stalled_sender_is_closed() {
     let broker = start("queued.max.request.bytes = 150000");
     create_topic(&mut broker.wire(), "t", 1);

@@ -22,6 +22,10 @@ public final class WordCount {
     config.put("consumer.auto.offset.reset", "earliest");
     config.put("consumer.heartbeat.interval.ms", 500);
     config.put("processing.guarantee", words[4]);
+    if (words[4].equals("exactly_once_v2")) {
+      // A restart waits until the former members have expired. The other guarantee tests the default of 45 s.
+      config.put("consumer.session.timeout.ms", 10_000);
+    }
 
     var builder = new StreamsBuilder();
     builder
