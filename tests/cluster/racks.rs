@@ -163,7 +163,6 @@ fn leader_and_follower_answer_fetches_by_rack() {
 
 /// Without a quorum the ISR stays as it is, so only the silence can tell.
 #[test]
-#[ignore = "gate"]
 fn consumers_go_to_the_leader_while_it_and_the_follower_do_not_hear_each_other() {
     let mut cluster = start();
     cluster[3].pause();
