@@ -148,6 +148,7 @@ fn a_last_copy_that_cannot_be_opened_keeps_its_files() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_replica_that_meets_damage_while_it_truncates_is_rebuilt() {
     let mut cluster = Cluster::start(&[NO_SCRUBBING, ("broker.session.timeout.ms", "3000")]);
     cluster.create("t", &[1, 2], &[]);

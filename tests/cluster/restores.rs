@@ -129,7 +129,6 @@ fn the_newest_copy_ends_if_the_older_ones_have_gone_on_without_it() {
 }
 
 #[test]
-#[ignore = "gate"]
 fn one_survivor_of_three_is_recovered_and_the_former_voters_cannot_return() {
     let mut cluster = Cluster::start(&[SHORT_SESSIONS]);
     cluster.create("t", &[2, 3, 1], &[]);

@@ -37,6 +37,14 @@ fn released_directories_open_on_one_core() {
     open_archives(two_cores().split(',').next().unwrap());
 }
 
+#[test]
+fn a_killed_node_with_a_backlog_opens() {
+    if !lacks_own_process(&skip::current_test()) {
+        let home = unpack(&Path::new(FIXTURES).join("format-3-killed.tar.gz"));
+        open(home.path(), &two_cores());
+    }
+}
+
 /// Also the generator: with `RINGMAIN_FIXTURE_OUTPUT=DIR` it leaves a copy of both directories there.
 #[test]
 #[ignore = "gate, release"]

@@ -35,7 +35,8 @@ class Broker:
         self.config = os.path.join(self.home, "ringmain.toml")
         with open(self.config, "w") as file:
             file.write(config)
-        self.listen, self.admin = "127.0.0.1:0", "127.0.0.1:0"
+        self.reserved = [reserve_port(), reserve_port()]
+        self.listen, self.admin = (f"127.0.0.1:{it.getsockname()[1]}" for it in self.reserved)
         self.start()
 
     def start(self):
@@ -95,6 +96,14 @@ class Broker:
 
 def data_dirs(first, count):
     return [first, *(f"{first}-{number}" for number in range(2, count + 1))]
+
+
+def reserve_port():
+    """While this socket lives, only a broker that names its port gets it, also after a restart."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    return reserved
 
 
 def free_address():

@@ -151,7 +151,6 @@ fn pipelined_requests_keep_their_order_and_the_connection_counts_once() {
 }
 
 #[test]
-#[ignore = "gate"]
 fn tls_and_the_log_in_move_along() {
     let authority = Authority::create();
     let broker = start(&format!(
