@@ -11,7 +11,8 @@ use crate::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::controller::security::{self, SecurityRefusals};
 use crate::controller::tiers::{self, TierRequest};
 use crate::controller::{
-    Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide, unregister,
+    Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide,
+    producer_ids, unregister,
 };
 use crate::entries::{MetadataEntry, encode_entries};
 use crate::events::Events;
@@ -93,6 +94,8 @@ pub struct Batch {
     /// Of the quorum, which the image does not show.
     pub voters: Vec<NodeId>,
     pub damaged: DamagedReplicas,
+    /// Whether the next block of producer ids is the first of this process.
+    pub(crate) must_skip_producer_ids: bool,
     bytes: usize,
     /// Counted apart from the bytes, because a change that has no effect still takes time to decide.
     security_changes: usize,
@@ -107,6 +110,7 @@ impl Batch {
             entries: Vec::new(),
             voters: Vec::new(),
             damaged: DamagedReplicas::new(),
+            must_skip_producer_ids: false,
             bytes: 0,
             security_changes: 0,
             answers: Vec::new(),
@@ -134,15 +138,7 @@ impl Batch {
                 Err(ControllerErrorKind::InvalidRequest.with("This metadata store has no quorum.")),
             ),
             Request::Command(command, reply) => {
-                let answer = decide(&self.image, command.clone(), context).and_then(
-                    |Decision { records, reply }| {
-                        let level = tiers::level_for(&records);
-                        let records = records.into_iter().map(MetadataEntry::Record);
-                        self.add(level.into_iter().chain(records).collect())
-                            .map(|()| reply)
-                    },
-                );
-                respond(reply, answer)
+                respond(reply, self.decide_command(command, context))
             }
             Request::AlterGroupConfigs {
                 edits,
@@ -204,6 +200,19 @@ impl Batch {
             }
         };
         self.answers.push(answer);
+    }
+
+    fn decide_command(&mut self, command: &Command, context: &mut ControllerContext) -> Answer {
+        if self.must_skip_producer_ids && matches!(command, Command::AllocateProducerIds) {
+            let skip = producer_ids::skip(&self.image, context);
+            self.add(vec![MetadataEntry::Record(skip)])?;
+            self.must_skip_producer_ids = false;
+        }
+        let Decision { records, reply } = decide(&self.image, command.clone(), context)?;
+        let level = tiers::level_for(&records);
+        let records = records.into_iter().map(MetadataEntry::Record);
+        self.add(level.into_iter().chain(records).collect())?;
+        Ok(reply)
     }
 
     fn add_drafts(&mut self, drafts: Drafts) -> Answer<()> {

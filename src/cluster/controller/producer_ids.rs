@@ -1,4 +1,4 @@
-//! Allocates producer ids so that no two clusters hand out the same one.
+//! Allocates producer ids so that no two clusters hand out the same one, and none does so again after a restore.
 //!
 //! A producer that moves to another cluster keeps its id. If a producer there had the same id, a partition would take one's
 //! batches for retries of the other's. The other cluster may be Kafka, or dead, so the ranges are random, not negotiated.
@@ -21,6 +21,11 @@ const START_BITS: u32 = 52;
 /// More ids than a cluster uses.
 const JUMP_MIN: i64 = 1 << 36;
 const JUMP_BITS: u32 = 42;
+/// The least that [`skip`] passes over. Releases up to 0.3.0 count without gaps.
+const SKIP_MIN: i64 = 1 << 30;
+/// A skip adds up to this part of the ids that are left below [`EXACT_ID_MAX`]: at first over 2^37.
+const SKIP_PART: i64 = 1 << 14;
+const EXACT_ID_MAX: i64 = 1 << 53;
 
 /// False for an id of a cluster that counted from 0, which another cluster may have handed out too.
 pub fn is_unique(id: ProducerId) -> bool {
@@ -63,6 +68,17 @@ pub(super) fn jump(image: &MetadataImage, context: &mut ControllerContext) -> Me
     let distance = JUMP_MIN + random(context, JUMP_BITS);
     MetadataRecord::ProducerIdsAllocated {
         next_producer_id: ProducerId(next_unique(image, context).0.saturating_add(distance)),
+    }
+}
+
+/// Due before a process allocates its first block. It cannot know whether its metadata was restored, and with it ids that
+/// producers and partitions still have. Anything that could tell is restored too, so the distance is random.
+pub(crate) fn skip(image: &MetadataImage, context: &mut ControllerContext) -> MetadataRecord {
+    let next = next_unique(image, context).0;
+    let range = ((EXACT_ID_MAX - next) / SKIP_PART).max(SKIP_MIN);
+    let distance = SKIP_MIN + random(context, START_BITS) % range;
+    MetadataRecord::ProducerIdsAllocated {
+        next_producer_id: ProducerId(next.saturating_add(distance)),
     }
 }
 

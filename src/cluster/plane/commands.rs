@@ -26,6 +26,7 @@ pub(super) struct Commands {
     /// Waits for the shards.
     applied: Option<Batch>,
     waiting_since: Option<Duration>,
+    has_skipped_producer_ids: bool,
 }
 
 impl Commands {
@@ -58,6 +59,7 @@ impl Commands {
         }
         let (batch, requests) = self.in_flight.insert((Batch::new(image), 0));
         (batch.voters, batch.damaged) = (voters, damaged);
+        batch.must_skip_producer_ids = !self.has_skipped_producer_ids;
         while batch.has_room()
             && let Some(request) = self.queue.get(*requests)
         {
@@ -74,6 +76,7 @@ impl Commands {
         match outcome {
             Outcome::Applied => {
                 batch.log_events();
+                self.has_skipped_producer_ids = !batch.must_skip_producer_ids;
                 self.applied = Some(batch);
             }
             // After an unknown outcome this does what the client's retry would do.
