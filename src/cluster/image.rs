@@ -31,8 +31,10 @@ pub mod tiers;
 mod topics;
 
 pub(crate) use reassignment::Reassignment;
+pub(crate) use replication::CONTROLLER_SETTINGS;
 pub use replication::{
-    ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER, PartitionChange, Registration, ReplicaStates,
+    DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER,
+    NUM_PARTITIONS, PartitionChange, Registration, ReplicaStates,
 };
 
 /// Settings that somebody set, by Kafka's name. Defaults are not among them.

@@ -287,3 +287,42 @@ fn a_secured_controller_listener_needs_a_log_in_and_rights() {
         admin.call(1, &describe_controllers()).controller_id.0
     });
 }
+
+#[test]
+#[ignore = "gate"]
+fn the_controllers_file_has_the_defaults_for_new_topics() {
+    let mut cluster = configure(2, 1);
+    (1..=2).for_each(|id| cluster[id].unset("default.replication.factor"));
+    cluster[1].unset("num.partitions");
+    cluster[2].set("num.partitions", "2");
+    cluster[3].set("num.partitions", "3");
+    cluster[3].set("default.replication.factor", "2");
+    cluster[3].set("delete.topic.enable", "false");
+    cluster.revive();
+    cluster.wait_healthy();
+    let create = |node: &Node, name: &str| {
+        let mut request = calls::create_topics(name, -1, &[]);
+        request.topics[0].replication_factor = -1;
+        let topic = node.wire().call(7, &request).topics.remove(0);
+        (topic.num_partitions, topic.replication_factor)
+    };
+    for (id, auto_created) in [(1, 3), (2, 2)] {
+        assert_eq!(create(&cluster[id], &format!("t{id}")), (3, 2));
+        let request = calls::metadata_request(&format!("auto{id}"), true);
+        wait_equal("the replicas", vec![2; auto_created], || {
+            let topic = cluster[id].wire().call(12, &request).topics.remove(0);
+            Vec::from_iter(topic.partitions.iter().map(|it| it.replica_nodes.len()))
+        });
+    }
+    cluster[2].wait_log(&["`num.partitions` is 2", "value 3"]);
+    assert_refused(&cluster, "topic delete t1 --yes", "TOPIC_DELETION_DISABLED");
+
+    cluster[3].stop();
+    cluster[3].unset("num.partitions");
+    cluster[3].unset("delete.topic.enable");
+    cluster.revive();
+    cluster.wait_healthy();
+    assert_eq!(create(&cluster[1], "u1"), (1, 2));
+    assert_eq!(create(&cluster[2], "u2"), (2, 2));
+    cluster.run("topic delete t1 --yes");
+}

@@ -15,7 +15,9 @@ use super::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest
 use super::sessions::{Heartbeat, Session, Sessions};
 use super::{features, internal_topics, isr};
 use crate::entries::MetadataEntry;
-use crate::image::{BrokerImage, ELECTION_SETTINGS, MetadataImage, Overrides, Registration};
+use crate::image::{
+    BrokerImage, CONTROLLER_SETTINGS, ELECTION_SETTINGS, MetadataImage, Overrides, Registration,
+};
 use crate::records::MetadataRecord;
 use crate::reports::{DamagedReplicas, IsrChange};
 use ringmain_base::NodeId;
@@ -36,7 +38,7 @@ pub struct ControllerSettings {
     /// `None` on a single node, whose session never expires.
     pub session_timeout: Option<Duration>,
     pub leader_rebalance_interval: Option<Duration>,
-    /// From this node's file; recorded when the second broker registers.
+    /// From this node's file; recorded when the second broker registers. Its [`CONTROLLER_SETTINGS`] are kept current.
     pub election_defaults: Overrides,
     pub internal_topics: InternalTopics,
     pub features: &'static [FeatureRange],
@@ -257,6 +259,7 @@ impl Controller {
         self.open_sessions(image);
         let (mut entries, mut changes) = (Vec::new(), Changes::default());
         let restarts = self.decide_brokers(image, &mut entries, &mut changes);
+        entries.extend(self.publish_settings(image));
         let with_brokers;
         let image = if entries.is_empty() {
             image
@@ -352,6 +355,21 @@ impl Controller {
             defaults.extend(of_broker.elections.clone());
         }
         defaults
+    }
+
+    fn publish_settings(&self, image: &MetadataImage) -> Option<MetadataEntry> {
+        let (stored, own) = (image.election_defaults()?, &self.settings.election_defaults);
+        let differs = |name: &&str| stored.get(*name) != own.get(*name);
+        CONTROLLER_SETTINGS.iter().any(differs).then(|| {
+            let mut settings = stored.clone();
+            for name in CONTROLLER_SETTINGS {
+                match own.get(name) {
+                    Some(text) => settings.insert(name.to_owned(), text.clone()),
+                    None => settings.remove(name),
+                };
+            }
+            MetadataEntry::ElectionDefaultsSet(settings)
+        })
     }
 
     fn is_single_node(&self) -> bool {

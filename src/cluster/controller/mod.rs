@@ -15,7 +15,9 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_base::{ProducerId, TopicId};
 use ringmain_protocol::versions::FeatureRange;
 
-use super::image::{BrokerImage, MetadataImage, Overrides};
+use super::image::{
+    BrokerImage, DEFAULT_REPLICATION_FACTOR, MetadataImage, NUM_PARTITIONS, Overrides,
+};
 use super::records::MetadataRecord;
 
 mod assign;
@@ -149,6 +151,19 @@ impl Default for Defaults {
             replication_factor: 1,
             // Each costs files and memory; far beyond what one machine was measured to carry.
             cluster_partitions_max: 1_000_000,
+        }
+    }
+}
+
+impl Defaults {
+    /// `self` is from the file `own`.
+    pub(crate) fn in_force(self, image: &MetadataImage, own: &Overrides) -> Self {
+        Self {
+            num_partitions: (image.controller_setting(NUM_PARTITIONS, own))
+                .unwrap_or(self.num_partitions),
+            replication_factor: (image.controller_setting(DEFAULT_REPLICATION_FACTOR, own))
+                .unwrap_or(self.replication_factor),
+            ..self
         }
     }
 }

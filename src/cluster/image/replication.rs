@@ -24,6 +24,18 @@ const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 /// The broker settings that elections depend on. All nodes of a cluster take them from the metadata.
 pub const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
 
+pub const NUM_PARTITIONS: &str = "num.partitions";
+pub const DEFAULT_REPLICATION_FACTOR: &str = "default.replication.factor";
+pub const DELETE_TOPIC_ENABLE: &str = "delete.topic.enable";
+
+/// What Kafka's active controller reads from its own file when it creates and deletes topics. Here any node decides that, so
+/// the controller publishes them beside the [`ELECTION_SETTINGS`], where releases up to 0.3.0 ignore them.
+pub(crate) const CONTROLLER_SETTINGS: [&str; 3] = [
+    DEFAULT_REPLICATION_FACTOR,
+    DELETE_TOPIC_ENABLE,
+    NUM_PARTITIONS,
+];
+
 /// The process that last registered under a node id.
 ///
 /// A dedicated controller has a registration and no [`BrokerImage`](super::BrokerImage), so nothing that lists brokers
@@ -240,6 +252,19 @@ impl MetadataImage {
             .or_else(|| self.broker_default_overrides.get(broker_name))
             .or_else(|| self.election_defaults()?.get(broker_name))?;
         Some(text.trim())
+    }
+
+    /// One of the [`CONTROLLER_SETTINGS`], if the controller's file has it and it applies to a node with the file `own`. Only
+    /// where there are dedicated controllers does it override that file.
+    #[doc(hidden)]
+    pub fn controller_setting<T: std::str::FromStr>(
+        &self,
+        name: &str,
+        own: &Overrides,
+    ) -> Option<T> {
+        let text = self.election_defaults()?.get(name)?;
+        let applies = !own.contains_key(name) || self.dedicated_controllers().next().is_some();
+        applies.then(|| text.trim().to_ascii_lowercase().parse().ok())?
     }
 
     /// What replaces the [`ELECTION_SETTINGS`] of every node's file. `None` until a second broker registers.

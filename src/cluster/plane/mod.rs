@@ -13,10 +13,10 @@ use super::addressing::{Destination, Greeting};
 use super::control::Request;
 use super::controller::active::{Controller, ControllerSettings};
 use super::controller::registration::{BrokerDefaults, RegistrationRequest};
-use super::controller::{ControllerContext, ControllerError, ControllerErrorKind};
+use super::controller::{ControllerContext, ControllerError, ControllerErrorKind, Defaults};
 use super::events::Events;
 use super::identity::Identity;
-use super::image::{ELECTION_SETTINGS, MetadataImage};
+use super::image::{CONTROLLER_SETTINGS, ELECTION_SETTINGS, MetadataImage};
 use super::quorum::{Outcome, Quorum, QuorumStatus};
 use super::reports::{BrokerEpoch, Incarnation, IsrChange, ReplicaReport};
 use super::store::MetadataFiles;
@@ -121,6 +121,8 @@ pub struct ControlPlane<F: MetadataFiles> {
     quorum: Quorum<F>,
     settings: PlaneSettings,
     context: ControllerContext,
+    /// From this node's file. The context has those in force.
+    own_defaults: Defaults,
     controller: Option<ActiveController>,
     /// `None` until the shards have started.
     broker: Option<LocalBroker>,
@@ -164,6 +166,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             has_identity: quorum.identity().is_some(),
             quorum,
             settings,
+            own_defaults: context.defaults,
             context,
             controller: None,
             broker: None,
@@ -454,7 +457,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
     }
 
     fn election_defaults(&self) -> Entries {
-        let entries = ELECTION_SETTINGS.into_iter();
+        let entries = ELECTION_SETTINGS.into_iter().chain(CONTROLLER_SETTINGS);
         let entries = entries.filter_map(|name| self.settings.static_entries.get_key_value(name));
         entries
             .map(|(name, text)| (name.clone(), text.clone()))
@@ -571,6 +574,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
         let (image, voters) = (self.quorum.image(), self.quorum.status().voters);
         let damaged = self.damaged_replicas();
+        self.context.defaults = (self.own_defaults).in_force(image, &self.settings.static_entries);
         let Some(entries) = self
             .commands
             .decide(image, voters, damaged, &mut self.context)

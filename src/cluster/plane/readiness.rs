@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringmain_base::log::warn;
 
 use super::{Action, ControlPlane};
-use crate::image::ELECTION_SETTINGS;
+use crate::image::{DEFAULT_REPLICATION_FACTOR, ELECTION_SETTINGS, NUM_PARTITIONS};
 use crate::store::MetadataFiles;
 use ringmain_base::NodeId;
 use ringmain_base::compact::SortCompact;
@@ -119,8 +119,18 @@ impl<F: MetadataFiles> ControlPlane<F> {
         if !self.settings.cluster.is_clustered() || !self.settings.cluster.has_broker_role {
             return;
         }
+        let (mut static_entries, name) = (
+            self.settings.static_entries.clone(),
+            DEFAULT_REPLICATION_FACTOR,
+        );
+        if let Some(factor) = self
+            .image()
+            .controller_setting::<i16>(name, &static_entries)
+        {
+            static_entries.insert(name.to_owned(), factor.to_string());
+        }
         let settings = BrokerSettings {
-            static_entries: self.settings.static_entries.clone(),
+            static_entries,
             dynamic_default_entries: self.image().broker_default_overrides().clone(),
             dynamic_broker_entries: Entries::new(),
         };
@@ -160,6 +170,19 @@ impl<F: MetadataFiles> ControlPlane<F> {
             return;
         };
         self.readiness.has_compared_defaults = true;
+        let file = &self.settings.static_entries;
+        for name in [DEFAULT_REPLICATION_FACTOR, NUM_PARTITIONS] {
+            if let Some(own) = file.get(name).and_then(|it| it.trim().parse::<i32>().ok())
+                && let Some(value) = image.controller_setting::<i32>(name, file)
+                && value != own
+                && self.settings.cluster.has_broker_role
+            {
+                warn!(
+                    "`{name}` is {own} in this node's configuration, but the controller's value {value} applies to all \
+                     topics that are not auto-created; set the same value in all files"
+                );
+            }
+        }
         let settings = |entries: &Entries| BrokerSettings {
             static_entries: entries.clone(),
             dynamic_default_entries: image.broker_default_overrides().clone(),

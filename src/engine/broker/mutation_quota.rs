@@ -99,7 +99,7 @@ pub(super) async fn delete_topics(
     version: i16,
     mut request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let Some(meter) = meter(context).filter(|_| broker.config().delete_topic_enable) else {
+    let Some(meter) = meter(context).filter(|_| broker.may_delete_topics()) else {
         return topics::delete_topics(broker, version, request).await;
     };
     // A deletion has no dry run, so the image must be current. Without a quorum the deletion fails too.

@@ -20,6 +20,7 @@ use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::controller::{
     CreatedTopic, DeleteTopicResult, NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector,
 };
+use ringmain_cluster::image::{DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, NUM_PARTITIONS};
 use ringmain_cluster::{Command, ControllerError, MetadataImage, Reply, TopicImage};
 use ringmain_config::BrokerConfig;
 use ringmain_config::describe::{DescribedSetting, describe_topic};
@@ -34,12 +35,20 @@ impl Broker {
         self.image().topic(name).cloned()
     }
 
+    /// False if this node's file or the controller's forbids it.
+    pub(super) fn may_delete_topics(&self) -> bool {
+        let config = self.config();
+        let own = &config.settings.static_entries;
+        config.delete_topic_enable
+            && self.image().controller_setting(DELETE_TOPIC_ENABLE, own) != Some(false)
+    }
+
     /// Makes a topic because somebody asked for it. False if it was there already.
     pub(super) async fn auto_create(&self, name: &str) -> Result<bool, ResponseError> {
         let topics = vec![match name {
             OFFSETS_TOPIC => offsets_topic(&self.config(), &self.image()),
             TRANSACTIONS_TOPIC => self.transactions_topic(),
-            _ => NewTopic::with_defaults(name),
+            _ => auto_created_topic(&self.config(), name),
         }];
         let command = Command::create_topics(topics);
         let created = match self.control.submit(command).await {
@@ -61,6 +70,21 @@ impl Broker {
             None => Err(ResponseError::UnknownServerError),
         }
     }
+}
+
+/// As in Kafka, what the broker's file sets comes before the controller's defaults.
+fn auto_created_topic(config: &BrokerConfig, name: &str) -> NewTopic {
+    let (mut topic, own) = (
+        NewTopic::with_defaults(name),
+        &config.settings.static_entries,
+    );
+    if own.contains_key(NUM_PARTITIONS) {
+        topic.num_partitions = config.num_partitions;
+    }
+    if own.contains_key(DEFAULT_REPLICATION_FACTOR) {
+        topic.replication_factor = config.default_replication_factor;
+    }
+    topic
 }
 
 /// The settings of internal topics may be smaller than `segment.bytes` of a topic.
@@ -250,7 +274,7 @@ pub async fn delete_topics(
             })
             .collect()
     };
-    let results: Vec<DeleteTopicResult> = if broker.config().delete_topic_enable {
+    let results: Vec<DeleteTopicResult> = if broker.may_delete_topics() {
         match broker
             .control
             .submit(Command::DeleteTopics {

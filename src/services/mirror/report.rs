@@ -15,6 +15,7 @@ use ringmain_client::configs::Resource;
 use ringmain_client::source::{FetchLimits, SourceFetch};
 use ringmain_client::topics::{EARLIEST, LATEST};
 use ringmain_cluster::controller::links::following::replication_factor;
+use ringmain_cluster::image::DEFAULT_REPLICATION_FACTOR;
 use ringmain_cluster::links::{Link, NameFilter};
 
 /// What no request tells of a source, or what every source has.
@@ -107,7 +108,10 @@ fn add_topics<'a>(
         find_unreadable(source, &broker.address, &infos, &mut unreadable);
     }
     let (image, config) = (host.state.image(), host.state.config());
-    let default = config.map_or(1, |it| it.default_replication_factor);
+    let default = config.map_or(1, |it| {
+        (image.controller_setting(DEFAULT_REPLICATION_FACTOR, &it.settings.static_entries))
+            .unwrap_or(it.default_replication_factor)
+    });
     let mut log_starts = LogStarts::new();
     for (topic, info) in topics {
         let (mut records, mut bytes) = (Some(0_u64), Some(0_u64));

@@ -119,7 +119,7 @@ impl Rule for DeleteTopicsRequest {
         let (broker, context) = (call.broker, call.context);
         let mut refusals = Vec::new();
         // Where deletion is disabled, the handler tells everybody so.
-        if broker.config().delete_topic_enable && !context.allows(Delete, Cluster, CLUSTER) {
+        if broker.may_delete_topics() && !context.allows(Delete, Cluster, CLUSTER) {
             let is_unknown = |id| broker.image().topic_by_id(TopicId(id)).is_none();
             let mut by_id = self.topics.iter().filter(|it| it.name.is_none());
             if by_id.any(|it| is_unknown(it.topic_id)) {
