@@ -194,6 +194,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
             Some(warning) => warn!("{warning}"),
             None => info!("using the {} I/O backend", choice.backend),
         }
+        ringmain_io::splice::configure(fitted.config.is_splice_enabled());
         node.run(open_files)
     });
     ended.map_err(node_failure)

@@ -1,4 +1,4 @@
-//! `ringmain.io.backend`.
+//! The settings `ringmain.io.*`.
 
 use std::fmt;
 
@@ -37,6 +37,11 @@ impl BrokerConfig {
             IO_BACKEND.to_owned(),
             backend.to_string(),
         )]))
+    }
+
+    #[doc(hidden)]
+    pub fn is_splice_enabled(&self) -> bool {
+        Reader(|name: &str| self.settings.value(name)).boolean("ringmain.io.splice.enable")
     }
 
     /// `None` for `auto`, until the broker has chosen.

@@ -11,7 +11,7 @@ pub mod sweep;
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -217,7 +217,7 @@ pub enum Access {
     Read,
     Write,
     /// With an fsync after each queue depth of writes. A single write has RWF_DSYNC instead, like the commit log's,
-    /// which many devices complete in one operation.
+    /// if the file system honours it. Many devices complete that in one operation.
     DurableWrite,
 }
 
@@ -240,6 +240,7 @@ struct Device {
     // Dropped before the file and before any memory that an operation names: nothing is in flight then.
     queue: Queue,
     file: File,
+    honours_dsync: bool,
     /// The last value that made a block unique.
     stamp: u64,
 }
@@ -273,6 +274,7 @@ impl Device {
     fn new(file: &File) -> io::Result<Self> {
         Ok(Self {
             queue: Queue::new()?,
+            honours_dsync: crate::mounts::honours_dsync(file.as_fd()),
             file: file.try_clone()?,
             stamp: rand::random(),
         })
@@ -292,7 +294,7 @@ impl Device {
         let pieces_max = span.bytes_max / piece_bytes as u64;
         let first = span.start / piece_bytes as u64;
         let (access, is_flushed) = match span.access {
-            Access::DurableWrite if depth > 1 => (Access::Write, true),
+            Access::DurableWrite if depth > 1 || !self.honours_dsync => (Access::Write, true),
             access => (access, false),
         };
         let began = Instant::now();
@@ -355,6 +357,9 @@ impl Device {
             let start = Instant::now();
             // SAFETY: the buffer lives until the completion, for which this waits.
             check(unsafe { self.run(call) }, write_bytes)?;
+            if !self.honours_dsync {
+                self.flush()?;
+            }
             let nanoseconds = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
             latency.saturating_record(nanoseconds);
             position = (position + write_bytes as u64) % region_bytes;
@@ -395,7 +400,7 @@ impl Device {
                 start,
                 len,
                 position,
-                is_durable: access == Access::DurableWrite,
+                is_durable: access == Access::DurableWrite && self.honours_dsync,
             },
         }
     }

@@ -1,6 +1,7 @@
-//! Whether fsync makes anything durable on a mount.
+//! Whether fsync and `RWF_DSYNC` make anything durable on a mount.
 
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 
 use procfs_core::FromRead;
@@ -10,6 +11,21 @@ use rustix::fs::{AtFlags, CWD, StatxFlags};
 /// Its number in `/proc/self/mountinfo`.
 pub fn mount_id(path: &Path) -> io::Result<u64> {
     Ok(rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
+}
+
+/// Whether a direct write with `RWF_DSYNC` is known to be as durable as one followed by an fsync. On FUSE, for one, the flag
+/// causes no fsync. Unlike `fstatfs`, this never waits for a file server.
+pub(crate) fn honours_dsync(file: BorrowedFd<'_>) -> bool {
+    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+    let mount = || {
+        let status = rustix::fs::statx(file, "", flags, StatxFlags::MNT_ID).ok()?;
+        let has_id = status.stx_mask & StatxFlags::MNT_ID.bits() != 0;
+        let prefix = has_id.then(|| format!("{} ", status.stx_mnt_id))?;
+        let mounts = std::fs::read("/proc/self/mountinfo").ok()?;
+        let mounts = String::from_utf8_lossy(&mounts);
+        MountInfo::from_line(mounts.lines().find(|it| it.starts_with(&prefix))?).ok()
+    };
+    mount().is_some_and(|it| matches!(it.fs_type.as_str(), "ext4" | "xfs" | "btrfs" | "tmpfs"))
 }
 
 /// Why a power cut loses what was fsynced on a mount of this process, if it does.

@@ -40,11 +40,14 @@ use ringmain_base::limits::{
 };
 
 mod eviction;
+mod self_test;
 mod shared_pages;
 mod source;
 #[cfg(test)]
 mod tests;
 
+pub use self_test::configure;
+pub(crate) use self_test::is_enabled;
 pub use source::SpliceSource;
 
 /// More than a socket's buffers hold. A peer that has taken so much is reading, and may have more pipes for one range.

@@ -38,6 +38,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.io.backend", String, "auto", OneOfIgnoringCase(&["auto", "io_uring", "epoll"]), High, ReadOnly, Effective,
       "How shards do I/O. `auto` uses io_uring, and falls back to epoll with a warning; `io_uring` refuses to start \
        without it. A running broker reports the backend in use."],
+    ["ringmain.io.splice.enable", Boolean, "true", Any, Low, ReadOnly, Effective,
+      "Whether fetches may send files with `splice`. If false, or if `splice` fails its test at startup, they read and copy."],
     ["ringmain.links.enable", Boolean, "true", Any, Medium, ReadOnly, Effective,
       "Whether this node takes part in links. If false, it refuses `ringmain link create` and connects to no source."],
     ["ringmain.links.promote.quiet.ms", Int, "5000", AtLeast(500), Low, ReadOnly, Effective,

@@ -1,4 +1,4 @@
-//! The fsyncs of a file without direct I/O.
+//! The fsyncs of a file whose writes may stay in a page cache, here or on a file server.
 //!
 //! The kernel reports a failed writeback to one fsync only, and keeps the pages as if they were on the disk. So fsyncs run one
 //! at a time, and a failure is remembered and drops the pages, which a recovery would otherwise trust.

@@ -25,7 +25,7 @@ use crate::executor;
 use crate::features::{DIRECT_IO, FALLOCATE};
 use crate::pace::{DiskPace, ReadThrottle};
 use crate::ring::{StableBytes, StableBytesMut};
-use crate::splice::SpliceSource;
+use crate::splice::{self, SpliceSource};
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 /// A segment file, opened with O_DIRECT where its file system has that.
@@ -220,7 +220,7 @@ impl DiskFile for RealFile {
     ) -> io::Result<Duration> {
         let write = async |ticket: Ticket| {
             let started = Instant::now();
-            let written = if let Some(syncs) = &self.file.buffered_syncs {
+            let written = if let Some(syncs) = self.file.commit_syncs() {
                 Box::pin(syncs.write_durably(ticket, &self.file.descriptor, buffer, len, position))
                     .await
             } else {
@@ -325,7 +325,7 @@ impl DiskFile for RealFile {
     }
 
     fn splice_source(shared: &RealShared) -> Option<SpliceSource> {
-        shared.0.cached()
+        splice::is_enabled().then(|| shared.0.cached())?
     }
 
     fn read_throttle(shared: &RealShared) -> ReadThrottle {

@@ -12,6 +12,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, statx};
 
 use super::buffered::BufferedSyncs;
 use crate::device::Descriptor;
+use crate::mounts::honours_dsync;
 use crate::open_files::{process_limit, shared_files_max};
 use crate::splice::SpliceSource;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
@@ -63,6 +64,8 @@ pub(super) struct SharedFile {
     pub descriptor: Arc<Descriptor>,
     /// For a file without direct I/O.
     pub buffered_syncs: Option<BufferedSyncs>,
+    /// For a file with direct I/O whose file system may ignore `RWF_DSYNC`.
+    commit_syncs: OnceLock<Option<BufferedSyncs>>,
     /// Opened at the first use; nothing where that failed.
     cached: OnceLock<Option<SpliceSource>>,
     /// Its [`RealShared`]s.
@@ -75,10 +78,17 @@ impl SharedFile {
         Arc::new(Self {
             descriptor,
             buffered_syncs: (!is_direct).then(BufferedSyncs::new),
+            commit_syncs: OnceLock::new(),
             cached: OnceLock::new(),
             handles: AtomicUsize::new(0),
             read_alignment: OnceLock::new(),
         })
+    }
+
+    /// `None` if a durable write needs no fsync of its own.
+    pub fn commit_syncs(&self) -> Option<&BufferedSyncs> {
+        let choose = || (!honours_dsync(self.descriptor.as_fd())).then(BufferedSyncs::new);
+        (self.buffered_syncs.as_ref()).or_else(|| self.commit_syncs.get_or_init(choose).as_ref())
     }
 
     /// What the position and length of a direct read must be multiples of. A block if the file system does not say.
