@@ -129,19 +129,20 @@ pub trait Disk: Clone + 'static {
 
 /// [`Disk::list_files`] of a real directory. Blocks.
 pub(super) fn list_plain_files(path: &Path) -> io::Result<Vec<(String, u64)>> {
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(path)? {
-        let entry = entry?;
-        match std::fs::metadata(entry.path()) {
-            Ok(metadata) if metadata.is_file() => {
-                let name = entry.file_name().to_string_lossy().into_owned();
-                files.push((name, metadata.len()));
-            }
-            // Not found: a link without a target, or a file that was just removed.
-            other => is_gone(other.map(drop))?,
+    let files = std::fs::read_dir(path)?.map(|entry| plain_file(&entry?.path()));
+    files.filter_map(Result::transpose).collect()
+}
+
+/// Its name and size, unless it is something else.
+pub(super) fn plain_file(path: &Path) -> io::Result<Option<(String, u64)>> {
+    match std::fs::metadata(path) {
+        Ok(metadata) if metadata.is_file() => {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            Ok(Some((name.into_owned(), metadata.len())))
         }
+        // Not found: a link without a target, or a file that was just removed.
+        other => is_gone(other.map(drop)).map(|()| None),
     }
-    Ok(files)
 }
 
 /// What is not there need not be removed.

@@ -9,12 +9,12 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rustix::fs::OFlags;
 
 use super::device::{self, Descriptor, Device, Kind, Ticket};
-use super::disk::{Disk, OpenMode, Space, is_gone, list_plain_files};
+use super::disk::{Disk, OpenMode, Space, is_gone, plain_file};
 use super::error::with_path;
 use super::executor;
 use super::workers::{self, Lane};
@@ -34,6 +34,10 @@ mod tests;
 
 /// How often a removal looks for room that has more large files than may wait for their end.
 const LOOK_FOR_ROOM_EVERY: Duration = Duration::from_millis(100);
+
+/// Work on many files continues in a new call after this time. So the device's timeout applies to each file, not to their
+/// sum, and other work gets the helper thread in between.
+const TIME_SLICE: Duration = Duration::from_millis(250);
 
 /// The machine's file systems, from inside one executor.
 #[derive(Debug, Clone, Default)]
@@ -84,6 +88,30 @@ impl RealDisk {
         device::blocking(self.device(), kind, work).await
     }
 
+    /// Runs a blocking lookup for each path, in calls of about [`TIME_SLICE`].
+    async fn look_up_each<T: Send + 'static>(
+        &self,
+        paths: impl FnOnce() -> io::Result<Vec<PathBuf>> + Send + 'static,
+        look_up: fn(&Path) -> T,
+    ) -> io::Result<Vec<T>> {
+        let advance = move |paths: Vec<PathBuf>, mut found: Vec<T>| {
+            let started = Instant::now();
+            while started.elapsed() < TIME_SLICE
+                && let Some(path) = paths.get(found.len())
+            {
+                found.push(look_up(path));
+            }
+            Ok((paths, found))
+        };
+        let first = move || advance(paths()?, Vec::new());
+        let (mut paths, mut found) = self.blocking(Kind::Lookup, first).await?;
+        while found.len() < paths.len() {
+            let next = move || advance(paths, found);
+            (paths, found) = self.blocking(Kind::Lookup, next).await?;
+        }
+        Ok(found)
+    }
+
     fn free(&self, file: Removed) -> Result<(), Removed> {
         file.free(self.device().map_or(&removed::THREAD, |it| &it.free_space))
     }
@@ -122,11 +150,12 @@ impl Disk for RealDisk {
     }
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
-        let path = path.to_owned();
-        self.blocking(Kind::Lookup, move || {
-            list_plain_files(&path).map_err(|error| with_path(&path, error))
-        })
-        .await
+        let dir = path.to_owned();
+        let paths = move || std::fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect();
+        let files = self.look_up_each(paths, plain_file).await;
+        files
+            .and_then(|it| it.into_iter().filter_map(Result::transpose).collect())
+            .map_err(|error| with_path(path, error))
     }
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
@@ -170,11 +199,12 @@ impl Disk for RealDisk {
 
     async fn remove_files(&self, paths: Vec<PathBuf>) -> io::Result<()> {
         let mut paths = paths.into_iter();
-        loop {
+        while paths.len() > 0 {
             let this = self.clone();
             let remove = move || {
-                let mut without_room = None;
+                let (started, mut without_room) = (Instant::now(), None);
                 while without_room.is_none()
+                    && started.elapsed() < TIME_SLICE
                     && let Some(path) = paths.next()
                 {
                     let removed = Removed::open(&path);
@@ -185,8 +215,9 @@ impl Disk for RealDisk {
                 Ok((paths, without_room))
             };
             let (left, without_room) = self.blocking(Kind::Change, remove).await?;
+            paths = left;
             let Some(mut file) = without_room else {
-                return Ok(());
+                continue;
             };
             while let Err(again) = self.free(file) {
                 if self.device().is_some_and(|it| it.failure().is_some()) {
@@ -197,8 +228,8 @@ impl Disk for RealDisk {
                 file = again;
                 executor::sleep(LOOK_FOR_ROOM_EVERY).await;
             }
-            paths = left;
         }
+        Ok(())
     }
 
     async fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -228,8 +259,7 @@ impl Disk for RealDisk {
 
     async fn read_files(&self, paths: Vec<PathBuf>) -> Vec<io::Result<Vec<u8>>> {
         let count = paths.len();
-        let read_all = move || Ok(paths.iter().map(|path| read_whole(path)).collect());
-        let files = self.blocking(Kind::Lookup, read_all).await;
+        let files = self.look_up_each(|| Ok(paths), read_whole).await;
         files.unwrap_or_else(|error| {
             let failed = |_| Err(io::Error::new(error.kind(), error.to_string()));
             (0..count).map(failed).collect()
