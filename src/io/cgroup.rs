@@ -1,4 +1,4 @@
-//! The CPU and memory limits of this process's control groups, of version 1 or 2.
+//! The CPU, memory and thread limits of this process's control groups, of version 1 or 2.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,6 +44,27 @@ impl CpuQuota {
             .filter_map(|group| cpu_quota(&group).map(|cpus| Self { group, cpus }))
             .min_by(|a, b| a.cpus.total_cmp(&b.cpus))
     }
+}
+
+/// How many more threads and processes this process's groups allow now. `root` is as for [`CgroupLimits::read`].
+pub(crate) fn free_pids(root: &Path) -> Option<usize> {
+    let free = |group: PathBuf| {
+        let read = |file| {
+            fs::read_to_string(group.join(file))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        };
+        Some(usize::saturating_sub(
+            read("pids.max")?,
+            read("pids.current")?,
+        ))
+    };
+    groups(root, "self", "pids")
+        .into_iter()
+        .filter_map(free)
+        .min()
 }
 
 /// The directories of the process's group and its ancestors, in the hierarchy that has the controller.

@@ -18,7 +18,7 @@ pub(super) static SPLICE: Feature = Feature::new("splice", "fetches read and cop
 pub(super) static AFFINITY: Feature = Feature::new("CPU affinity", "threads run on any core");
 pub(super) static THREADS: Feature = Feature::new(
     "another thread",
-    "shards may wait for their disks; raise the limit on processes (pids.max, ulimit -u)",
+    "shards may wait for their disks; raise the limit on processes (pids.max, ulimit -u), and restart",
 );
 
 pub(super) struct Feature {

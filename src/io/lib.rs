@@ -31,6 +31,7 @@ pub mod sim_executor;
 pub mod socket;
 pub mod splice;
 mod thread_pool;
+pub mod tokio_runtime;
 pub mod topology;
 pub mod workers;
 

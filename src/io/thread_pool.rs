@@ -1,9 +1,13 @@
 //! Threads that one executor starts on demand for blocking jobs. They inherit its CPU affinity, and end with the pool.
 
+mod budget;
+
 use std::cell::Cell;
-use std::thread;
+use std::{io, thread};
 
 use rustix::process::{getpriority_process, setpriority_process};
+
+use budget::ThreadPermit;
 
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
@@ -38,14 +42,24 @@ impl ThreadPool {
     /// True if it has a thread afterwards.
     pub fn grow(&self, threads_wanted: usize) -> bool {
         if self.threads.get() < threads_wanted {
-            let (jobs, nice_increment) = (self.queue.1.clone(), self.nice_increment);
-            let thread = thread::Builder::new().name(self.name.into());
-            match thread.spawn(move || serve(&jobs, nice_increment)) {
-                Ok(_) => self.threads.update(|threads| threads + 1),
+            match self.spawn() {
+                Ok(()) => self.threads.update(|threads| threads + 1),
                 Err(error) => super::features::THREADS.note_refusal(&error),
             }
         }
         self.threads.get() > 0
+    }
+
+    fn spawn(&self) -> io::Result<()> {
+        let permit = ThreadPermit::take(self.threads.get() > 0)
+            .ok_or_else(|| io::Error::other("the remaining ones are reserved"))?;
+        let (jobs, nice_increment) = (self.queue.1.clone(), self.nice_increment);
+        let thread = thread::Builder::new().name(self.name.into());
+        let run = move || {
+            serve(&jobs, nice_increment);
+            drop(permit);
+        };
+        thread.spawn(run).map(drop)
     }
 }
 

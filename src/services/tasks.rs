@@ -12,9 +12,7 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A runtime on the calling thread.
 pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
+    ringmain_io::tokio_runtime::build(&mut tokio::runtime::Builder::new_current_thread(), 0)
 }
 
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {

@@ -6,6 +6,10 @@ mod support;
 #[path = "../support/clients.rs"]
 mod clients;
 
+#[allow(dead_code)] // each test binary uses its own part
+#[path = "../support/cgroup.rs"]
+mod cgroup;
+
 #[path = "../support/confine.rs"]
 mod confine;
 

@@ -5,6 +5,7 @@ use std::process::Command;
 use rustix::fs::OFlags;
 use serde_json::Value;
 
+use crate::cgroup::Cgroup;
 use crate::confine::{EPERM, Rule, deny, with_filter};
 use crate::hosts::{check, with_memlock, with_shards, write};
 use crate::support::skip::{current_test, lacks_io_uring};
@@ -173,4 +174,78 @@ fn every_report_names_the_backend() {
             assert!(text.contains(expected), "{words}: {ended:?}");
         }
     });
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_setting_turns_splice_off() {
+    if lacks_own_process(&current_test()) {
+        return;
+    }
+    let mut broker = Settings::default()
+        .config("ringmain.io.splice.enable = false")
+        .start();
+    write(&broker, "t", 1, &LENGTHS);
+    broker.restart();
+    check(&broker, "t", 1, &LENGTHS);
+    assert_eq!(broker.metric("fetched_spliced_bytes_total"), 0);
+}
+
+/// The client runs in the sandbox too, whose own TCP stack has the fault.
+#[test]
+#[ignore = "long: gvisor"]
+fn under_gvisor_a_consumer_gets_the_right_bytes() {
+    let script = r#"
+        seq --format %0200g 20000 >records
+        serve() { coproc { exec "$0" serve --cores 0 --override ringmain.commit.log.bytes=4194304; }; read -r <&"${COPROC[0]}"; }
+        serve
+        kcat -b 127.0.0.1 -t t -P <records
+        kill "$COPROC_PID" && wait
+        serve
+        kcat -b 127.0.0.1 -t t -C -e -q | cmp - records
+        echo equal
+    "#;
+    let (home, mut command) = (temp_dir(), Command::new("runsc"));
+    command.args([
+        "--network=none",
+        "--ignore-cgroups",
+        "do",
+        "bash",
+        "-ec",
+        script,
+        &broker_binary(),
+    ]);
+    command
+        .current_dir(&home)
+        .stdin(std::process::Stdio::null());
+    let ended = run_to_end(command);
+    assert_eq!(ended.stdout, "equal\n", "{ended:?}");
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn disk_pools_leave_threads_free_and_a_node_survives_without_them() {
+    if lacks_own_process(&current_test()) {
+        return;
+    }
+    for is_refused_at_once in [false, true] {
+        let Some(group) = Cgroup::with_threads(100) else {
+            return;
+        };
+        let mut settings = with_shards(8);
+        settings.wrapper = group.wrapper();
+        let mut broker = without_io_uring(|| settings.start());
+        if is_refused_at_once {
+            group.refuse_threads();
+        }
+        write(&broker, "t", 64, &[100, 200_000]);
+        check(&broker, "t", 64, &[100, 200_000]);
+        let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid()));
+        assert!(threads.unwrap().count() < 90);
+        group.refuse_threads();
+        for path in ["/metrics", "/v1/status", "/v1/overview", "/v1/topics"] {
+            assert_eq!(broker.admin_get(path).0, 200, "{path}");
+        }
+        broker.stop();
+    }
 }

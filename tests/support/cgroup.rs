@@ -1,4 +1,4 @@
-//! A control group of version 1 or 2 that limits the CPU, the memory or a disk for the commands that join it. Only
+//! A control group of version 1 or 2 that limits the CPU, memory, threads or a disk for the commands that join it. Only
 //! root may make one.
 
 use std::fs;
@@ -27,6 +27,16 @@ impl Cgroup {
     pub fn with_memory(bytes: u64) -> Option<Self> {
         let v1 = [("memory.limit_in_bytes", bytes.to_string())];
         Self::new("memory", &v1, ("memory.max", bytes.to_string()))
+    }
+
+    pub fn with_threads(count: usize) -> Option<Self> {
+        let limit = ("pids.max", count.to_string());
+        Self::new("pids", std::slice::from_ref(&limit), limit.clone())
+    }
+
+    /// As if other processes had taken the rest.
+    pub fn refuse_threads(&self) {
+        fs::write(self.dir.join("pids.max"), "1").unwrap();
     }
 
     /// Limits the device that is mounted at `dir`, in bytes and in writes a second.

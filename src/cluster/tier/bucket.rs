@@ -114,13 +114,13 @@ impl Bucket {
                 )
             }
         };
-        let runtime = tokio::runtime::Builder::new_multi_thread()
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        builder
             .worker_threads(config.threads)
             .max_blocking_threads(16)
             .thread_name("tier")
-            .on_thread_start(|| _ = rustix::process::setpriority_process(None, NICENESS))
-            .enable_all()
-            .build()
+            .on_thread_start(|| _ = rustix::process::setpriority_process(None, NICENESS));
+        let runtime = ringmain_io::tokio_runtime::build(&mut builder, config.threads)
             .map_err(|error| format!("cannot start its threads: {error}"))?;
         let client = Client {
             objects,

@@ -9,7 +9,6 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, SignatureScheme, StreamOwned};
 use ureq::config::Config;
 use ureq::http::Uri;
-use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
     TcpConnector, Transport, TransportAdapter,
@@ -17,6 +16,7 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, Error};
 
 use super::ClientTls;
+use super::resolver::FallibleResolver;
 use crate::SecurityError;
 use ringmain_config::security::SecuritySettings;
 
@@ -59,7 +59,7 @@ impl Https {
             ().chain(ConnectProxyConnector::default())
                 .chain(TcpConnector::default())
                 .chain(self);
-        Agent::with_parts(config, connector, DefaultResolver::default())
+        Agent::with_parts(config, connector, FallibleResolver)
     }
 
     fn start(&self, host: &str) -> Result<ClientConnection, SecurityError> {

@@ -14,6 +14,7 @@ mod mapping;
 mod pem;
 mod pkcs12;
 mod protocols;
+mod resolver;
 mod signatures;
 mod store;
 mod subject;
