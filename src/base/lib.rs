@@ -6,6 +6,7 @@ pub mod id_map;
 pub mod ids;
 pub mod limits;
 pub mod log;
+pub mod object;
 pub mod placement;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeds;

@@ -22,6 +22,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use ringmain_base::object::Object;
 use ringmain_protocol::contents::RecordContents;
 
 /// A record with its place.
@@ -87,7 +88,7 @@ impl<'a> ReadRecord<'a> {
     /// From a line of ours or of `kcat -J`.
     pub fn parse(line: &'a [u8]) -> serde_json::Result<Self> {
         let has = |field: &[u8]| memchr::memmem::find(line, field).is_some();
-        match serde_json::from_slice(line) {
+        match serde_json::from_slice(line).map(|Object(record)| record) {
             Err(ours) if has(br#""payload""#) => {
                 kcat::read(line).map_err(|theirs| if has(br#""tstype""#) { theirs } else { ours })
             }
@@ -292,6 +293,10 @@ mod tests {
     fn a_line_that_is_no_record_is_told_with_its_reason() {
         let table = [
             ("hello", "expected value"),
+            ("[]", "expected an object"),
+            (r#"[{"key":"a","value":"1"}]"#, "expected an object"),
+            (r#"[{"value":"1"},{"value":"2"}]"#, "expected an object"),
+            (r#"["tstype","payload"]"#, "expected an object"),
             (r#"{"value":"\ud800"}"#, "half of a surrogate pair"),
             (r#"{"headers":"h=1"}"#, "expected headers as"),
             ("{\"value\":{\"base64\":\"?\"}}", "`?` is no base64"),

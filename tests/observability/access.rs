@@ -224,6 +224,14 @@ fn bad_requests_get_json_errors(broker: &Broker) {
     http.get("/v1/topics/%ff").error(400);
     let response = exchange(connect(broker), "POST /v1/topics", "", "{");
     assert_response(&response, 400, "bad_request");
+    // By position, this would be a tombstone.
+    let array = exchange(
+        connect(broker),
+        &format!("POST {RECORDS}"),
+        "",
+        r#"[0,"a",null]"#,
+    );
+    assert_response(&array, 400, "expected an object");
 
     // Refused before the body is sent.
     let mut socket = connect(broker);

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use super::ApiError;
 use super::filter::BODY_BYTES_MAX;
 use crate::admin::Peer;
+use ringmain_base::object::Object;
 
 /// A request's or a response's body.
 pub(crate) struct Json<T>(pub T);
@@ -29,7 +30,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
             None => read.await,
         };
         match parsed {
-            Ok(axum::Json(value)) => Ok(Self(value)),
+            Ok(axum::Json(Object(value))) => Ok(Self(value)),
             Err(error) if error.status() == StatusCode::PAYLOAD_TOO_LARGE => Err(too_large()),
             Err(error) => Err(ApiError::bad_request(error.body_text())),
         }

@@ -12,6 +12,7 @@ use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::{JsonBytes, ReadHeader, ReadHeaders, ReadRecord, integer};
+use ringmain_base::object::Object;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -34,7 +35,7 @@ struct Record {
 }
 
 pub(super) fn read(line: &[u8]) -> serde_json::Result<ReadRecord<'static>> {
-    let record: Record = serde_json::from_slice(line)?;
+    let Object::<Record>(record) = serde_json::from_slice(line)?;
     Ok(ReadRecord {
         key: owned(record.key),
         value: owned(record.payload),

@@ -46,6 +46,7 @@ pub(super) async fn list(
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Acls {
+    #[serde(deserialize_with = "ringmain_base::object::objects")]
     acls: Vec<Acl>,
 }
 

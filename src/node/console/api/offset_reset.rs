@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 use kafka_protocol::ResponseError::{NonEmptyGroup, UnknownMemberId};
+use ringmain_base::object::Object;
 use serde::{Deserialize, Serialize};
 
 use super::groups::GroupQuery;
@@ -25,7 +26,7 @@ pub(super) struct ResetRequest {
     partitions: Option<BTreeSet<i32>>,
     to: To,
     value: Option<i64>,
-    offsets: Option<Vec<PartitionOffset>>,
+    offsets: Option<Vec<Object<PartitionOffset>>>,
     #[serde(default)]
     execute: bool,
 }
@@ -60,7 +61,7 @@ impl ResetRequest {
             (To::Offsets, None, Some(list)) => {
                 let offsets: BTreeMap<i32, i64> = list
                     .iter()
-                    .map(|it| (it.partition, it.offset))
+                    .map(|Object(it)| (it.partition, it.offset))
                     .collect_compact();
                 if offsets.len() < list.len() {
                     return refuse("name each partition once in `offsets`");

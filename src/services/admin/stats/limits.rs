@@ -9,6 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use ringmain_base::object::Object;
 use serde::{Deserialize, Serialize};
 
 const FILE_BYTES_MAX: u64 = 4096;
@@ -127,7 +128,7 @@ fn read(path: &Path) -> io::Result<Limit> {
         .read_to_end(&mut bytes)?;
     // This follows a byte order mark.
     let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
-    let limit: Limit = serde_json::from_str(&text)?;
+    let Object::<Limit>(limit) = serde_json::from_str(&text)?;
     if limit.bytes_per_second < 1.0 {
         return Err(io::Error::other("bytes_per_second must be at least 1"));
     }
