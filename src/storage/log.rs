@@ -85,6 +85,7 @@ use deferring::Deferring;
 use in_flight::InFlight;
 use indexes::pages::IndexPages;
 use indexes::spilling::Spilling;
+use recovery::memory::RECOVERY_BYTES_MIN;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{Offset, PartitionIndex, PartitionKey, TimestampMs, TopicId};
 use ringmain_io::disk::{Disk, Spawn};
@@ -136,6 +137,8 @@ pub struct CoreStorage<D: Disk> {
     staging: Semaphore,
     /// Logs that create a marker at the same time.
     marking: Semaphore,
+    /// The memory of the logs that are being opened, in bytes.
+    recovering: Semaphore,
     /// Writes into segments.
     in_flight: InFlight,
     noted_keys: Rc<keys::KeyMemory>,
@@ -215,6 +218,7 @@ impl<D: Disk> CoreStorage<D> {
             stirred: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
             marking: Semaphore::new(MARKED_AT_A_TIME),
+            recovering: Semaphore::new(index_bytes_max.max(RECOVERY_BYTES_MIN)),
             in_flight: InFlight::default(),
             noted_keys: Rc::default(),
             unwritten_bytes: Cell::new(0),

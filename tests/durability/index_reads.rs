@@ -1,4 +1,5 @@
-//! What the first fetch and the first look-up by time after a restart read from the disk.
+//! What the first fetch and the first look-up by time after a restart read from the disk, and the memory that
+//! indexes take at startup.
 
 use kafka_protocol::messages::ProduceRequest;
 
@@ -100,4 +101,47 @@ fn consumers_that_resume_together_read_what_they_get() {
         read <= 3 * (5 * batch.len() as u64 + (256 << 10)),
         "{read} bytes"
     );
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_startup_with_many_large_active_indexes_stays_within_its_memory() {
+    if lacks_own_process(&skip::current_test()) {
+        return;
+    }
+    const MEMORY_BYTES: u64 = 128 << 20;
+    const BATCHES: i64 = 100_000;
+    let config = format!("ringmain.memory.bytes = {MEMORY_BYTES}\nringmain.shards = 1");
+    let mut broker = Settings::default().config(&config).start();
+    let configs = [("index.interval.bytes", "0"), ("retention.ms", "-1")];
+    calls::create_topic_with(&mut broker.wire(), "t", 32, &configs);
+    broker.stop();
+    // Far quicker than producing them. The first startup finds them as after a kill.
+    let (mut batch, mut segment) = (Batch::sized(1, 1).build().to_vec(), Vec::new());
+    for offset in 0..BATCHES {
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+        batch[12..16].fill(0);
+        for timestamp in batch[27..43].chunks_mut(8) {
+            timestamp.copy_from_slice(&(FIRST_MS + offset).to_be_bytes());
+        }
+        let checksum = crc32c::crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+        segment.extend_from_slice(&batch);
+    }
+    let path = |partition| {
+        broker
+            .data_dir()
+            .join(format!("t-{partition}/{:020}.log", 0))
+    };
+    std::fs::write(path(0), segment).unwrap();
+    (1..32).for_each(|it| std::fs::hard_link(path(0), path(it)).unwrap());
+    for startup in ["with a scan", "after a clean stop"] {
+        broker.start_again();
+        let end = calls::list_offsets(&mut broker.wire(), "t", 31, calls::LATEST);
+        assert_eq!(end.offset, BATCHES);
+        let peak_bytes = broker.memory_bytes("VmHWM");
+        println!("{startup}: {} MiB", peak_bytes >> 20);
+        assert!(peak_bytes < MEMORY_BYTES, "{startup}: {peak_bytes}");
+        broker.stop();
+    }
 }

@@ -29,6 +29,7 @@ mod compacted;
 mod derived;
 mod indexes;
 mod logged;
+pub(super) mod memory;
 mod missing;
 
 use std::cell::RefCell;
@@ -233,6 +234,11 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     let (fencing, checkpoint) =
         Fencing::new(truncation, checkpoint, &logged, first_base).map_err(failed)?;
     logged.retain(|entry| count_of(entry.place.ownership) >= fencing.entries_from);
+    let needed_bytes = memory::needed_bytes(&folder, checkpoint.as_ref(), &config);
+    let _memory = match spans {
+        Spans::Startup => Some(core.recovering.acquire(needed_bytes).await),
+        Spans::Inherited(..) => None,
+    };
     let mut recovery = Recovery {
         truncation,
         fencing,
