@@ -30,6 +30,7 @@ mod slack;
 pub mod startup;
 pub(crate) mod table;
 mod unclaimed;
+pub(crate) mod verifier;
 pub mod write_back;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -149,7 +150,7 @@ impl BacklogFile {
         })
     }
 
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{:020}-{:016x}.log", self.number, self.id)
     }
 
@@ -231,6 +232,8 @@ struct State {
     files: u64,
     /// The numbers of the files that have users.
     in_use: BTreeSet<u64>,
+    /// The numbers of the files that a bad batch has kept.
+    damaged: BTreeSet<u64>,
     unclaimed: Unclaimed,
     mismatches: Mismatches,
     /// Full files without a run table on disk. The list is a user of each.
@@ -352,8 +355,17 @@ impl Backlog {
         let state = self.state();
         let mut in_use = state.in_use.iter().copied();
         in_use.find(|it| {
-            !state.unclaimed.pinned.contains_key(it) && !state.mismatches.is_shortened(*it)
+            !state.unclaimed.pinned.contains_key(it)
+                && !state.mismatches.is_shortened(*it)
+                && !state.damaged.contains(it)
         })
+    }
+
+    /// Write-back stops at these spans.
+    pub(crate) fn note_damage(&self, spans: &[Span]) {
+        self.state()
+            .damaged
+            .extend(spans.iter().map(|it| it.file.number));
     }
 
     /// Whether write-back would free more space than it takes.

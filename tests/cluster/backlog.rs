@@ -81,3 +81,34 @@ fn a_follower_catches_up_from_the_backlog_of_its_leader() {
     assert!(cluster.read("t") == values);
     cluster.stop_and_compare(&[]);
 }
+
+#[test]
+#[ignore = "gate, release"]
+fn a_replica_whose_write_back_finds_a_flipped_bit_is_rebuilt() {
+    let (mut cluster, mut load) = start();
+    let values = defer(&cluster, &mut load);
+    wait_equal("the high watermark", values.len() as i64, || {
+        cluster.offset("t", LATEST)
+    });
+    // Startup and followers read the last batches.
+    let last = "x".repeat(RUN_BYTES);
+    (0..8).for_each(|_| assert_eq!(cluster[2].produce("t", -1, 10_000, &last), 0));
+    cluster[2].stop();
+    let mut files = backlog_files(&cluster[2].data_dir).into_iter();
+    let damaged = files.find_map(|path| {
+        let mut bytes = fs::read(&path).unwrap();
+        let find = |it: &String| memchr::memmem::find(&bytes, &it.as_bytes()[..64]);
+        let at = values[1..].iter().find_map(find)?;
+        bytes[at] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        Some(path)
+    });
+    let damaged = damaged.expect("a record in the backlog");
+    cluster[2].set("ringmain.scrub.bytes.per.second", "0");
+    cluster.revive();
+    cluster[2].wait_log(&["cannot write records back", "checksum"]);
+    cluster[2].wait_log(&["a rebuilt replica is in sync"]);
+    wait_until("the file's removal", || !damaged.exists());
+    assert!(cluster.read("t")[..values.len()] == values);
+    cluster.stop_and_compare(&[]);
+}

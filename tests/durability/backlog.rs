@@ -275,3 +275,25 @@ fn verify_and_dump_read_the_backlog_and_say_what_it_lacks() {
     assert_fails("write-back", data, name);
     assert_eq!(format(data), 3);
 }
+
+#[test]
+#[ignore = "gate, release"]
+fn write_back_names_a_damaged_file_and_keeps_it_until_it_is_restored() {
+    let Some(mut broker) = start("") else { return };
+    let data = &broker.data_dir().to_owned();
+    let mut model = defer_known(&broker, &mut Load::create(&broker));
+    broker.stop();
+    let (file, record_at) = &files_with_known(data).remove(0);
+    let opened = fs::OpenOptions::new().write(true).open(file).unwrap();
+    opened.write_all_at(b"j", *record_at).unwrap();
+    broker.start_again();
+    let name = file.file_name().unwrap().to_str().unwrap();
+    wait_until("the warning", || broker.stderr().contains(name));
+    wait_until("the other partition", || !is_marked(&data.join("known-1")));
+    assert!(broker.stop_and_read_log().contains("restore that file"));
+
+    opened.write_all_at(b"k", *record_at).unwrap();
+    broker.start_again();
+    wait_until("write-back", || !is_marked(&data.join("known-0")));
+    model.check(broker.address(), 0);
+}

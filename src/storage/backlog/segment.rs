@@ -112,7 +112,7 @@ impl SegmentBacklog {
         beyond.map_or(u64::MAX, |spans| spans[0].start.into())
     }
 
-    fn spans_in(&self, range: &Range<u64>) -> Vec<Span> {
+    pub(crate) fn spans_in(&self, range: &Range<u64>) -> Vec<Span> {
         let spans = self.spans.borrow();
         let first = spans.partition_point(|span| u64::from(span.end) <= range.start);
         let spans = spans[first..].iter();

@@ -38,8 +38,13 @@ pub struct Target<'a, D: Disk> {
 
 impl<D: Disk> Target<'_, D> {
     /// Writes the blocks that a range touches, without an fsync, and returns where that ends. The file never grows beyond
-    /// `written_bytes`: the size of a rolled segment's file says where it ends.
-    pub async fn copy(&self, range: Range<u64>) -> io::Result<u64> {
+    /// `written_bytes`: the size of a rolled segment's file says where it ends. `check` sees each piece, with its position,
+    /// before it is written.
+    pub async fn copy(
+        &self,
+        range: Range<u64>,
+        check: &mut dyn FnMut(u64, &[u8]) -> io::Result<()>,
+    ) -> io::Result<u64> {
         let mut position = range.start - range.start % BLOCK;
         let end = range.end.next_multiple_of(BLOCK).min(self.written_bytes);
         while position < end {
@@ -47,6 +52,7 @@ impl<D: Disk> Target<'_, D> {
             self.gate.pass().await;
             let bytes = self.open.read_at(position, len).await?;
             let bytes = bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?;
+            check(position, bytes)?;
             let (blocks, rest) = bytes.split_at(len - len % DISK_BLOCK_BYTES);
             if let Some(blocks) = self.pool.padded(blocks) {
                 let file = self.open.file();
@@ -164,7 +170,7 @@ impl<D: Disk> CoreBacklog<D> {
             // One unreadable run does not keep the others out.
             result = result.and(
                 target
-                    .copy(span.start.into()..span.end.into())
+                    .copy(span.start.into()..span.end.into(), &mut |_, _| Ok(()))
                     .await
                     .map(drop),
             );

@@ -418,6 +418,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub async fn abandon(&self) {
         let inner = &self.inner;
         // The log is damaged, and another replica has its records.
+        inner.state.borrow_mut().integrity.is_abandoned = true;
         let _ = self.drain().await;
         if self.has_markers() {
             let _turn = inner.maintenance.acquire(1).await;

@@ -29,7 +29,7 @@ use ringmain_protocol::batch::BatchHeader;
 #[derive(Debug, Clone)]
 pub struct ReadOutcome<S> {
     /// In order; empty where nothing is visible at the offset. The first batch contains it. An extent may end inside a
-    /// batch, where write-back has stopped.
+    /// batch.
     pub extents: Vec<Extent<S>>,
     /// Bytes of all extents.
     pub len: u64,

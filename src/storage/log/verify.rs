@@ -23,6 +23,8 @@ pub(super) struct Integrity {
     /// The base of the last damaged segment.
     damaged: Option<Offset>,
     is_broken: bool,
+    /// See [`Log::abandon`].
+    pub(super) is_abandoned: bool,
     /// What the current pass of the scrubber has yet to verify.
     pub(super) unscrubbed: Range<Offset>,
 }

@@ -1,14 +1,17 @@
 //! Brings a log's runs from the backlog into its segments, and removes the markers that are left without runs.
 
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::compaction::BackgroundTask;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
-use crate::backlog::segment::{Marker, marker_name};
+use crate::backlog::segment::{Marker, OpenFile, marker_name};
+use crate::backlog::verifier::Verifier;
 use crate::backlog::write_back::Target;
 use crate::backlog::{Release, Span};
+use crate::batch_view::BatchFault;
 use crate::derived::DerivedState;
 use crate::error::is_full;
 use ringmain_base::Offset;
@@ -32,6 +35,14 @@ struct Step<F: DiskFile> {
     spans: Vec<Span>,
 }
 
+/// How far a step has come, as positions between two batches. So a span always begins with a batch.
+#[derive(Default)]
+struct Progress {
+    /// The step's spans are verified and written up to here.
+    copied_end: u32,
+    damaged_at: Option<u32>,
+}
+
 impl<D: Disk, S: DerivedState> Log<D, S> {
     pub(crate) fn has_markers(&self) -> bool {
         let state = self.inner.state.borrow();
@@ -47,7 +58,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         Some(first.map_or(0, |span| span.file.number))
     }
 
-    /// Takes that step, or only its first `bytes_max`. The returned cursor is behind it even if it failed.
+    /// Takes that step, or only about its first `bytes_max`. The returned cursor is behind it even if it failed.
     pub(crate) async fn write_back(
         &self,
         cursor: Cursor,
@@ -130,24 +141,44 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> Option<(Cursor, io::Result<()>)> {
         let Step { segment, spans } = self.next_step(cursor, through, bytes_max)?;
         let _task = BackgroundTask::begin(self);
-        let end = spans.last().map_or(u32::MAX, |last| last.end);
-        let result = self.write_spans(&segment, &spans).await;
+        let mut progress = Progress::default();
+        let result = self.write_spans(&segment, &spans, &mut progress).await;
         if result.as_ref().is_err_and(|error| !is_full(error)) {
             self.suspect(segment.base);
         }
+        let end = match spans.last() {
+            None => u32::MAX,
+            Some(_) if result.is_ok() => progress.copied_end,
+            Some(last) => progress.damaged_at.map_or(last.end, |it| it + 1),
+        };
         Some((Cursor(segment.base, end), result))
     }
 
-    async fn write_spans(&self, segment: &Segment<D::File>, spans: &[Span]) -> io::Result<()> {
-        if let Some(last) = spans.last() {
-            self.copy_spans(segment, spans).await?;
-            let all = &mut *segment.backlog.spans.borrow_mut();
-            let first = all.partition_point(|span| span.start < spans[0].start);
-            let written = &mut all[first..first + spans.len()];
-            for (span, written) in written.iter_mut().zip(spans) {
-                span.start = written.end;
+    async fn write_spans(
+        &self,
+        segment: &Segment<D::File>,
+        spans: &[Span],
+        progress: &mut Progress,
+    ) -> io::Result<()> {
+        let mut copied = Ok(());
+        if let Some(first) = spans.first() {
+            let open = self.open_for_reading(segment).await;
+            let open = open.map_err(io::Error::other)?;
+            copied = self.copy_spans(segment, &open, spans, progress).await;
+            if progress.copied_end <= first.start
+                || (copied.is_err() && progress.damaged_at.is_none())
+            {
+                return copied;
             }
-            debug_assert!(written.last().is_some_and(|it| it.start == last.end));
+            self.flush_copied(segment, &open).await?;
+            let all = &mut *segment.backlog.spans.borrow_mut();
+            let first = all.partition_point(|span| span.start < first.start);
+            for (span, planned) in all[first..].iter_mut().zip(spans) {
+                debug_assert_eq!(span.start, planned.start);
+                span.start = progress.copied_end.clamp(span.start, span.end);
+                let len = u64::from(span.start - planned.start);
+                (self.core.backlog.written_back_bytes).update(|bytes| bytes + len);
+            }
         }
         let is_empty = |span: &mut Span| span.start == span.end;
         let done: Vec<_> = (segment.backlog.spans.borrow_mut())
@@ -158,35 +189,106 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if let Some(node) = self.core.backlog.node() {
             node.release(done, Release::WrittenBack);
         }
-        removed
+        copied.and(removed)
     }
 
-    async fn copy_spans(&self, segment: &Segment<D::File>, spans: &[Span]) -> io::Result<()> {
+    /// Stops at the first bad batch, which stays in the backlog.
+    async fn copy_spans(
+        &self,
+        segment: &Segment<D::File>,
+        open: &OpenFile<D::File>,
+        spans: &[Span],
+        progress: &mut Progress,
+    ) -> io::Result<()> {
         let core = &self.core;
         if segment.last_append.get().is_none() && segment.has_untimed.get() != Some(false) {
             let modified = self.last_append(segment).await?;
             segment.last_append.update(|known| known.or(Some(modified)));
         }
-        let open = self.open_for_reading(segment).await;
-        let open = open.map_err(io::Error::other)?;
         let target = Target {
             disk: &core.disk,
             path: &self.segment_path(segment),
-            open: &open,
+            open,
             written_bytes: segment.written_bytes.get(),
             last_block: &self.last_block,
             pool: core.tail.pool(),
             gate: (core.commit_log()).map_or_else(Gate::opened, |it| it.between_groups()),
         };
         for adjacent in spans.chunk_by(|one, next| one.end == next.start) {
-            let range = adjacent[0].start.into()..adjacent[adjacent.len() - 1].end.into();
-            let written_back_bytes = &core.backlog.written_back_bytes;
-            let end = target.copy(range.clone()).await?;
-            written_back_bytes.update(|bytes| bytes + (range.end - range.start));
-            segment.allocated_bytes.update(|bytes| bytes.max(end));
+            let range = adjacent[0].start..adjacent[adjacent.len() - 1].end;
+            if self.state.borrow().integrity.is_abandoned {
+                // A replica that is put aside takes its damage along, which frees the backlog file.
+                let whole = range.start.into()..range.end.into();
+                target.copy(whole, &mut |_, _| Ok(())).await?;
+                progress.copied_end = range.end;
+            } else {
+                self.copy_verified(segment, &target, range, progress)
+                    .await?;
+            }
         }
+        Ok(())
+    }
+
+    /// Copies the whole batches in a range of adjacent spans, and at least one.
+    async fn copy_verified(
+        &self,
+        segment: &Segment<D::File>,
+        target: &Target<'_, D>,
+        range: Range<u32>,
+        progress: &mut Progress,
+    ) -> io::Result<()> {
+        let (start, mut end) = (u64::from(range.start), u64::from(range.end));
+        // The range may end inside a batch, but the span that it was cut from does not.
+        let uncut = segment.backlog.spans_in(&(end - 1..end)).pop();
+        let batches_end = uncut.map_or(end, |it| target.written_bytes.min(it.end.into()));
+        let gaps_below = self.state.borrow().compaction.gaps_below;
+        let mut verifier = Verifier::new(start..batches_end, gaps_below);
+        let mut from = start;
+        while verifier.position() == start {
+            let mut check = |position, piece: &[u8]| {
+                let copied_end = verifier.position();
+                progress.copied_end = copied_end as u32;
+                verifier.feed(position, piece).map_err(|fault| {
+                    progress.damaged_at = Some(verifier.position() as u32);
+                    self.keep_damaged(segment, copied_end, verifier.position(), fault)
+                })
+            };
+            from = target.copy(from..end, &mut check).await?;
+            segment.allocated_bytes.update(|bytes| bytes.max(from));
+            end = from + verifier.missing_bytes();
+        }
+        progress.copied_end = verifier.position() as u32;
+        Ok(())
+    }
+
+    /// The error for a bad batch at `position`. Write-back cannot free the files from `copied_end` to there.
+    fn keep_damaged(
+        &self,
+        segment: &Segment<D::File>,
+        copied_end: u64,
+        position: u64,
+        fault: BatchFault,
+    ) -> io::Error {
+        let kept = segment.backlog.spans_in(&(copied_end..position + 1));
+        if let Some(node) = self.core.backlog.node() {
+            node.note_damage(&kept);
+        }
+        let file = kept.last().map(|it| it.file.name());
+        let reason = format!(
+            "{fault}. That batch is in backlog/{}. Unless another replica can lead, stop the node and restore that file \
+             from a backup, or delete the records up to the end of the segment",
+            file.unwrap_or_default()
+        );
+        io::Error::other(self.corrupt(segment, position, reason))
+    }
+
+    async fn flush_copied(
+        &self,
+        segment: &Segment<D::File>,
+        open: &OpenFile<D::File>,
+    ) -> io::Result<()> {
         #[cfg(test)]
-        if core.flaw.get() == super::Flaw::WriteBackWithoutFlush {
+        if self.core.flaw.get() == super::Flaw::WriteBackWithoutFlush {
             return Ok(());
         }
         // The kernel may have dropped the writer's blocks too, and reports that only once.

@@ -178,7 +178,10 @@ fn steps_that_end_within_batches_complete_the_segments_across_a_crash() {
             result.unwrap();
             largest = largest.max(written_back_bytes.get() - before);
         }
-        assert_eq!(largest, u64::from(STEP_BYTES));
+        // A step counts the whole batches in the blocks that it has written, and takes at least one.
+        const BATCH_BYTES_MAX: u64 = 9_061;
+        let expected = u64::from(STEP_BYTES)..BATCH_BYTES_MAX + crate::log::BLOCK;
+        assert!(expected.contains(&largest), "{largest}");
         check(node).await;
     }
 
@@ -272,7 +275,7 @@ fn a_search_by_time_finds_a_batch_that_lies_in_two_extents() {
         load(node, 300).await;
         let log = node.partitions[0].log();
         {
-            // A step of write-back may end at any byte.
+            // Reads do not rely on spans that end between batches.
             let state = log.inner.state.borrow();
             let mut spans = state.segments[0].backlog.spans.borrow_mut();
             let first = spans[0].clone();
