@@ -164,6 +164,32 @@ fn a_batch_does_not_overtake_one_that_was_truncated() {
 }
 
 #[test]
+fn a_batch_that_an_unclean_election_has_taken_delays_the_next_for_a_second() {
+    let script = Script::start(Plan {
+        allows_unclean_election: true,
+        ..plan(3, 1, Never)
+    });
+    let produce = |sequence| script.ask(Request::Produce(batch(sequence), Acks::All));
+    script.power_off(2);
+    script.wait_for(1, &[1, 3]);
+    produce(0).unwrap();
+    // Before the high watermark is saved.
+    script.power_off(1);
+    script.power_off(3);
+    script.start_node(NodeId(2));
+    script.wait_for(2, &[2]);
+    script.finish();
+    script.power_off(2);
+    script.wait_for(1, &[1, 3]);
+    for _ in 0..2 {
+        assert_eq!(produce(1), Err(PartitionError::NotLeader.into()));
+    }
+    script.run_for(1_000);
+    produce(1).unwrap();
+    script.finish();
+}
+
+#[test]
 fn back_pressure_ends_when_the_disk_has_caught_up() {
     let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));
     let broker = script.broker(node).unwrap();

@@ -3,20 +3,25 @@
 //! If it leads soon after, the producer's later batches may still arrive. They must wait for the retry of the first, as
 //! if that had been refused.
 //!
-//! A replica's high watermark can lag. So after an unclean election it may await a batch that was acknowledged, and that
-//! never comes again. It cannot tell the two cases apart, and keeps the order: that producer is refused until it raises
-//! its epoch or the refusal expires.
+//! A replica's high watermark can lag. So in a partition that may lose committed records, as by an unclean election, the batch
+//! may have been acknowledged, and would never come again. There later batches get a retriable error for a second, in which the
+//! producer can repeat the first, and are then accepted, as in Kafka.
 
 use std::collections::HashMap;
 
 use super::{FirstBatch, REFUSAL_KEPT_MS};
+use crate::partition::producers::verification::precedes;
 use crate::partition::producers::{ProducerStates, RememberedBatch};
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
+
+/// How long later batches wait for one that may have been acknowledged.
+const DELAY_MS: i64 = 1_000;
 
 /// Of one replica.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TruncatedBatches {
     batches: HashMap<ProducerSession, RememberedBatch>,
+    delayed_since: HashMap<ProducerSession, TimestampMs>,
     truncated_at: Option<TimestampMs>,
 }
 
@@ -28,6 +33,7 @@ impl TruncatedBatches {
         for (producer, batch) in producers.oldest_batches() {
             if batch.last_offset >= from && !flaw!(TruncatedBatchesForgotten) {
                 self.batches.insert(producer, batch);
+                self.delayed_since.remove(&producer);
                 self.truncated_at = Some(now);
             }
         }
@@ -47,10 +53,21 @@ impl TruncatedBatches {
         (batch.last_offset >= forgotten_below).then_some(FirstBatch { sequence, ..next })
     }
 
+    /// Instead of [`Self::take`], where committed records may be lost: whether the batch is still to be refused.
+    pub fn delays(&mut self, next: FirstBatch, now: TimestampMs) -> bool {
+        self.expire(now);
+        let truncated = self.batches.get(&next.producer);
+        truncated.is_some_and(|it| precedes(it.first_sequence(), next.sequence)) && {
+            let since = self.delayed_since.entry(next.producer).or_insert(now);
+            since.clamp_and_age_ms(now) < DELAY_MS
+        }
+    }
+
     fn expire(&mut self, now: TimestampMs) {
         let is_old = |at: &mut TimestampMs| at.clamp_and_age_ms(now) >= REFUSAL_KEPT_MS;
         if self.truncated_at.take_if(is_old).is_some() {
             self.batches.clear();
+            self.delayed_since.clear();
         }
     }
 }

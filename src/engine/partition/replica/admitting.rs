@@ -26,7 +26,12 @@ impl<D: Disk> Partition<D> {
             return self.append_ingested(ingested, now);
         };
         make_room();
-        if let Some(truncated) = self.take_truncated_batch(first, now) {
+        if self.replication.state.borrow().may_lose_committed {
+            let batches = &mut self.replication.state.borrow_mut().truncated_batches;
+            if batches.delays(first, now) {
+                return Err(PartitionError::NotLeader.into());
+            }
+        } else if let Some(truncated) = self.take_truncated_batch(first, now) {
             let error = PartitionError::NotLeader.into();
             admission.borrow_mut().refused(truncated, &error, now);
         }
