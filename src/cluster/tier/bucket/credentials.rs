@@ -8,7 +8,7 @@ mod formats;
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -40,13 +40,21 @@ const TEXT_BYTES_MAX: usize = 1 << 20;
 type Keys = Arc<AwsCredential>;
 
 pub(super) struct Provider {
+    /// For renewals in the background.
+    this: Weak<Self>,
     source: Credentials,
     http: reqwest::Client,
     /// The last keys that the source gave, or why it has given none.
     current: Mutex<Result<Keys, String>>,
     /// Locked during a renewal.
-    renew_at: tokio::sync::Mutex<Instant>,
+    schedule: Arc<tokio::sync::Mutex<Schedule>>,
     failures: RateLimit<1, 30>,
+}
+
+struct Schedule {
+    renew_at: Instant,
+    /// Of the keys from the last renewal. `None` also if that has failed.
+    expires_at: Option<TimestampMs>,
 }
 
 impl fmt::Debug for Provider {
@@ -76,15 +84,20 @@ impl CredentialProvider for Provider {
 
 impl Provider {
     /// Does not ask the source yet.
-    pub fn new(config: &S3Config) -> Result<Self, String> {
+    pub fn new(config: &S3Config) -> Result<Arc<Self>, String> {
         let source = config.credentials.clone();
-        Ok(Self {
-            http: http_client(config, source.issuer_url().unwrap_or_default())?,
+        let http = http_client(config, source.issuer_url().unwrap_or_default())?;
+        Ok(Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            http,
             source,
             current: Mutex::new(Err("no credentials were requested yet".to_owned())),
-            renew_at: tokio::sync::Mutex::new(Instant::now()),
+            schedule: Arc::new(tokio::sync::Mutex::new(Schedule {
+                renew_at: Instant::now(),
+                expires_at: None,
+            })),
             failures: RateLimit::new(),
-        })
+        }))
     }
 
     pub fn hide_secrets(&self, mut text: String) -> String {
@@ -100,20 +113,35 @@ impl Provider {
         lock(&self.current).clone()
     }
 
-    /// One request renews them when that is due. The others wait for it only if there are none.
+    /// A request starts a renewal when that is due. It waits for an issuer only if there are no keys, or if they have expired
+    /// unnoticed on an idle node.
     async fn keys(&self) -> Result<Keys, String> {
-        let mut renew_at = match (self.renew_at.try_lock(), self.current()) {
+        let lock = || Arc::clone(&self.schedule);
+        let mut schedule = match (lock().try_lock_owned(), self.current()) {
             (Ok(locked), _) => locked,
             (Err(_), Ok(keys)) => return Ok(keys),
-            (Err(_), Err(_)) => self.renew_at.lock().await,
+            (Err(_), Err(_)) => lock().lock_owned().await,
         };
-        if Instant::now() >= *renew_at {
-            let loaded = self.load().await;
-            let expires_at = loaded.as_ref().ok().and_then(|it| it.expires_at);
-            *renew_at = Instant::now() + renewal_interval(expires_at, TimestampMs::now());
-            self.update(loaded);
+        if Instant::now() >= schedule.renew_at {
+            let are_valid = self.current().is_ok()
+                && schedule.expires_at.is_none_or(|it| it > TimestampMs::now());
+            match self.this.upgrade() {
+                Some(this) if are_valid && self.source.issuer_url().is_some() => {
+                    tokio::spawn(async move { this.renew(&mut schedule).await });
+                }
+                _ => self.renew(&mut schedule).await,
+            }
         }
         self.current()
+    }
+
+    async fn renew(&self, schedule: &mut Schedule) {
+        let loaded = self.load().await;
+        let (issued, now) = (loaded.as_ref().ok(), TimestampMs::now());
+        // During an outage, an issuer may hand out keys that work beyond their expiry.
+        schedule.expires_at = issued.and_then(|it| it.expires_at).filter(|it| *it > now);
+        schedule.renew_at = Instant::now() + renewal_interval(schedule.expires_at, now);
+        self.update(loaded);
     }
 
     fn update(&self, loaded: Result<Issued, String>) {

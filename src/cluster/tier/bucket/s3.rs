@@ -34,7 +34,7 @@ pub(super) fn connect(config: &S3Config) -> Result<S3, String> {
         true => config.endpoint.clone(),
         false => (config.endpoint).replacen("://", &format!("://{}.", config.bucket), 1),
     };
-    let credentials = Arc::new(Provider::new(config)?);
+    let credentials = Provider::new(config)?;
     let mut builder = AmazonS3Builder::new()
         // Without this, the library would ask its default metadata address.
         .with_credentials(Arc::<Provider>::clone(&credentials))

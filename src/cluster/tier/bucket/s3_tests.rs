@@ -455,6 +455,25 @@ fn check_renewal(settings: &str, renewal: &str) {
 }
 
 #[test]
+fn requests_do_not_wait_for_a_renewal() {
+    let (release, released) = flume::bounded::<()>(0);
+    let (issuer_url, asked) = mock(move |head, number| {
+        if number > 0 {
+            let _ = released.recv();
+        }
+        issuer(head, 2 * number)
+    });
+    let (url, heads) = mock(|_, _| stored());
+    let bucket = s3(&url, &format!("container.credentials.url={issuer_url}/v2"));
+    read_until(&bucket, || count(&asked, "GET") == 2);
+    read(&bucket, "a", None).unwrap();
+    // If a read had waited until the renewal timed out, these keys would never arrive.
+    drop(release);
+    read_until(&bucket, || count(&heads, "security-token: t2") > 0);
+    assert_eq!(count(&asked, "GET"), 2);
+}
+
+#[test]
 fn a_task_role_is_renewed() {
     check_renewal("container.credentials.url=URL/v2/Task", "GET /v2/Task ");
 }
