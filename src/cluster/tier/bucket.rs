@@ -257,7 +257,15 @@ impl Store for Bucket {
     ) -> Result<Option<T>, StoreError> {
         let client = self.client();
         let task = async move {
-            let request = async { optional(client.get_decoded(key, None, decode).await) };
+            let request = async {
+                match client.get_decoded(key, None, decode).await {
+                    // Some stores, such as Ceph, deny a key that does not exist.
+                    Err(StoreError::Denied { key, .. }) if !client.is_listed(&key).await? => {
+                        Ok(None)
+                    }
+                    found => optional(found),
+                }
+            };
             client.run(Operation::Get, request).await
         };
         self.spawn(task).wait().await
@@ -465,6 +473,12 @@ impl Client {
         };
         let first = self.objects.list(Some(&path)).next().await;
         first.is_none_or(|it| it.is_ok())
+    }
+
+    async fn is_listed(&self, key: &str) -> Result<bool, StoreError> {
+        let folder = key.rsplit_once('/').map_or(key, |it| it.0);
+        let listed = self.list(folder.to_owned()).await?;
+        Ok(listed.iter().any(|it| it.key == key))
     }
 
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), StoreError> {

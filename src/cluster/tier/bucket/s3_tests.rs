@@ -331,6 +331,18 @@ fn an_object_is_denied_only_while_the_credentials_work() {
 }
 
 #[test]
+fn an_optional_object_that_is_denied_and_not_listed_is_absent() {
+    let (url, _) = mock(|head, _| match head.contains("list-type") {
+        true => page("t/a", ""),
+        false => refusal(403, "AccessDenied"),
+    });
+    let bucket = s3(&url, KEYS);
+    let get = |key: &str| block_on(bucket.get_optional(key.to_owned(), Ok));
+    assert_eq!(get("t/b"), Ok(None));
+    assert!(matches!(get("t/a"), Err(StoreError::Denied { .. })));
+}
+
+#[test]
 fn a_denied_read_lists_one_page_of_a_large_folder() {
     let (url, heads) = mock(|head, _| match head.contains("list-type") {
         true if head.contains("continuation-token") => page("t/b", ""),
