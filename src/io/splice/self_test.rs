@@ -2,13 +2,12 @@
 //! and report success.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
@@ -31,10 +30,10 @@ pub fn configure(is_wanted: bool) {
 }
 
 fn test() -> io::Result<()> {
-    let words = 0..(2 * SPLICED_AT_ONCE_BYTES_MAX / size_of::<u64>()) as u64;
-    let contents: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
-    let mut file = File::from(memfd_create("splice-test", MemfdFlags::CLOEXEC)?);
-    file.write_all(&contents)?;
+    // Any file with varied contents will do. The container's seccomp profile has no `memfd_create`.
+    let mut file = File::open("/proc/self/exe")?;
+    let mut contents = vec![0; 2 * SPLICED_AT_ONCE_BYTES_MAX];
+    file.read_exact(&mut contents)?;
     let (pipe_reader, pipe_writer) = pipe_with(PipeFlags::CLOEXEC)?;
     // A user who is short of pipe pages gets a small pipe, perhaps only for now.
     let _ = fcntl_setpipe_size(&pipe_writer, PIPE_BYTES);
