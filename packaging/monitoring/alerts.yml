@@ -61,6 +61,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has partitions that it cannot serve: {{ $value }}"
           description: The node's console and /v1/status give the file and what to do.
+      - alert: RingmainMissingSegments
+        expr: sum by (job, instance) (ringmain_missing_offsets) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} lacks records, because segment files are missing: {{ $value }}"
+          description: The node's console and /v1/status give the offsets and what to do.
       - alert: RingmainDamagedReplicas
         expr: sum by (job, instance) (ringmain_damaged_replicas) > 0
         for: 15m

@@ -134,6 +134,8 @@ struct Report {
     partition_count: usize,
     disk_problems: Vec<DiskProblem>,
     remote_problems: Vec<RemoteProblem>,
+    /// One sentence for each range of offsets in missing segments.
+    missing_records: Vec<String>,
     relaxed_flush: RelaxedFlush,
     /// The ids of the brokers on each.
     io_backends: BTreeMap<String, Vec<i32>>,
@@ -173,7 +175,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let home = cluster.home().address().to_owned();
     let (mut disk_problems, mut remote_problems) = (Vec::new(), Vec::new());
     let found = locate(args.admin.as_deref(), &args.connect, &mut cluster)?;
-    let mut nodes = None;
+    let (mut nodes, mut missing_records) = (None, Vec::new());
     let (node, offline, replication) = match found {
         Some((admin, mut first)) => {
             let before = args.cores.then(|| admin.cores(None, args.connect.timeout));
@@ -190,9 +192,14 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
                     "links and the object store were checked on one node only, because its /v1/overview is unavailable; give --admin of each node",
                 );
             }
-            remote_problems = of_all_nodes
+            let of_all_nodes = of_all_nodes.unwrap_or_default();
+            remote_problems = Some(of_all_nodes.remote)
                 .filter(|it| !it.is_empty())
                 .unwrap_or_else(|| second.remote_problems.clone());
+            missing_records.extend(second.missing_records.iter().map(|it| it.summary()));
+            for summary in of_all_nodes.missing_records {
+                missing_records.extend((!missing_records.contains(&summary)).then_some(summary));
+            }
             let node = Node::new(admin.address.clone(), &first, second);
             match before.map(|it| Ok::<_, String>((it?, admin.cores(None, args.connect.timeout)?)))
             {
@@ -225,9 +232,10 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         report.add_replication(replication);
     }
     disks::add_failed(&cluster, &info.brokers, &mut disk_problems);
-    if !disk_problems.is_empty() || !remote_problems.is_empty() {
+    if !disk_problems.is_empty() || !remote_problems.is_empty() || !missing_records.is_empty() {
         report.is_healthy = Some(false);
     }
+    report.missing_records = missing_records;
     (report.disk_problems, report.remote_problems) = (disk_problems, remote_problems);
     report.print(args)
 }
@@ -312,6 +320,7 @@ fn report(
             .collect(),
         disk_problems: Vec::new(),
         remote_problems: Vec::new(),
+        missing_records: Vec::new(),
         relaxed_flush: RelaxedFlush::default(),
         io_backends: BTreeMap::new(),
         warnings: Vec::new(),
@@ -404,6 +413,7 @@ impl Report {
         }
         text.push_str(&disks::text(&self.disk_problems));
         text.push_str(&remote::text(&self.remote_problems));
+        text.push_str(&remote::missing_records_text(&self.missing_records));
         for (title, troubles) in [
             ("offline", &self.offline_partitions),
             ("not fully replicated", &self.under_replicated_partitions),

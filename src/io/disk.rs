@@ -74,6 +74,11 @@ pub trait Disk: Clone + 'static {
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Names and sizes in bytes of the plain files of a directory, in no order. Follows symbolic links.
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>>;
+    /// The same for periodic checks. A simulated disk responds at once, so that they do not change what a seed does.
+    #[doc(hidden)]
+    async fn poll_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
+        self.list_files(path).await
+    }
     /// How much of the file system that holds `path` is free.
     async fn space(&self, path: &Path) -> io::Result<Space>;
     async fn create_dir_all(&self, path: &Path) -> io::Result<()>;

@@ -426,6 +426,13 @@ impl SimDisk {
     }
 }
 
+fn files_in(state: &mut SimState, path: &Path) -> io::Result<Vec<(String, u64)>> {
+    let inode = state.find(path)?;
+    let entries = state.dir(inode)?.current.clone().into_iter();
+    let size_of = |(name, inode)| Some((name, state.file(inode).ok()?.current.len() as u64));
+    Ok(entries.filter_map(size_of).collect())
+}
+
 impl Disk for SimDisk {
     type File = SimFile;
 
@@ -448,17 +455,11 @@ impl Disk for SimDisk {
     }
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
-        self.read(|state| {
-            let inode = state.find(path)?;
-            let entries = state.dir(inode)?.current.clone();
-            Ok(entries
-                .into_iter()
-                .filter_map(|(name, inode)| {
-                    Some((name, state.file(inode).ok()?.current.len() as u64))
-                })
-                .collect())
-        })
-        .await
+        self.read(|state| files_in(state, path)).await
+    }
+
+    async fn poll_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
+        files_in(&mut self.lock(), path)
     }
 
     /// Without limit: a full device is a fault that a test injects.

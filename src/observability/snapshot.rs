@@ -1,6 +1,7 @@
 //! What the shards publish for other threads. Snapshots are immutable, so a reader delays no core.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,13 @@ pub struct ShardSnapshot {
     pub written_bytes_by_dir: Vec<(u16, u64)>,
     pub backlog: BacklogSnapshot,
     pub memory: Vec<MemoryUse>,
+}
+
+impl ShardSnapshot {
+    pub fn missing_offsets(&self) -> u64 {
+        let gaps = (&self.partitions).into_iter().flat_map(|it| &it.gaps);
+        gaps.map(|it| it.end.abs_diff(it.start)).sum()
+    }
 }
 
 /// Consecutive snapshots of a core share the entries of idle replicas.
@@ -76,6 +84,8 @@ pub struct PartitionSnapshot {
     pub start_offset: i64,
     pub end_offset: i64,
     pub high_watermark: i64,
+    /// The offsets in missing segments.
+    pub gaps: Vec<Range<i64>>,
     pub tier: Option<TierSnapshot>,
 }
 

@@ -12,7 +12,7 @@ use super::builder::{BatchBuilder, put_record};
 use super::compression::{DECOMPRESSED_BYTES_MAX, compress_sized};
 use super::contents::{BatchContents, ContentsError, RecordContents};
 use ringmain_base::limits::BATCH_HEADER_BYTES;
-use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// When a delete marker (a record without a value) may go: `delete.retention.ms` after the compaction
 /// that first saw it, which notes that time in its batch.
@@ -164,8 +164,23 @@ fn with_records<'a>(
 
 /// An empty batch without a producer, which stands for offsets whose batches compaction has removed.
 pub fn gap_filler(base_offset: Offset, last_offset_delta: i32, epoch: LeaderEpoch) -> Bytes {
+    filler(base_offset, last_offset_delta, epoch, -1)
+}
+
+/// The base sequence of a filler that stands for a missing segment. Only followers get one, and they do not store it.
+pub const MISSING_SEQUENCE: i32 = -2;
+
+/// An empty batch without a producer, and with this base sequence.
+pub fn filler(
+    base_offset: Offset,
+    last_offset_delta: i32,
+    epoch: LeaderEpoch,
+    sequence: i32,
+) -> Bytes {
     const LAST_OFFSET_DELTA_AT: usize = 23;
-    let mut head = BytesMut::from(BatchBuilder::new(TimestampMs::NONE).build(Compression::None));
+    let builder = BatchBuilder::new(TimestampMs::NONE);
+    let builder = builder.producer(ProducerId::NONE, ProducerEpoch::NONE, sequence);
+    let mut head = BytesMut::from(builder.build(Compression::None));
     batch::assign(&mut head, base_offset, epoch);
     head[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&last_offset_delta.to_be_bytes());
     emptied(&head)

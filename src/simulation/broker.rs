@@ -228,6 +228,7 @@ impl Broker {
             // Recovery does not notice the absence of an old segment that has no index.
             if !world.has_damaged_segment(self.node, key)
                 && !world.machine(self.node).lacks_file.get()
+                && !world.machine(self.node).is_salvaged.get()
             {
                 world.audit(self.node, &replica).await;
             }

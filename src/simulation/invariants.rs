@@ -45,13 +45,19 @@ impl Observed {
 
 impl World {
     pub fn observe(&self, broker: &Broker) {
+        let machine = self.machine(broker.node);
+        if machine.is_salvaged.get() {
+            return;
+        }
         for leader in broker.closing_leaders.borrow().iter() {
             self.observe_closing(broker.node, leader);
         }
         for replica in &broker.replicas() {
             let (node, key, observed) = (broker.node, replica.key(), Observed::of(replica));
             assert!(
-                !replica.log().is_damaged() || self.has_damaged_segment(node, key),
+                !replica.log().is_damaged()
+                    || self.has_damaged_segment(node, key)
+                    || (machine.lacks_file.get() && replica.log().has_gaps()),
                 "node {node} takes an intact replica for damaged"
             );
             if broker.unassigned.borrow_mut().remove(&key) {
@@ -219,6 +225,7 @@ impl World {
         for node in in_sync.chain(eligible.filter(|it| !self.machine(*it).is_restored.get())) {
             if let Some(replica) = self.broker(node).and_then(|it| it.replica(key))
                 && !self.machine(node).destroyed.borrow().contains(&key)
+                && !self.machine(node).is_salvaged.get()
             {
                 let flushed = replica.log().durable_offset();
                 assert!(

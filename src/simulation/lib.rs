@@ -45,6 +45,7 @@ mod repair_scenarios;
 mod requests;
 mod restore_scenarios;
 mod runtime;
+mod salvage_scenarios;
 mod scenarios;
 mod scheduler;
 mod script;

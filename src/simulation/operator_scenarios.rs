@@ -19,7 +19,7 @@ use ringmain_io::disk::Disk;
 use ringmain_io::sim_disk::SimDisk;
 
 /// Three nodes with one disk. Each partition is on the first `replicas` of them.
-fn start(seed: u64, replicas: i32) -> Cluster {
+pub fn start(seed: u64, replicas: i32) -> Cluster {
     let mut plan = Plan {
         node_count: 3,
         disk_count: 1,
@@ -37,7 +37,7 @@ fn start(seed: u64, replicas: i32) -> Cluster {
 }
 
 impl World {
-    fn stop_cleanly(&self, node: NodeId) {
+    pub fn stop_cleanly(&self, node: NodeId) {
         self.run_until("the node has stopped", || {
             self.on_broker(node, 0, Broker::shut_down);
             self.broker(node).is_none()
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// The files and folders whose absence `docs/durability.md` describes, each with its kind.
-    fn needed_files(&self, disk: &SimDisk) -> Vec<(&'static str, PathBuf)> {
+    pub fn needed_files(&self, disk: &SimDisk) -> Vec<(&'static str, PathBuf)> {
         let folders: Vec<_> = self.keys().into_iter().map(|it| self.folder(it)).collect();
         let (list, mut found) = (
             |dir: &Path| block_on(disk.list_dir(dir)).unwrap(),

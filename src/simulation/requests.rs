@@ -221,7 +221,11 @@ impl Broker {
     pub async fn consume(&self, replica: &Replica, from: Offset) -> Response {
         // Local retention may have deleted the damage unseen.
         let is_local = from >= replica.log_start();
-        let is_damaged = || is_local && self.world.has_damaged_segment(self.node, replica.key());
+        let is_damaged = || {
+            is_local
+                && self.world.has_damaged_segment(self.node, replica.key())
+                && !replica.log().has_gaps()
+        };
         let was_damaged = is_damaged();
         let item = ReadItem {
             key: replica.key(),

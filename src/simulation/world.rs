@@ -57,6 +57,8 @@ pub struct Machine {
     pub clean_stop: Cell<Option<BrokerEpoch>>,
     /// The operator has taken one away, so replicas may be offline and the startup may fail.
     pub lacks_file: Cell<bool>,
+    /// Records were given up, so its replicas no longer match the history.
+    pub is_salvaged: Cell<bool>,
     /// The faults since the last stop that excuse an error.
     pub excuses: RefCell<BTreeSet<&'static str>>,
     /// An older copy stays in the ELR, where it loses to any longer log.
@@ -97,6 +99,7 @@ impl Cluster {
             metadata: RefCell::new(SimFiles::new(random.next_u64())),
             clean_stop: Cell::new(None),
             lacks_file: Cell::new(false),
+            is_salvaged: Cell::new(false),
             excuses: RefCell::default(),
             is_restored: Cell::new(false),
             has_power: Cell::new(true),

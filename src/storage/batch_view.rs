@@ -121,6 +121,10 @@ impl<'a> BatchView<'a> {
         self.base_offset().plus(i64::from(self.i32_at(23)))
     }
 
+    pub(crate) fn offset_count(&self) -> i64 {
+        i64::from(self.i32_at(23)) + 1
+    }
+
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.i32_at(12))
     }

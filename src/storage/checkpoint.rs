@@ -19,6 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::core_folders::{self, Contents};
+use super::error::{SALVAGE_ADVICE, is_unreadable};
 use super::partition_files::replace_file;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::{FilePosition, Offset, PartitionIndex, ShardId, TopicId};
@@ -106,7 +107,7 @@ pub struct MergedCheckpoint {
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     #[error(
-        "{} has version {version}; this broker knows version {VERSION}: start the newer broker that wrote it",
+        "{} has version {version}; this broker knows version {VERSION}: start the newer broker that wrote it. If none did, the file is damaged: {SALVAGE_ADVICE}",
         file.display()
     )]
     UnknownVersion { file: PathBuf, version: u32 },
@@ -157,6 +158,22 @@ pub async fn read_all<D: Disk>(
     disk: &D,
     data_dir: &Path,
 ) -> Result<MergedCheckpoint, CheckpointError> {
+    read(disk, data_dir, false).await
+}
+
+/// The same, but a file that is unreadable or has another version counts as damaged.
+pub(crate) async fn read_usable<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+) -> Result<MergedCheckpoint, CheckpointError> {
+    read(disk, data_dir, true).await
+}
+
+async fn read<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    is_lenient: bool,
+) -> Result<MergedCheckpoint, CheckpointError> {
     let failed = |source| CheckpointError::Io {
         dir: data_dir.to_owned(),
         source,
@@ -175,6 +192,14 @@ pub async fn read_all<D: Disk>(
         let bytes = match disk.read_file(&file).await {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) if is_lenient && is_unreadable(&error) => {
+                merged.damaged.push((file, error.to_string()));
+                continue;
+            }
+            Err(error) if is_unreadable(&error) => {
+                let text = format!("{error}. If that lasts, {SALVAGE_ADVICE}");
+                return Err(failed(io::Error::other(text)));
+            }
             Err(error) => return Err(failed(error)),
         };
         match CoreCheckpoint::decode(&bytes) {
@@ -193,6 +218,11 @@ pub async fn read_all<D: Disk>(
                         merged.partitions.insert(key, entry.state);
                     }
                 }
+            }
+            Err(DecodeError::Version(version)) if is_lenient => {
+                merged
+                    .damaged
+                    .push((file, format!("it has version {version}")));
             }
             Err(DecodeError::Version(version)) => {
                 return Err(CheckpointError::UnknownVersion { file, version });

@@ -8,12 +8,16 @@ use rustix::io::Errno;
 use ringmain_base::Offset;
 use ringmain_io::error::errno_of;
 
+/// How messages about lost records end.
+pub const SALVAGE_ADVICE: &str =
+    "run `ringmain log salvage DATA_DIR` to give up what is lost and keep all other records";
+
 /// A log could not be opened: its partition is offline until a person acted.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Acknowledged records are damaged or missing; nothing was changed.
     #[error(
-        "{} is damaged at byte {position}: {reason}. Records below offset {durable_offset} were acknowledged and are not all readable, so nothing was cut. Restore the folder from a backup, unless another replica can lead: it is then copied from there",
+        "{} is damaged at byte {position}: {reason}. Records below offset {durable_offset} were acknowledged and are not all readable, so nothing was cut. Unless another replica can lead, stop the node, and put back a copy that has all of them, or {SALVAGE_ADVICE}",
         file.display()
     )]
     Corrupt {

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use super::LogIdentity;
+use super::checkpoint::MergedCheckpoint;
 use super::commit::format::{Entry, EntryKind, Reference};
 use super::log::place;
 use ringmain_base::{LeaderEpoch, Offset, ShardId, TopicId};
@@ -121,6 +122,17 @@ pub async fn read<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<Vec<Inventor
     };
     let entries = names.iter().filter_map(|it| InventoryEntry::parse(it));
     Ok(entries.collect())
+}
+
+/// The partitions' entries that no checkpoint has replaced, as [references](InventoryEntry::to_reference).
+pub(crate) fn recent_references(
+    entries: &[InventoryEntry],
+    checkpoints: &MergedCheckpoint,
+) -> Vec<Entry> {
+    // An interrupted startup may have written the checkpoints of some cores only.
+    let oldest = checkpoints.released_groups.values().map(|it| it.0).min();
+    let recent = entries.iter().filter(|it| Some(it.generation) >= oldest);
+    recent.filter_map(|it| it.to_reference()).collect()
 }
 
 /// The generation of the last run, if it did not stop cleanly and no startup has recovered it since. Only its files can

@@ -4,7 +4,7 @@
 //! the newest batches ([`tail`]), the log itself ([`log`]), what makes small appends of all logs
 //! durable together ([`commit`]), what stays there under load (`backlog`), and the files that outlive them ([`checkpoint`],
 //! [`partition_files`]). `log_manager` starts, checkpoints and closes the logs of a core.
-//! [`trial`] runs all that under load, to measure it.
+//! [`salvage`] makes a stopped node's logs whole after a loss. [`trial`] runs all that under load, to measure it.
 //!
 //! Absent: what offsets mean to clients (high watermark, leader epochs, producers), which is the
 //! partition's.
@@ -30,6 +30,7 @@ pub mod log_manager;
 pub mod lost;
 pub mod names;
 pub mod partition_files;
+pub mod salvage;
 pub mod segment_files;
 pub mod tail;
 pub mod trial;

@@ -35,6 +35,7 @@ mod decode;
 mod deferring;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod gaps;
 mod in_flight;
 mod indexes;
 mod keys;
@@ -45,7 +46,7 @@ mod moving;
 mod offsets;
 mod preallocation;
 mod reader;
-mod recovery;
+pub(crate) mod recovery;
 mod replication;
 mod retention;
 pub mod scan;
@@ -98,6 +99,7 @@ use upkeep::Upkeep;
 pub(crate) use self::member::place;
 pub use append::AgeCheck;
 pub use append::AppendBatch;
+pub(crate) use compaction::Output;
 pub use compaction::{Compacted, CompactionPace, CompactionRules, Replacement};
 pub use keys::KEY_BYTES;
 #[cfg(any(test, feature = "testing"))]
@@ -150,6 +152,9 @@ pub struct CoreStorage<D: Disk> {
     pub capacity_changed: Notify,
     /// At startup, each core of the last run had a whole one.
     pub(crate) found_all_checkpoints: Cell<bool>,
+    /// Set when a log finds a segment missing.
+    #[doc(hidden)]
+    pub has_new_gap: Cell<bool>,
     /// What its logs have added to the inventory.
     announced: RefCell<Vec<(PartitionKey, super::inventory::InventoryEntry)>>,
     segment_writes: RefCell<DiskWrites>,
@@ -225,6 +230,7 @@ impl<D: Disk> CoreStorage<D> {
             awaited_bytes: Cell::new(0),
             capacity_changed: Notify::new(),
             found_all_checkpoints: Cell::new(false),
+            has_new_gap: Cell::new(false),
             announced: RefCell::default(),
             segment_writes: RefCell::default(),
             expanded_bytes: Cell::new(0),
@@ -548,6 +554,8 @@ struct LogState<F: ringmain_io::disk::DiskFile> {
     written: Mark,
     config: LogConfig,
     log_start: Offset,
+    /// The end of the last [gap](gaps).
+    missing_below: Offset,
     flushed: Mark,
     /// The bytes of the last, partly filled block that was written, to be repeated by the next
     /// write; nothing where they must be read first.
@@ -610,11 +618,12 @@ struct OpenedLog<S> {
 impl<S: DerivedState> OpenedLog<S> {
     fn with<D: Disk>(self, core: Rc<CoreStorage<D>>, flushed: FlushedLog<D::File>) -> Log<D, S> {
         let log_end = flushed.mark.offset;
-        let state = LogState {
+        let mut state = LogState {
             config: self.config,
             condition: Condition::Open,
             segments: flushed.segments,
             log_start: flushed.last_checkpoint.log_start,
+            missing_below: Offset::ZERO,
             log_end,
             durable: log_end,
             written: flushed.mark,
@@ -646,6 +655,7 @@ impl<S: DerivedState> OpenedLog<S> {
             is_stirred: false,
             unflushed_since: None,
         };
+        state.update_missing_below();
         let log = Log {
             inner: Rc::new(LogInner {
                 core,
@@ -760,11 +770,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Bytes of batches in all segments, pending ones included.
     pub fn size_bytes(&self) -> u64 {
         let state = self.inner.state.borrow();
-        let sizes = state
-            .segments
-            .iter()
-            .map(|segment| segment.size_bytes.get());
-        sizes.sum()
+        state.segments.iter().map(|it| it.stored_bytes()).sum()
     }
 
     /// Bytes that were appended and are not written yet.

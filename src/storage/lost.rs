@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::commit::format::{Entry, EntryKind};
 use super::commit::kept::spill;
+use super::error::SALVAGE_ADVICE;
 use super::inventory::{self, RequiredFile};
 use super::names::{
     FileKind, file_name, folder_aside, key_aside, parse_key_aside, parse_partition_folder,
@@ -67,7 +68,7 @@ pub async fn require_folder<D: Disk>(
         return Ok(());
     }
     Err(format!(
-        "{} is missing, and had acknowledged records. Stop the node and put it back, or delete the topic to give them up",
+        "{} is missing, and had acknowledged records. Stop the node and put it back, or {SALVAGE_ADVICE}",
         dir.display()
     ))
 }

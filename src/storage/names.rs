@@ -1,5 +1,7 @@
 //! The names of a partition's files, as Kafka gives them: the base offset in 20 digits.
 
+use std::ops::Range;
+
 use super::log_manager::PartitionKey;
 use ringmain_base::{Offset, PartitionIndex, TopicId};
 
@@ -86,6 +88,17 @@ pub fn parse_file_name(name: &str) -> Option<(Offset, FileKind)> {
     .into_iter()
     .find(|kind| kind.suffix() == suffix)?;
     Some((Offset(digits.parse().ok()?), kind))
+}
+
+/// The empty file that says which offsets are in a missing segment.
+pub(crate) fn gap_name(gap: &Range<Offset>) -> String {
+    format!("{:020}-{:020}.missing", gap.start.0, gap.end.0)
+}
+
+pub(crate) fn parse_gap_name(name: &str) -> Option<Range<Offset>> {
+    let (from, until) = name.strip_suffix(".missing")?.split_once('-')?;
+    let gap = Offset(from.parse().ok()?)..Offset(until.parse().ok()?);
+    (!gap.is_empty() && name == gap_name(&gap)).then_some(gap)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | each new file is written as `NAME.staged` | removes them |
 //! | `truncation.pending` is written | does the rest |
+//! | for a [salvage](crate::salvage), the files that `set-aside.staged` lists are renamed, and it is removed | repeats that |
 //! | old files are removed or cut, staged ones renamed, and an empty segment is made at the cut | repeats that |
 //! | `truncation.pending` is renamed to `truncation` | ignores older commit log entries and checkpoints |
 //!
@@ -15,6 +16,7 @@
 //! u32 count  i64 log start  i64 end  i64 kept from  i64 snapshots from  i64 last base  u64 last size
 //! ```
 
+use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
@@ -23,6 +25,7 @@ use bytes::{Buf, BufMut};
 use super::PartitionCheckpoint;
 use super::backlog::segment::parse_marker_name;
 use super::commit::format::Entry;
+use super::error::SALVAGE_ADVICE;
 use super::framing::{frame, unframe};
 use super::names::{FileKind, file_name, parse_file_name};
 use ringmain_base::{FilePosition, Offset};
@@ -31,6 +34,8 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 pub const TRUNCATION: &str = "truncation";
 pub const PENDING_TRUNCATION: &str = "truncation.pending";
 pub const STAGED_SUFFIX: &str = ".staged";
+/// Staged only. Its first line is a prefix, and the others name the files that get it.
+pub(crate) const SET_ASIDE: &str = "set-aside";
 const MAGIC: &[u8; 4] = b"RMTR";
 /// In the ownership of a commit log entry, the count lies above the generation and the moves.
 const COUNT_SHIFT: u32 = 40;
@@ -94,7 +99,7 @@ impl Truncation {
         // A killed process may have left a name that is not durable, and it is acted upon now.
         disk.sync_dir(dir).await?;
         Self::decode(&disk.read_file(&dir.join(name)).await?).map_err(|reason| {
-            let text = format!("the file `{name}` is damaged: {reason}. The partition is copied again once another replica leads");
+            let text = format!("the file `{name}` is damaged: {reason}. Unless another replica can lead, stop the node and {SALVAGE_ADVICE}");
             io::Error::new(io::ErrorKind::InvalidData, text)
         })
     }
@@ -163,7 +168,7 @@ impl Fencing {
         let logged = logged.iter().map(|it| count_of(it.place.ownership)).max();
         if logged > Some(count) {
             let text = format!(
-                "the commit log knows of a truncation that this folder lacks. Put its file `{TRUNCATION}` back, unless another replica can lead"
+                "the commit log knows of a truncation that this folder lacks. Unless another replica can lead, stop the node and put its file `{TRUNCATION}` back, or {SALVAGE_ADVICE}"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
@@ -187,7 +192,12 @@ impl Fencing {
 /// Carries out the pending truncation. Durable when it resolves; may be repeated until then.
 pub async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     let truncation = Truncation::read(disk, dir, PENDING_TRUNCATION).await?;
-    let names = disk.list_dir(dir).await?;
+    let mut names = disk.list_dir(dir).await?;
+    let list = format!("{SET_ASIDE}{STAGED_SUFFIX}");
+    if names.contains(&list) {
+        Box::pin(set_aside(disk, dir, &list, &names)).await?;
+        names = disk.list_dir(dir).await?;
+    }
     let removed = names.iter().filter(|name| truncation.removes(name));
     disk.remove_files(removed.map(|name| dir.join(name)).collect())
         .await?;
@@ -208,6 +218,22 @@ pub async fn finish_pending<D: Disk>(disk: &D, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir).await?;
     disk.rename(&dir.join(PENDING_TRUNCATION), &dir.join(TRUNCATION))
         .await?;
+    disk.sync_dir(dir).await
+}
+
+async fn set_aside<D: Disk>(disk: &D, dir: &Path, list: &str, names: &[String]) -> io::Result<()> {
+    let text = disk.read_file(&dir.join(list)).await?;
+    let text = String::from_utf8_lossy(&text);
+    let mut lines = text.lines();
+    let prefix = lines.next().unwrap_or_default();
+    let listed: HashSet<&str> = lines.collect();
+    for name in names.iter().filter(|it| listed.contains(it.as_str())) {
+        let aside = dir.join(format!("{prefix}{name}"));
+        disk.rename(&dir.join(name), &aside).await?;
+    }
+    // Before a staged file takes one of the names, the list must be gone for good.
+    disk.sync_dir(dir).await?;
+    disk.remove_file(&dir.join(list)).await?;
     disk.sync_dir(dir).await
 }
 

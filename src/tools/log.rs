@@ -1,6 +1,7 @@
-//! `ringmain log`: prints log files ([`dump`]), and the results of [`crate::inspect`].
+//! `ringmain log`: prints log files ([`dump`]), gives up lost records ([`salvage`]), and prints the results of [`crate::inspect`].
 
 mod dump;
+mod salvage;
 
 use std::path::PathBuf;
 
@@ -14,13 +15,14 @@ use crate::inspect::write_back;
 use ringmain_base::text::{counted, grouped};
 use ringmain_base::units::show_bytes;
 
-/// Inspect, verify and complete log files offline.
+/// Inspect, verify, complete and salvage log files offline.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain log dump ringmain-data/orders-0/00000000000000000000.log
   ringmain log verify ringmain-data
-  ringmain log write-back ringmain-data")]
+  ringmain log write-back ringmain-data
+  ringmain log salvage ringmain-data --dry-run")]
 pub struct LogArgs {
     #[command(subcommand)]
     command: LogCommand,
@@ -31,6 +33,7 @@ enum LogCommand {
     Dump(dump::DumpArgs),
     Verify(VerifyArgs),
     WriteBack(WriteBackArgs),
+    Salvage(salvage::SalvageArgs),
 }
 
 /// Verify every batch and index in a data directory or partition directory.
@@ -77,6 +80,7 @@ pub fn run(args: LogArgs) -> Result<(), Failure> {
         LogCommand::Dump(args) => dump::run(&args),
         LogCommand::Verify(args) => verify(&args),
         LogCommand::WriteBack(args) => write_back(&args),
+        LogCommand::Salvage(args) => salvage::run(args),
     }
 }
 
@@ -91,7 +95,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     }
     let dirs: Vec<_> = found.dirs.iter().map(|it| it.to_string_lossy()).collect();
     Err(Failure::run(format!(
-        "{} in {}; do what each line says. Where records are lost, restore those partitions from a replica or a backup, or `ringmain log dump` what is left",
+        "{} in {}; do what each line says. Where records are lost, and no replica or backup has them, `ringmain log salvage` gives them up and keeps the others",
         counted(found.damages.len() as u64, "damage"),
         dirs.join(", ")
     )))

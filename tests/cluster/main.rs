@@ -28,6 +28,7 @@ mod disk_failures;
 mod divergence;
 mod elections;
 mod faults;
+mod gaps;
 mod harness;
 mod health;
 mod links;

@@ -16,11 +16,11 @@ use crate::power::filesystem::is_unavailable;
 use crate::support::calls;
 use crate::support::skip::current_test;
 
-const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "1048576");
+pub const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "1048576");
 const NO_SCRUBBING: (&str, &str) = ("ringmain.scrub.bytes.per.second", "0");
 
 /// Writes three segments of one record each, and returns the values.
-fn write_segments(cluster: &Cluster, topic: &str) -> Vec<String> {
+pub fn write_segments(cluster: &Cluster, topic: &str) -> Vec<String> {
     let values = ["a", "b", "c"].map(|letter| letter.repeat(600_000));
     for value in &values {
         cluster.write(topic, value);
@@ -30,7 +30,7 @@ fn write_segments(cluster: &Cluster, topic: &str) -> Vec<String> {
 
 /// With librdkafka, which checks the CRCs.
 #[track_caller]
-fn assert_consumed(cluster: &Cluster, topic: &str, expected: &[impl AsRef<[u8]>]) {
+pub fn assert_consumed(cluster: &Cluster, topic: &str, expected: &[impl AsRef<[u8]>]) {
     let consumer = clients::consumer(&cluster.bootstrap(), topic, 1);
     let mut values = expected.iter().map(AsRef::as_ref);
     clients::consume(&consumer, expected.len(), PATIENCE, |message| {
@@ -198,16 +198,17 @@ fn a_damaged_commit_log_has_replicas_rebuilt_and_single_copies_kept() {
         cluster[2]
             .get("/v1/status")
             .1
-            .contains("remove the file `incomplete`")
+            .contains("ringmain log salvage")
     );
     assert_eq!(
         cluster[2].stored("single-0/after-damage")[0].values(),
         values[2..]
     );
     cluster[2].stop();
-    fs::remove_file(data_dir.join("single-0/incomplete")).unwrap();
+    cluster.run(&format!("log salvage {} --yes", data_dir.display()));
     cluster.revive();
-    assert_eq!(cluster.read("single"), values[..1]);
+    cluster.write("single", "later");
+    assert_consumed(&cluster, "single", &[values[0], values[2], "later"]);
     cluster.stop_and_compare(&[]);
 }
 

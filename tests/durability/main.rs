@@ -20,5 +20,6 @@ mod log_dirs;
 mod missing;
 mod power_cut;
 mod restores;
+mod salvage;
 mod upgrade;
 mod verify;

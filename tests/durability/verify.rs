@@ -520,12 +520,12 @@ impl Made {
         broker.kill();
         copy(&data, &home.join("Killed"));
         // The broker keeps what the commit log has of a partition that it cannot open.
-        let first = log(&data, "plain", 0);
+        let last = files(&data.join("plain-0"), "log").pop().unwrap();
         let aside = home.join("aside");
-        fs::rename(&first, &aside).expect("a segment is away");
+        fs::rename(&last, &aside).expect("a segment is away");
         broker.start_again();
         broker.stop();
-        fs::rename(&aside, &first).expect("it is back");
+        fs::rename(&aside, &last).expect("it is back");
         fs::rename(&data, home.join("Offline")).expect("a folder");
         Self {
             home: home.to_owned(),

@@ -14,6 +14,7 @@ use ringmain_services::admin::MovedPartition;
 use ringmain_services::admin::can_stop::StopCheck;
 use ringmain_services::admin::cluster::{BrokerRow, ClusterStatus};
 use ringmain_services::admin::disk_problems::DiskProblem;
+use ringmain_services::admin::missing_records::MissingRecords;
 use ringmain_services::admin::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
 use ringmain_services::admin::remote_problems::RemoteProblem;
 use ringmain_services::admin::stats::query::CoreStats;
@@ -109,6 +110,8 @@ pub struct AdminStatus {
     pub disk_problems: Vec<DiskProblem>,
     #[serde(default)]
     pub remote_problems: Vec<RemoteProblem>,
+    #[serde(default)]
+    pub missing_records: Vec<MissingRecords>,
     moves: Vec<MovedPartition>,
     #[serde(default)]
     pools: Vec<PoolStatus>,

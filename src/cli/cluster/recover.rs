@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,7 +14,7 @@ use ringmain_cluster::controller::recovery::{self, RecoveryPlan, Risk};
 use ringmain_cluster::identity::{Identity, is_one_of_several, lock_for_node, read_identity};
 use ringmain_cluster::quorum::{Survivor, is_single_node};
 use ringmain_cluster::store::{RealFiles, has_records};
-use ringmain_tools::command::{Column, Failure, Listing, tell};
+use ringmain_tools::command::{Column, Failure, Listing, require_owner, tell};
 use ringmain_tools::output::{confirm, print_json, print_lines};
 
 /// The text names so many partitions of each kind. The JSON has all.
@@ -131,15 +130,7 @@ fn identity_in(dir: &Path) -> Result<Identity, Failure> {
             identity.node_id
         )));
     }
-    // The new file is private to its owner.
-    let owner = dir.join("ringmain.json").metadata().map_err(Failure::run)?;
-    if owner.uid() != rustix::process::geteuid().as_raw() {
-        return Err(Failure::usage(format!(
-            "{} belongs to user {1}; run this command as that user, for example with `sudo -u '#{1}'`",
-            dir.display(),
-            owner.uid()
-        )));
-    }
+    require_owner(dir)?;
     Ok(identity)
 }
 

@@ -1,4 +1,4 @@
-//! The part of `ringmain cluster status` about stalled cluster links and a failing object store.
+//! The part of `ringmain cluster status` that only the nodes know: stalled cluster links, a failing object store, missing segments.
 
 use std::time::Duration;
 
@@ -6,19 +6,41 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use ringmain_base::text::printable;
+use ringmain_services::admin::missing_records;
 use ringmain_services::admin::remote_problems::RemoteProblem;
 use ringmain_tools::command::AdminClient;
 
+#[derive(Default)]
+pub(super) struct Problems {
+    pub remote: Vec<RemoteProblem>,
+    /// Their summaries.
+    pub missing_records: Vec<String>,
+}
+
 /// `None` if the caller may not see the console's overview, or it does not come in time.
-pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Vec<RemoteProblem>> {
+pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Problems> {
     let body = admin.get("/v1/overview?window_seconds=1", timeout).ok()?;
     let overview: Value = serde_json::from_slice(&body).ok()?;
     let problems = overview["problems"].as_array()?.iter();
-    Some(
-        problems
+    let missing = problems
+        .clone()
+        .filter(|it| it["kind"] == missing_records::KIND);
+    Some(Problems {
+        missing_records: missing
+            .filter_map(|it| Some(it["summary"].as_str()?.to_owned()))
+            .collect(),
+        remote: problems
             .filter_map(|it| RemoteProblem::deserialize(it).ok())
             .collect(),
-    )
+    })
+}
+
+pub(super) fn missing_records_text(summaries: &[String]) -> String {
+    let lines: Vec<_> = summaries.iter().map(|it| printable(it)).collect();
+    match lines.is_empty() {
+        true => String::new(),
+        false => format!("\n\n{}\n  {}", lines.join("\n"), missing_records::ACTION),
+    }
 }
 
 pub(super) fn text(problems: &[RemoteProblem]) -> String {

@@ -18,7 +18,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::log::{info, warn};
 
 use super::Partition;
-use ringmain_base::{NodeId, Offset};
+use ringmain_base::{NodeId, Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::Disk;
@@ -40,7 +40,11 @@ pub struct Repairs<D: Disk> {
     /// Outlasts a failed attempt to set one aside, which closes the replica.
     diverged: RefCell<BTreeSet<PartitionKey>>,
     attempted_at: RefCell<BTreeMap<PartitionKey, Duration>>,
+    /// Since when each replica with a gap awaits its rebuild.
+    gap_due_since: RefCell<BTreeMap<PartitionKey, Duration>>,
     full_until: Cell<Option<Duration>>,
+    /// Within it, the controller has heard what a node knows, and has acted on that.
+    report_time: Duration,
 }
 
 /// The folder names of a node's replicas.
@@ -57,14 +61,20 @@ impl<D: Disk> Repairs<D>
 where
     Rc<Partition<D>>: ManagedLog<D>,
 {
-    pub fn new(node: NodeId, logs: Rc<LogManager<D, Rc<Partition<D>>>>) -> Self {
+    pub fn new(
+        node: NodeId,
+        logs: Rc<LogManager<D, Rc<Partition<D>>>>,
+        report_time: Duration,
+    ) -> Self {
         Self {
             node,
             logs,
             copies: RefCell::default(),
             diverged: RefCell::default(),
             attempted_at: RefCell::default(),
+            gap_due_since: RefCell::default(),
             full_until: Cell::new(None),
+            report_time,
         }
     }
 
@@ -107,6 +117,7 @@ where
                 || log.is_broken()
                 || log.is_damaged()
                 || log.has_suspect()
+                || log.are_files_suspect()
                 || replica.is_diverged()
                 || replica.leader().is_none()
         })
@@ -158,6 +169,21 @@ where
         let copies = self.copies.borrow();
         let reported = report.offline.iter().chain(&report.damaged);
         copies.len() + reported.filter(|key| !copies.contains_key(key)).count()
+    }
+
+    /// Looks for missing segments where that was asked for, and decides which gaps readers skip.
+    pub async fn review_gaps(&self, now: Duration, timestamp: TimestampMs) {
+        for (_, slot) in self.unhealthy() {
+            let Slot::Online(replica) = slot else {
+                continue;
+            };
+            if replica.log().are_files_suspect() {
+                replica.log().check_files(timestamp).await;
+            }
+            if replica.log().has_gaps() {
+                replica.review_gaps(self.report_time, now);
+            }
+        }
     }
 
     /// Verifies the segments in which a read has failed.
@@ -226,6 +252,15 @@ where
         });
         keys.sort_compact();
         keys.dedup();
+        // The other replicas are checking their files now. If they lack some too, the controller takes the rebuild back.
+        let mut due_since = self.gap_due_since.borrow_mut();
+        due_since.retain(|key, _| keys.binary_search(key).is_ok());
+        keys.retain(|key| match self.logs.get(*key) {
+            Some(Slot::Online(replica)) if replica.log().has_gaps() => {
+                now >= *due_since.entry(*key).or_insert(now) + self.report_time
+            }
+            _ => true,
+        });
         keys
     }
 

@@ -10,6 +10,7 @@ mod epoch_history;
 pub(crate) mod flush_times;
 pub mod follower;
 mod follower_reads;
+pub(super) mod gaps;
 mod leader;
 mod moving;
 mod producer_expiry;
@@ -40,6 +41,7 @@ use ringmain_config::TopicConfig;
 use ringmain_io::disk::{Disk, DiskFile, Extent};
 use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::commit::format::Entry;
+use ringmain_storage::error::SALVAGE_ADVICE;
 use ringmain_storage::log::Expiry;
 use ringmain_storage::log_manager::salvage;
 use ringmain_storage::lost;
@@ -418,9 +420,13 @@ impl<D: Disk> Partition<D> {
                 range.from < range.until,
             ));
         }
+        let from = self.skip_gap(range.from)?.unwrap_or(range.from);
+        if from >= range.until {
+            return Ok(self.read_past_gap(&range, isolation));
+        }
         let found = self
             .log
-            .read_records(range.from, bytes_max as u64, range.until, at_least_one)
+            .read_records(from, bytes_max as u64, range.until, at_least_one)
             .await;
         // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
         recheck()?;
@@ -431,7 +437,7 @@ impl<D: Disk> Partition<D> {
         let until = found.end.min(range.until);
         let aborted = lists_aborted.then(|| {
             let producers = &self.replayed.borrow().producers;
-            producers.transactions().aborted_within(range.from, until)
+            producers.transactions().aborted_within(from, until)
         });
         self.count_cost(found.len);
         let read = PartitionRead {
@@ -714,7 +720,12 @@ async fn prepare_folder<D: Disk>(
     }
     match metadata {
         Some(text) => {
-            let found = decode_partition_metadata(&text).map_err(|error| error.to_string())?;
+            let found = decode_partition_metadata(&text).map_err(|error| {
+                format!(
+                    "{error}. Unless another replica can lead, stop the node, and put back that file of {}, or {SALVAGE_ADVICE}",
+                    dir.display()
+                )
+            })?;
             if found != setup.identity.topic_id {
                 return Err(format!(
                     "{} belongs to topic id {found}, not {}: move it away, it is another topic's data",

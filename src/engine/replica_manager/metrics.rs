@@ -99,6 +99,9 @@ impl<R: Runtime> ReplicaManager<R> {
             tier: partition.tier_snapshot(R::now(), R::timestamp()),
             end_offset: partition.log_end().0,
             high_watermark: partition.high_watermark().0,
+            gaps: (partition.log().gaps().iter())
+                .map(|it| it.start.0..it.end.0)
+                .collect(),
         })
     }
 

@@ -79,8 +79,12 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
         R::tick(Duration::from_millis(step_ms)).await;
         wait_ms -= step_ms;
         let is_urgent = store.storage.is_short_of_space();
-        if wait_ms == 0 || is_urgent {
+        let is_due = wait_ms == 0 || is_urgent;
+        if is_due {
             wait_ms = interval_ms;
+        }
+        // A tiered replica deletes up to its gap, and then reads that from the object store.
+        if store.storage.has_new_gap.take() || is_due {
             if let Err(error) = partitions.apply_retention(&store, R::timestamp()).await {
                 warn!(target: LOGGER, %error, "cannot write the checkpoint; old segments stay for now");
             }
@@ -101,6 +105,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let mut due = Vec::new();
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
+            partition.log().check_files(now).await;
             self.0.hooks.observe(key, ReplicaEvent::Changing);
             let local = partition.apply_local_retention(is_urgent, now).await;
             match local.and(partition.apply_retention(now).await) {

@@ -65,6 +65,7 @@ impl<R: Runtime> ReplicaManager<R> {
         repairs.resume().await;
         let repairing = async {
             loop {
+                repairs.review_gaps(R::now(), R::timestamp()).await;
                 repairs
                     .verify_suspects(paced::<R>(SUSPECT_BYTES_PER_SECOND))
                     .await;

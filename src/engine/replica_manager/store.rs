@@ -119,7 +119,11 @@ impl<R: Runtime> Store<R> {
             path,
             position,
             storage,
-            repairs: Repairs::new(config.node_id, Rc::clone(&logs)),
+            repairs: Repairs::new(
+                config.node_id,
+                Rc::clone(&logs),
+                config.cluster().session_timeout,
+            ),
             logs,
             device: dirs.device(dir),
             doomed: Doomed::default(),

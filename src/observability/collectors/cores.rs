@@ -227,7 +227,7 @@ const COUNTERS: [(&str, &str, Read); 44] = [
     ),
 ];
 
-const GAUGES: [(&str, &str, Read); 14] = [
+const GAUGES: [(&str, &str, Read); 15] = [
     (
         "connections",
         "Connections that are open",
@@ -278,6 +278,11 @@ const GAUGES: [(&str, &str, Read); 14] = [
         "offline_partitions",
         "Partitions that cannot be served; see /v1/status",
         |m| m.offline_partitions().len() as u64,
+    ),
+    (
+        "missing_offsets",
+        "Offsets whose segment files are missing; see /v1/status",
+        |m| m.snapshots().latest().missing_offsets(),
     ),
     (
         "damaged_replicas",

@@ -6,6 +6,7 @@ use super::can_stop::StopCheck;
 use super::cluster::{BrokerRow, ClusterStatus};
 use super::disk_problems::DiskProblem;
 use super::disks::{self, DiskStatus};
+use super::missing_records::MissingRecords;
 use super::placement::{self, CoresInUse, PoolStatus};
 use super::remote_problems::RemoteProblem;
 use super::{AdminState, Status};
@@ -22,6 +23,7 @@ struct StatusBody {
     brokers: Option<Vec<BrokerRow>>,
     disk_problems: Vec<DiskProblem>,
     remote_problems: Vec<RemoteProblem>,
+    missing_records: Vec<MissingRecords>,
     disks: Vec<DiskStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterStatus>,
@@ -52,6 +54,7 @@ pub fn status_json(
         node: Status::of(state),
         disk_problems: DiskProblem::all(state),
         remote_problems: RemoteProblem::all(state),
+        missing_records: MissingRecords::all(state),
         disks: disks::list(state),
         cluster: state.cluster(),
         stop_checks,

@@ -2,7 +2,7 @@
 //!
 //! | the runs | what happens |
 //! |---|---|
-//! | are of a partition that is *awaited*: offline, or empty in place of a missing folder | kept, and nothing is written |
+//! | are of a partition that is *awaited*: offline, with a gap, or empty in place of a missing folder | kept, and nothing is written |
 //! | have a marker in a folder that was put aside | written back at a startup with space to spare, else kept |
 //! | have no marker | released |
 //!

@@ -142,7 +142,7 @@ impl<D: Disk> CoreBacklog<D> {
         result
     }
 
-    async fn complete(
+    pub(crate) async fn complete(
         self: &Rc<Self>,
         dir: &Path,
         base: Offset,

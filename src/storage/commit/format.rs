@@ -22,6 +22,7 @@
 
 use bytes::Bytes;
 
+use crate::error::SALVAGE_ADVICE;
 use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, ShardId, TopicId, crc};
 use ringmain_protocol::wire::{Reader, WireError};
@@ -60,7 +61,7 @@ pub enum HeaderFault {
     #[error("its header is damaged")]
     Damaged,
     #[error(
-        "it has version {0}; this broker knows version {VERSION}: start the newer broker that wrote it"
+        "it has version {0}; this broker knows version {VERSION}: start the newer broker that wrote it. If none did, the file is damaged: {SALVAGE_ADVICE}"
     )]
     Version(u32),
 }
@@ -283,14 +284,26 @@ pub enum EntryFault {
 /// # Errors
 /// They are not what this version writes.
 pub fn decode_entries(group: &Bytes, header: &GroupHeader) -> Result<Vec<Entry>, EntryFault> {
+    let (entries, fault) = decode_some_entries(group, header);
+    fault.map_or(Ok(entries), Err)
+}
+
+/// The entries of a group up to its first fault.
+pub(crate) fn decode_some_entries(
+    group: &Bytes,
+    header: &GroupHeader,
+) -> (Vec<Entry>, Option<EntryFault>) {
     let own = group.slice(..header.len.min(group.len()));
-    let mut reader = Reader::new(&own);
-    reader.take(GROUP_HEADER_BYTES)?;
-    let mut entries = Vec::new();
-    for _ in 0..header.entry_count {
-        entries.push(Entry::decode(&own, &mut reader)?);
-    }
-    Ok(entries)
+    let (mut reader, mut entries) = (Reader::new(&own), Vec::new());
+    let mut decode = || -> Result<(), EntryFault> {
+        reader.take(GROUP_HEADER_BYTES)?;
+        for _ in 0..header.entry_count {
+            entries.push(Entry::decode(&own, &mut reader)?);
+        }
+        Ok(())
+    };
+    let fault = decode().err();
+    (entries, fault)
 }
 
 impl EntryPlace {

@@ -14,6 +14,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::format::{Entry, EntryKind, GroupHeader, decode_entries, encode_group};
+use crate::error::SALVAGE_ADVICE;
 use crate::partition_files::replace_file;
 use ringmain_base::{PartitionIndex, TopicId};
 use ringmain_io::disk::Disk;
@@ -106,7 +107,7 @@ pub async fn read_entries<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<Entry
     match disk.read_file(&path).await {
         Ok(bytes) => read_kept(bytes).map_err(|reason| {
             let reason = format!(
-                "{} is damaged: {reason}. Acknowledged records may be only there. Restore the data directory from a backup, or move the file away to start without them",
+                "{} is damaged: {reason}. Acknowledged records may be only there. With the node stopped, put back a copy of the file, or {SALVAGE_ADVICE}",
                 path.display()
             );
             io::Error::new(io::ErrorKind::InvalidData, reason)

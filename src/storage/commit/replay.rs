@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::files::file_paths;
 use super::format::{Entry, EntryKind, FileHeader, GroupHeader, HeaderFault, decode_entries};
 use crate::checkpoint::MergedCheckpoint;
+use crate::error::SALVAGE_ADVICE;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{PartitionIndex, ShardId, TopicId};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
@@ -24,7 +25,7 @@ use shared::SharedLogs;
 
 pub(crate) mod remains;
 pub(crate) mod shared;
-mod survey;
+pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -36,7 +37,7 @@ const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
     #[error(
-        "the commit log {} is damaged at byte {position}: {reason}. Acknowledged records of any partition of this core may be only there, so nothing was changed. Restore the data directory from a backup, or move the file away to start without what it held",
+        "the commit log {} is damaged at byte {position}: {reason}. Acknowledged records of any partition of this core may be only there, so nothing was changed. Put back an intact copy of the file, or {SALVAGE_ADVICE}",
         file.display()
     )]
     Damaged {

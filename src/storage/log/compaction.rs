@@ -215,6 +215,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 .take_while(|(segment, end)| {
                     *end <= flushed.min(stable_end)
                         && !segment.is_saving()
+                        // Its records may come back, and would outlive the tombstones behind them.
+                        && !segment.is_missing.get()
                         && !segment.backlog.has_marker()
                 })
                 .map(|(segment, end)| Candidate { segment, end })
@@ -424,16 +426,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             .write_remains(group, rewriting, replacement.base, &path)
             .await;
         let _turn = self.maintenance.acquire(1).await;
-        let is_gone = |segment| {
-            !self
-                .state
-                .borrow()
-                .segments
-                .iter()
-                .any(|it| Rc::ptr_eq(it, segment))
+        let is_unchanged = {
+            let segments = &self.state.borrow().segments;
+            let from_first = segments.iter().skip_while(|it| it.base < replacement.base);
+            let same = from_first.zip(group);
+            let same = same.filter(|(it, one)| Rc::ptr_eq(it, &one.segment));
+            same.count() == group.len()
         };
         let (written_bytes, index) = match written {
-            Ok(written) if !is_gone(&first.segment) => written,
+            Ok(written) if is_unchanged => written,
             given_up => {
                 // What cannot be removed now goes at the next start.
                 let _ = disk.remove_files(vec![path]).await;
@@ -570,6 +571,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             if let Some(at) = state.segments.iter().position(is_first) {
                 state.segments.drain(at..at + group.len());
                 state.segments.insert(at, Rc::new(segment));
+                state.update_missing_below();
             }
             state.dropped_below = dropped_below.unwrap_or(state.dropped_below);
             // Memory has the records that are gone.
@@ -600,7 +602,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 }
 
 /// A file that is written from its front, while what comes next is made.
-pub(super) struct Output<'a, F: DiskFile> {
+pub(crate) struct Output<'a, F: DiskFile> {
     file: &'a F,
     /// With what is being written.
     written_bytes: u64,
@@ -696,6 +698,10 @@ impl Replacement {
     /// What the name of a file says that is [`COMPLETE`].
     pub fn complete(name: &str) -> Option<Self> {
         Self::parse(name, COMPLETE)
+    }
+
+    pub(crate) fn complete_name(self) -> String {
+        self.name(COMPLETE)
     }
 
     /// Whether it takes the place of the segment at `base`.

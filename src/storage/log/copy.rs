@@ -14,21 +14,24 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use super::gaps::gaps_in;
 use super::lifecycle::embedded_snapshot;
 use super::segment::Segment;
 use super::{BLOCK, Condition, Log, LogParts, Mark};
 use crate::aborted::encode_aborted;
 use crate::dropped::DROPPED_BELOW;
 use crate::index::paged::PagedIndex;
-use crate::names::{FileKind, file_name};
+use crate::names::{FileKind, file_name, gap_name};
 use crate::partition_files::{
     COMPACTION_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, encode_partition_metadata,
 };
 use crate::truncation::{COUNT_MAX, TRUNCATION, Truncation, tag_checkpoint};
 use crate::{DerivedState, PartitionCheckpoint};
+use ringmain_base::compact::SortCompact;
 use ringmain_base::{FilePosition, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::{Permit, join_all};
@@ -90,6 +93,8 @@ pub struct FrozenLog<D: Disk, S: DerivedState> {
 pub struct Seal<F: DiskFile> {
     /// With their sizes in bytes and their ends; none is empty.
     segments: Vec<(Rc<Segment<F>>, u64, Offset)>,
+    /// The offsets of the missing segments.
+    gaps: Vec<Range<Offset>>,
     truncation: Truncation,
     snapshot: Vec<u8>,
     snapshots: Vec<Offset>,
@@ -118,7 +123,8 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
     pub fn missing_bytes(&self) -> u64 {
         let state = self.log.inner.state.borrow();
         let missing = |it: &Rc<Segment<D::File>>| it.written_bytes.get() - self.bytes_of(it);
-        state.segments.iter().map(missing).sum()
+        let present = state.segments.iter().filter(|it| !it.is_missing.get());
+        present.map(missing).sum()
     }
 
     /// The offsets that the copy lacks. Within a segment they are estimated by bytes.
@@ -126,7 +132,8 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         let state = self.log.inner.state.borrow();
         let ends = state.segments.iter().skip(1).map(|next| next.base);
         let segments = state.segments.iter().zip(ends.chain([state.log_end]));
-        let lags = segments.map(|(segment, end)| {
+        let present = segments.filter(|(it, _)| !it.is_missing.get());
+        let lags = present.map(|(segment, end)| {
             let size_bytes = segment.size_bytes.get();
             let missing = u128::from(size_bytes - self.bytes_of(segment));
             let offsets = u128::from(end.0.abs_diff(segment.base.0));
@@ -151,8 +158,9 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
             let state = self.log.inner.state.borrow();
             let ends = state.segments.iter().skip(1).map(|next| Some(next.base));
             let mut segments = state.segments.iter().zip(ends.chain([None]));
-            let next =
-                segments.find(|(it, _)| !self.copy_of(it).is_some_and(|copy| copy.is_complete));
+            let next = segments.find(|(it, _)| {
+                !it.is_missing.get() && !self.copy_of(it).is_some_and(|copy| copy.is_complete)
+            });
             next.map(|(segment, end)| (Rc::clone(segment), end))
         };
         let Some((segment, end)) = next else {
@@ -224,7 +232,8 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         let paths: Vec<_> = {
             let state = self.log.inner.state.borrow();
             let replaced = self.segments.extract_if(.., |base, copy| {
-                !(state.segment(*base)).is_some_and(|it| Rc::ptr_eq(it, &copy.original))
+                copy.original.is_missing.get()
+                    || !(state.segment(*base)).is_some_and(|it| Rc::ptr_eq(it, &copy.original))
             });
             let names = replaced.flat_map(|(base, _)| SEGMENT_FILES.map(|it| file_name(base, it)));
             names.map(|name| self.dir.join(name)).collect()
@@ -328,6 +337,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
             (file_name(end, FileKind::Log), Vec::new()),
             (file_name(end, FileKind::Snapshot), seal.snapshot.clone()),
         ];
+        files.extend(seal.gaps.iter().map(|it| (gap_name(it), Vec::new())));
         let snapshots = seal.snapshots.iter().filter(|offset| **offset != end);
         let names: Vec<_> = snapshots
             .map(|offset| file_name(*offset, FileKind::Snapshot))
@@ -416,7 +426,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         state.is_frozen = true;
         let ends = state.segments.iter().skip(1).map(|next| next.base);
         let copied: Vec<_> = (state.segments.iter().zip(ends.chain([end])))
-            .filter(|(segment, _)| segment.base < end)
+            .filter(|(segment, _)| segment.base < end && !segment.is_missing.get())
             .map(|(segment, end)| (Rc::clone(segment), segment.size_bytes.get(), end))
             .collect();
         let seal = Seal {
@@ -430,6 +440,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 last_size_bytes: copied.last().map_or(0, |last| last.1),
             },
             segments: copied,
+            gaps: gaps_in(state.segments.iter()),
             snapshot: inner.derived.borrow().encode_snapshot(),
             snapshots: state.snapshots.clone(),
             indexes: RefCell::default(),
@@ -461,6 +472,10 @@ impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
         });
         let active = Segment::new(end, now);
         active.exists.set(true);
+        let missing = seal.gaps.iter().map(|it| Segment::missing(it.start, now));
+        let segments = rolled.chain(missing).chain([active]);
+        let mut segments: Vec<_> = segments.map(|it| it.take_apart()).collect();
+        segments.sort_compact_by_key(|it| it.base);
         let mut snapshots = seal.snapshots.clone();
         snapshots.retain(|offset| *offset < end);
         snapshots.push(end);
@@ -474,7 +489,7 @@ impl<D: Disk, S: DerivedState> FrozenLog<D, S> {
             snapshot: embedded_snapshot(end, &seal.snapshot),
         };
         LogParts {
-            segments: rolled.chain([active]).map(|it| it.take_apart()).collect(),
+            segments,
             mark: Mark {
                 offset: end,
                 segment_base: end,

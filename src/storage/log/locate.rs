@@ -177,6 +177,22 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         Ok(end)
     }
 
+    /// The offset behind the segment's last batch.
+    pub async fn end_offset(&mut self) -> Result<Offset, IndexError> {
+        let last = self.search(Target::Position(self.segment.size_bytes.get()));
+        let mut found = match last.await?.hit {
+            Some(hit) => self.confirm(hit).await?,
+            None => self.batch_at(0).await?,
+        };
+        let mut end = None;
+        while let Some(batch) = found {
+            end = Some(batch.last_offset.next());
+            found = self.batch_at(batch.end).await?;
+        }
+        let end = end.filter(|it| *it > self.segment.base);
+        end.ok_or_else(|| self.log.corrupt(self.segment, 0, "it has no batch").into())
+    }
+
     /// The batch at `position`, where one must begin unless the segment ends.
     pub async fn batch_at(&mut self, position: u64) -> Result<Option<Located>, ReadError> {
         let header = self.header_at(position).await?;

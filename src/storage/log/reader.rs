@@ -244,6 +244,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if found.is_err() && self.inner.is_replaced(&segment).await {
             return Ok(Continue(offset));
         }
+        if matches!(found, Err(ReadError::Io { .. } | ReadError::Corrupt { .. })) {
+            Box::pin(self.inner.explain_failed_read()).await;
+        }
         let found = found?;
         // What follows from the batches may have gone with the log, or with its front.
         self.inner.state.borrow().check_readable(offset)?;
@@ -358,6 +361,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let Some(first) = found else {
             if offset < limit_offset {
+                Box::pin(self.note_short_segment(segment, &mut locator)).await?;
                 let reason = format!(
                     "it ends before offset {offset}; it was shortened, or the next segment is missing"
                 );

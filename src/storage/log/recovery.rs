@@ -8,10 +8,11 @@
 //! | the commit log ahead of the segment | its batches are put into their places first; a little is carried over |
 //! | entries of commit logs kept by a start that could not open it | put into their places as well |
 //! | a marker | the segment's runs are read from the backlog; without any, the segment is scanned and the marker removed |
-//! | a backlog file, a marker or a segment is [missing] | offline, and nothing changes that its return would need |
+//! | a backlog file, a marker or the last segment is [missing] | offline, and nothing changes that its return would need |
+//! | a closed segment is missing or empty, and a snapshot follows it | a [gap](super::gaps) |
 //! | a bad batch in the last segment, at or above the durable offset | a torn tail: cut, and said |
 //! | a bad batch below the durable offset, or before a later segment | damage: offline |
-//! | a missing file, or one shorter than the durable position | damage: offline |
+//! | a file that is shorter than the durable position | damage: offline |
 //! | an index missing, unreadable, malformed, behind or ahead | mended from the log |
 //! | a snapshot missing, unreadable or malformed | the state is replayed from an older one, or from the start |
 //! | no checkpoint | all is scanned |
@@ -27,41 +28,38 @@
 mod backlog;
 mod compacted;
 mod derived;
+pub(crate) mod folder;
+mod gaps;
 mod indexes;
 mod logged;
 pub(super) mod memory;
 mod missing;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 pub(super) use self::backlog::Spans;
+use self::folder::Folder;
 use self::logged::{Patch, compare_reference, with_kept};
-use super::compaction::{IN_WORK, Replacement};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{AppendBatch, CoreStorage, FlushedLog, Log, LogConfig, LogSetup, Mark, OpenedLog};
-use crate::backlog::MarkerId;
-use crate::backlog::segment::{OpenFile, SegmentBacklog, parse_marker_name};
+use crate::backlog::segment::{OpenFile, SegmentBacklog};
 use crate::batch_view::{BatchFault, BatchView};
 use crate::checkpoint::PartitionCheckpoint;
 use crate::commit::format::{Entry, HeadersChecksum, Reference};
-use crate::commit::kept::KEPT_ENTRIES;
 use crate::derived::DerivedState;
-use crate::dropped::{DROPPED_BELOW, NEXT_DROPPED_BELOW};
 use crate::error::OpenError;
 use crate::index::paged::{Counts, PagedIndex};
 use crate::index::{IndexedBatch, SegmentIndex};
-use crate::log_manager::salvage::INCOMPLETE;
-use crate::names::{FileKind, file_name, parse_file_name};
-use crate::partition_files::{COMPACTION_CHECKPOINT, CompactionMark};
+use crate::names::{FileKind, file_name};
+use crate::partition_files::CompactionMark;
 use crate::segment_files::SegmentFiles;
-use crate::truncation::{
-    Fencing, PENDING_TRUNCATION, STAGED_SUFFIX, TRUNCATION, Truncation, count_of, finish_pending,
-};
+use crate::truncation::{Fencing, Truncation, count_of};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{FilePosition, Offset, PartitionKey, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
@@ -83,91 +81,6 @@ pub struct RecoveryReport {
     pub replayed_from: Offset,
 }
 
-/// A partition's folder, sorted.
-#[derive(Default)]
-struct Folder {
-    /// Sizes in bytes by base offset.
-    logs: BTreeMap<Offset, u64>,
-    offset_indexes: BTreeSet<Offset>,
-    time_indexes: BTreeSet<Offset>,
-    /// Sizes of the offset and the time index in bytes, by base offset.
-    index_bytes: BTreeMap<Offset, (usize, usize)>,
-    snapshots: BTreeSet<Offset>,
-    /// Sizes of the lists of aborted transactions in bytes, by base offset.
-    aborted: BTreeMap<Offset, u64>,
-    markers: Vec<(Offset, MarkerId)>,
-    /// [`INCOMPLETE`] lists some.
-    awaits_files: bool,
-    has_kept_entries: bool,
-    has_truncation: bool,
-    has_pending_truncation: bool,
-    has_dropped_below: bool,
-    has_next_dropped_below: bool,
-    has_compaction_checkpoint: bool,
-    /// Files that compaction was about to put in the place of others, with their sizes in bytes.
-    replacements: Vec<(Replacement, u64)>,
-    /// The same that were not complete.
-    unfinished: Vec<String>,
-}
-
-impl Folder {
-    async fn list<D: Disk>(disk: &D, dir: &Path) -> io::Result<Self> {
-        let mut folder = Self::default();
-        for (name, size_bytes) in disk.list_files(dir).await? {
-            match parse_file_name(&name) {
-                Some((offset, FileKind::Log)) => {
-                    folder.logs.insert(offset, size_bytes);
-                }
-                Some((offset, FileKind::OffsetIndex)) => {
-                    folder.offset_indexes.insert(offset);
-                    folder.index_bytes.entry(offset).or_default().0 = size_bytes as usize;
-                }
-                Some((offset, FileKind::TimeIndex)) => {
-                    folder.time_indexes.insert(offset);
-                    folder.index_bytes.entry(offset).or_default().1 = size_bytes as usize;
-                }
-                Some((offset, FileKind::Snapshot)) => {
-                    folder.snapshots.insert(offset);
-                }
-                Some((offset, FileKind::TransactionIndex)) => {
-                    folder.aborted.insert(offset, size_bytes);
-                }
-                None if name.ends_with(IN_WORK) || name.ends_with(STAGED_SUFFIX) => {
-                    folder.unfinished.push(name)
-                }
-                None => {
-                    folder.markers.extend(parse_marker_name(&name));
-                    folder.awaits_files |= name == INCOMPLETE && size_bytes > 0;
-                    folder.has_kept_entries |= name == KEPT_ENTRIES;
-                    folder.has_truncation |= name == TRUNCATION;
-                    folder.has_pending_truncation |= name == PENDING_TRUNCATION;
-                    folder.has_dropped_below |= name == DROPPED_BELOW;
-                    folder.has_next_dropped_below |= name == NEXT_DROPPED_BELOW;
-                    folder.has_compaction_checkpoint |= name == COMPACTION_CHECKPOINT;
-                    let replacement = Replacement::complete(&name);
-                    let replacement = replacement.map(|replacement| (replacement, size_bytes));
-                    folder.replacements.extend(replacement);
-                }
-            }
-        }
-        Ok(folder)
-    }
-
-    /// The folder with no truncation pending, and its last truncation.
-    async fn open<D: Disk>(disk: &D, dir: &Path) -> io::Result<(Self, Option<Truncation>)> {
-        let mut folder = Self::list(disk, dir).await?;
-        if folder.has_pending_truncation {
-            finish_pending(disk, dir).await?;
-            folder = Self::list(disk, dir).await?;
-        }
-        let truncation = match folder.has_truncation {
-            true => Some(Truncation::read(disk, dir, TRUNCATION).await?),
-            false => None,
-        };
-        Ok((folder, truncation))
-    }
-}
-
 /// Where the scan for the end of the log begins.
 #[derive(Debug, Clone, Copy)]
 struct Start {
@@ -187,6 +100,8 @@ struct Recovery<'a, D: Disk, S: DerivedState> {
     fencing: Fencing,
     /// Files whose absence would explain damage.
     missing: Vec<PathBuf>,
+    /// Closed segments that end before their runs. No gap may follow them, since those runs would be released.
+    shortened: Vec<Offset>,
     truncation: Option<Truncation>,
     /// Damage below it is not cut.
     durable_offset: Offset,
@@ -230,7 +145,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
     let (folder, truncation) = Folder::open(&core.disk, &dir).await.map_err(failed)?;
     let logged = with_kept(&core.disk, &dir, &folder, logged).await;
     let mut logged = logged.map_err(failed)?;
-    let first_base = folder.logs.keys().next().copied();
+    let first_base = folder.first_base();
     let (fencing, checkpoint) =
         Fencing::new(truncation, checkpoint, &logged, first_base).map_err(failed)?;
     logged.retain(|entry| count_of(entry.place.ownership) >= fencing.entries_from);
@@ -243,6 +158,7 @@ pub(super) async fn open<D: Disk, S: DerivedState>(
         truncation,
         fencing,
         missing: Vec::new(),
+        shortened: Vec::new(),
         core: &core,
         dir: &dir,
         config: &config,
@@ -339,13 +255,17 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     ) -> Result<Recovered<D::File>, OpenError> {
         self.finish_compaction().await?;
         Box::pin(self.set_superseded_aside()).await?;
+        let mut first_base = self.folder.first_base();
         if checkpoint.is_none() && self.truncation.is_none() {
-            self.check_first_segment(&logged)?;
+            first_base = self
+                .missing_first(&logged)
+                .into_iter()
+                .chain(first_base)
+                .min();
         }
         if !checkpoint.is_some_and(PartitionCheckpoint::has_segments) {
             self.check_any_segment(&logged)?;
         }
-        let first_base = self.folder.logs.keys().next().copied();
         let log_start = checkpoint.map_or(first_base.unwrap_or(Offset::ZERO), |checkpoint| {
             checkpoint.log_start
         });
@@ -356,12 +276,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         let last_base = last_base.map(|base| base.max(self.compaction.gaps_below));
         self.finish_deletion(log_start.min(snapshot_end), last_base)
             .await?;
+        self.suspect_gaps();
         let is_startup = matches!(spans, Spans::Startup);
         if is_startup {
             self.refuse_missing(self.files().missing_last(checkpoint))?;
         }
         // Those in between stay as evidence until the log is known to be whole.
-        let inner = log_start..checkpoint.map_or(log_start, |it| it.segment_base);
+        let first_file = self.folder.logs.keys().next().copied();
+        let inner_end = checkpoint.map(|it| it.segment_base).or(first_file);
+        let inner = log_start..inner_end.unwrap_or(log_start);
         self.remove_orphan_indexes(|base| !inner.contains(base))
             .await?;
 
@@ -380,6 +303,10 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
 
         // What lies before the scan is trusted, once its indexes are there.
         let mut segments = VecDeque::new();
+        let first_file = self.folder.logs.keys().next();
+        if first_file.is_some_and(|first| *first > log_start) {
+            segments.push_back(Rc::new(Segment::missing(log_start, self.now)));
+        }
         let trusted: Vec<(Offset, u64)> = self
             .folder
             .logs
@@ -392,11 +319,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             let end = trusted
                 .get(nth + 1)
                 .map_or(start.segment_base, |(next, _)| *next);
+            let mut reached = end;
             match self.files().has_indexes(*base) {
                 true => with_indexes.push((Rc::clone(&segment), end)),
-                false => self.rebuild_rolled(&segment, end).await?,
+                false => reached = self.rebuild_rolled(&segment, end).await?,
             }
             segments.push_back(segment);
+            if reached < end {
+                segments.push_back(Rc::new(Segment::missing(reached, self.now)));
+            }
         }
         self.read_index_ends(&with_indexes, spans).await;
         let scanned: Vec<(Offset, u64)> = self
@@ -442,6 +373,11 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 let _ = self.save_index(&segment, log_end).await;
             }
             segments.push_back(Rc::new(segment));
+            if let Some(next) = next.filter(|next| log_end < *next) {
+                self.require_snapshot_behind(log_end..next)?;
+                segments.push_back(Rc::new(Segment::missing(log_end, self.now)));
+                log_end = next;
+            }
         }
         let written_end = log_end;
         let carried = match self.carried.take() {
@@ -468,6 +404,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             // A process that was killed may have left them otherwise.
             self.sync_entries().await?;
         }
+        self.keep_gaps(&segments, spans).await;
         self.remove_orphan_indexes(|_| true).await?;
         self.remove_stale_files(log_end).await?;
         self.forget_removed_markers(&segments, log_end).await?;
@@ -541,12 +478,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     fn files(&self) -> SegmentFiles<'_, u64> {
-        SegmentFiles {
-            logs: &self.folder.logs,
-            offset_indexes: &self.folder.offset_indexes,
-            time_indexes: &self.folder.time_indexes,
-            gaps_below: self.compaction.gaps_below,
-        }
+        self.folder.files(self.compaction)
     }
 
     /// Where the newest snapshot stands that may be restored; nothing where there is none.
@@ -611,7 +543,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
 
     /// Where the scan begins, once it is sure that all before it is there.
     fn find_start(
-        &self,
+        &mut self,
         checkpoint: Option<&PartitionCheckpoint>,
         log_start: Offset,
     ) -> Result<Start, OpenError> {
@@ -633,13 +565,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             // That segment may be a part of another one by now.
             start = at_the_front(self.compaction.gaps_below);
         }
-        // A log that could not make a new checkpoint keeps the former place in it, although the
-        // segment has been deleted since.
-        if let Some(first) = first_base.filter(|first| *first > start.segment_base)
-            && start.offset <= first
-            && first <= log_start
-        {
-            start = at_the_front(first);
+        // The segment is a gap now. Or it was deleted, by a log that could not make a new checkpoint and kept the former place.
+        let next_file = self.folder.logs.range(start.segment_base..).next();
+        if let Some((&next, _)) = next_file.filter(|it| *it.0 > start.segment_base) {
+            if next < start.offset {
+                let reason = format!("the file is missing, and a later one begins at {next}");
+                return Err(self.corrupt(start.segment_base, 0, reason));
+            }
+            self.suspect(start.segment_base);
+            start = at_the_front(next);
         }
         let size_bytes = self.folder.logs.get(&start.segment_base).copied();
         match size_bytes {
@@ -658,17 +592,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
             _ => {}
         }
-        if log_start < start.offset && first_base.is_none_or(|first| first > log_start) {
+        if log_start < start.offset && first_base.is_none() {
             return Err(self.corrupt(log_start, 0, "the file that holds this offset is missing"));
-        }
-        if size_bytes.is_none()
-            && let Some(later) = self.folder.logs.range(start.segment_base..).next()
-        {
-            return Err(self.corrupt(
-                start.segment_base,
-                0,
-                format!("the file is missing, and a later one begins at {}", later.0),
-            ));
         }
         Ok(start)
     }
@@ -724,8 +649,12 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
         self.report.scanned_bytes += position - from;
         self.found_more |= position > from;
+        // Applied entries pad a file to whole blocks.
+        let is_padding = size_bytes - position < DISK_BLOCK_BYTES as u64;
+        let is_whole = fault.is_none_or(|(_, is_blank)| is_blank && is_padding);
         if let Some(next) = next
             && next != expected
+            && !(is_whole && self.may_precede_gap(segment, expected..next))
         {
             let reason = fault.map_or_else(
                 || format!("the log is at {expected} where the next file begins at {next}"),

@@ -45,7 +45,7 @@ pub struct Expiry {
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Up to where records need not be kept, as Kafka decides it: whole segments, oldest first, with
-    /// nothing at or beyond `visible_end`. Where that is the whole log, it goes on in a new segment
+    /// nothing at or beyond `visible_end`. One that is missing, or too damaged to tell its age, goes with a later one. Where that is the whole log, it goes on in a new segment
     /// afterwards. The caller moves the log's start there.
     ///
     /// # Errors
@@ -95,12 +95,19 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .bytes
             .map_or(0, |kept_bytes| self.size_bytes().saturating_sub(kept_bytes));
         for (nth, segment) in segments.iter().enumerate() {
+            if segment.is_missing.get() {
+                continue;
+            }
             let size_bytes = segment.size_bytes.get();
             let is_too_much = retention.bytes.is_some() && excess_bytes >= size_bytes;
             let is_too_old = match retention.ms {
                 Some(ms) if !is_too_much => {
                     let cutoff = TimestampMs(now.0.saturating_sub_unsigned(ms));
-                    self.inner.is_older(segment, cutoff).await?
+                    let is_older = match self.inner.is_older(segment, cutoff).await {
+                        Err(error) if is_damage(&error) && nth + 1 < segments.len() => continue,
+                        is_older => is_older?,
+                    };
+                    is_older
                         || (age == Age::Local && self.inner.last_append(segment).await? < cutoff)
                 }
                 _ => false,
@@ -250,6 +257,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             ringmain_base::log::warn!(file = %path.display(), %error, "cannot set the modification time; after a restart the segment may be retained longer");
         }
     }
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|it| it.downcast_ref());
+    matches!(cause, Some(ReadError::Corrupt { .. }))
 }
 
 impl<F: DiskFile> LogState<F> {

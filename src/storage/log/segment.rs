@@ -76,6 +76,8 @@ pub struct Segment<F: DiskFile> {
     pub snapshot: RefCell<Option<Vec<u8>>>,
     /// Tasks that write the index files, or wait to.
     pub savers: Cell<u32>,
+    /// It stands for a [gap](super::gaps): its file is gone, and nobody may open one of that name.
+    pub is_missing: Cell<bool>,
     /// The files are being removed: nobody may open them any more.
     pub is_doomed: Cell<bool>,
     /// Not to be replaced once the file was opened.
@@ -96,6 +98,7 @@ pub struct SegmentParts {
     size_bytes: u64,
     allocated_bytes: u64,
     exists: bool,
+    is_missing: bool,
     index: PagedIndex,
     index_saved_bytes: u64,
     greatest_timestamp: Option<TimestampMs>,
@@ -117,6 +120,7 @@ impl<F: DiskFile> Segment<F> {
             size_bytes: self.size_bytes.get(),
             allocated_bytes: self.allocated_bytes.get(),
             exists: self.exists.get(),
+            is_missing: self.is_missing.get(),
             index: self.index.borrow().clone(),
             index_saved_bytes: self.index_saved_bytes.get(),
             greatest_timestamp: self.greatest_timestamp.get(),
@@ -130,6 +134,7 @@ impl<F: DiskFile> Segment<F> {
         let segment = Self::rolled(parts.base, parts.created, parts.size_bytes);
         segment.allocated_bytes.set(parts.allocated_bytes);
         segment.exists.set(parts.exists);
+        segment.is_missing.set(parts.is_missing);
         segment.first_append.set(parts.first_append);
         segment.last_append.set(parts.last_append);
         segment.has_untimed.set(parts.has_untimed);
@@ -166,6 +171,7 @@ impl<F: DiskFile> Segment<F> {
             noted_keys: RefCell::new(None),
             snapshot: RefCell::new(None),
             savers: Cell::new(0),
+            is_missing: Cell::new(false),
             is_doomed: Cell::new(false),
             backlog: Rc::default(),
             opening: Rc::default(),
@@ -187,6 +193,24 @@ impl<F: DiskFile> Segment<F> {
         segment
     }
 
+    pub fn missing(base: Offset, created: TimestampMs) -> Self {
+        let segment = Self::new(base, created);
+        segment.is_missing.set(true);
+        segment
+    }
+
+    /// What it takes on the disk, or will.
+    pub fn stored_bytes(&self) -> u64 {
+        match self.is_missing.get() {
+            true => 0,
+            false => self.size_bytes.get(),
+        }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.file.get().is_some()
+    }
+
     pub fn file_name(&self, kind: FileKind) -> String {
         file_name(self.base, kind)
     }
@@ -198,6 +222,10 @@ impl<F: DiskFile> Segment<F> {
         dir: &Path,
         mode: OpenMode,
     ) -> io::Result<Rc<OpenFile<F>>> {
+        if self.is_missing.get() {
+            let reason = "the segment is missing";
+            return Err(io::Error::new(io::ErrorKind::NotFound, reason));
+        }
         if let Some(file) = self.file.get() {
             return Ok(file);
         }

@@ -11,6 +11,7 @@ mod node;
 mod real;
 mod recovery;
 mod running;
+mod salvage;
 mod seeds;
 mod simulated;
 mod unreadable;
@@ -69,8 +70,18 @@ async fn check_batches<D: Disk, S: DerivedState>(
     max_bytes: u64,
     expected: impl Fn(&BatchView<'_>) -> AppendBatch,
 ) -> Result<Offset, String> {
-    let end = log.durable_offset();
-    let mut offset = log.log_start_offset();
+    let offsets = log.log_start_offset()..log.durable_offset();
+    check_offsets(log, offsets, max_bytes, expected).await
+}
+
+/// The same for a part of the log.
+async fn check_offsets<D: Disk, S: DerivedState>(
+    log: &Log<D, S>,
+    offsets: std::ops::Range<Offset>,
+    max_bytes: u64,
+    expected: impl Fn(&BatchView<'_>) -> AppendBatch,
+) -> Result<Offset, String> {
+    let (mut offset, end) = (offsets.start, offsets.end);
     let mut is_first = true;
     while offset < end {
         let outcome = log.read(offset, max_bytes, end, true).await;

@@ -33,7 +33,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub fn bytes_from(&self, offset: Offset) -> BytesFrom {
         let (mut sum, mut end) = (BytesFrom::default(), None::<Offset>);
         for segment in self.inner.state.borrow().segments.iter().rev() {
-            let bytes = segment.size_bytes.get();
+            let bytes = segment.stored_bytes();
             if segment.base < offset {
                 let share =
                     |end: Offset| (end.0 - offset.0) as f64 / (end.0 - segment.base.0) as f64;

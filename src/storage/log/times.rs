@@ -142,10 +142,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     fn segments_below(&self, end: Offset) -> Vec<Rc<Segment<D::File>>> {
         let state = self.inner.state.borrow();
         let below = state.segments.iter().take_while(|it| it.base < end);
-        below
-            .filter(|it| it.size_bytes.get() > 0)
-            .cloned()
-            .collect()
+        below.filter(|it| it.stored_bytes() > 0).cloned().collect()
     }
 
     /// Confirms the greatest timestamp of the last segment, and goes on backward while they turn out wrong.

@@ -32,6 +32,12 @@ pub enum Cut {
         /// Extents beyond `end` must stay readable: the segment is copied instead of being cut.
         keeps_extents: bool,
     },
+    /// All, and then a [gap](super::gaps): the log goes on at `until`.
+    Gap {
+        until: Offset,
+        /// The new contents of the leader epochs' file.
+        epochs: String,
+    },
     /// Nothing: the log begins again at `start`.
     Reset {
         start: Offset,

@@ -20,6 +20,8 @@ const STEP_BYTES: u64 = 128 << 10;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Integrity {
     suspect: Option<Offset>,
+    /// See [`Log::suspect_files`].
+    pub(super) are_files_suspect: bool,
     /// The base of the last damaged segment.
     damaged: Option<Offset>,
     is_broken: bool,
@@ -34,6 +36,18 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     #[doc(hidden)]
     pub fn suspect(&self, offset: Offset) {
         self.inner.suspect(offset);
+    }
+
+    /// Asks for [`Log::check_files`].
+    #[doc(hidden)]
+    pub fn suspect_files(&self) {
+        self.inner.state.borrow_mut().integrity.are_files_suspect = true;
+        self.inner.core.changed.mark(self.inner.identity.key());
+    }
+
+    #[doc(hidden)]
+    pub fn are_files_suspect(&self) -> bool {
+        self.inner.state.borrow().integrity.are_files_suspect
     }
 
     #[doc(hidden)]
@@ -56,14 +70,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow_mut().integrity.suspect.take()
     }
 
-    /// Whether a scan has found damage in a segment that the log still has.
+    /// Whether a scan has found damage in a segment that the log still has, or one is missing.
     #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
         let state = self.inner.state.borrow();
-        state
-            .integrity
-            .damaged
-            .is_some_and(|base| base >= state.segments[0].base)
+        let damaged = state.integrity.damaged;
+        self.has_gaps() || damaged.is_some_and(|base| base >= state.segments[0].base)
     }
 
     /// Whether the log is closed because it could not be recovered after a truncation.
@@ -96,9 +108,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 state.segments.get(next).map(|it| it.base),
             )
         };
-        match inner.scan(&segment, epoch_max, pace).await {
+        let scanned = inner.scan(&segment, epoch_max, pace).await;
+        if scanned.is_err() {
+            inner.explain_failed_read().await;
+        }
+        match scanned {
             Ok(()) => {}
-            Err(_) if inner.has_given_up(&segment) => {}
+            Err(_) if inner.has_given_up(&segment) || segment.is_missing.get() => {}
             Err(ReadError::Io { file, source })
                 if source.kind() != io::ErrorKind::NotFound && !is_unreadable(&source) =>
             {

@@ -13,7 +13,7 @@ use crate::backlog::write_back::Target;
 use crate::backlog::{Release, Span};
 use crate::batch_view::BatchFault;
 use crate::derived::DerivedState;
-use crate::error::is_full;
+use crate::error::{SALVAGE_ADVICE, is_full};
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_io::local::Gate;
@@ -95,7 +95,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let first = state.segments.partition_point(|it| it.base < cursor.0);
         let marked = state.segments.range(first..);
         marked
-            .filter(|it| it.backlog.has_marker())
+            .filter(|it| it.backlog.has_marker() && !it.is_missing.get())
             .find_map(|segment| {
                 let is_ahead = |position| Cursor(segment.base, position) >= cursor;
                 let all = segment.backlog.spans.borrow();
@@ -276,7 +276,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let file = kept.last().map(|it| it.file.name());
         let reason = format!(
             "{fault}. That batch is in backlog/{}. Unless another replica can lead, stop the node and restore that file \
-             from a backup, or delete the records up to the end of the segment",
+             from a backup, or {SALVAGE_ADVICE}",
             file.unwrap_or_default()
         );
         io::Error::other(self.corrupt(segment, position, reason))

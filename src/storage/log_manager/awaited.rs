@@ -1,5 +1,5 @@
 //! Keeps what a partition has outside its folder, in the backlog and in a [spill folder](lost::spill_folder), for as long
-//! as the operator may put missing files back: while it is offline, or empty in place of a missing folder.
+//! as the operator may put missing files back: while it is offline, has a gap, or is empty in place of a missing folder.
 
 use std::io;
 use std::rc::Rc;
@@ -79,7 +79,9 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             return;
         };
         for key in node.awaited() {
-            if let (Some(true), Some(slot)) = (self.has_records(key), self.get(key)) {
+            if let (Some(true), Some(slot)) = (self.has_records(key), self.get(key))
+                && !matches!(&slot, Slot::Online(owner) if owner.log().has_gaps())
+            {
                 self.stop_awaiting(key, &slot);
             }
         }

@@ -12,7 +12,7 @@ use crate::checkpoint::{MergedCheckpoint, PartitionCheckpoint};
 use crate::commit::ReplayError;
 use crate::commit::format::EntryKind;
 use crate::commit::replay::remains::Remains;
-use crate::error::is_unreadable;
+use crate::error::{SALVAGE_ADVICE, is_unreadable};
 use crate::names::{FileKind, file_name};
 use crate::partition_files::{PARTITION_METADATA, encode_partition_metadata, replace_file};
 use crate::truncation::{tag_checkpoint, untag_checkpoint};
@@ -20,15 +20,14 @@ use ringmain_io::disk::Disk;
 
 /// Empty, or the names of the missing backlog files and markers whose return removes it, one a line.
 pub const INCOMPLETE: &str = "incomplete";
-/// A folder with a segment of the batches that were logged after the damage. Only an operator reads them.
-const AFTER_DAMAGE: &str = "after-damage";
+/// A folder with a segment of the batches that were logged after the damage. `log salvage` reads them.
+pub(crate) const AFTER_DAMAGE: &str = "after-damage";
 
 /// Why a replica with the file [`INCOMPLETE`] is offline.
 pub fn offline_reason(dir: &Path) -> String {
     format!(
         "a commit log or backlog file was damaged, so acknowledged records may be missing. The replica is rebuilt once another one leads. \
-         If there is no other copy, stop the node and restore {} from a backup, or remove the file `{INCOMPLETE}` there to \
-         go on without those records",
+         If there is no other copy, stop the node and {SALVAGE_ADVICE}, with `--last-copy` for {}",
         dir.display()
     )
 }

@@ -79,6 +79,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 };
                 match &slot {
                     Slot::Offline(_) => this.begin_awaiting(key),
+                    Slot::Online(owner) if owner.log().has_gaps() => this.begin_awaiting(key),
                     // It may have been rebuilt.
                     Slot::Online(_) => this.stop_awaiting(key, &slot),
                 }

@@ -10,6 +10,9 @@ mod listing;
 pub mod options;
 pub mod progress;
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
 use clap::error::ErrorKind;
 
 pub use admin_client::AdminClient;
@@ -88,4 +91,17 @@ pub fn bad_command_line(error: clap::Error) -> Failure {
 pub fn one_line(error: ConfigError) -> Failure {
     let problems: Vec<String> = error.problems.iter().map(ToString::to_string).collect();
     Failure::usage(problems.join("; "))
+}
+
+/// For commands that create files in a data directory, which its broker must be able to use.
+pub fn require_owner(dir: &Path) -> Result<(), Failure> {
+    let owner = dir.join("ringmain.json").metadata().map_err(Failure::run)?;
+    if owner.uid() == rustix::process::geteuid().as_raw() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "{} belongs to user {1}; run this command as that user, for example with `sudo -u '#{1}'`",
+        dir.display(),
+        owner.uid()
+    )))
 }

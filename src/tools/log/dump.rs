@@ -26,6 +26,7 @@ use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 use ringmain_storage::log::scan::Found;
 use ringmain_storage::names::{FileKind, parse_file_name};
+use ringmain_storage::salvage::ASIDE_PREFIX;
 
 /// Print a segment (.log), index (.index, .timeindex), aborted transaction index (.txnindex) or
 /// producer snapshot (.snapshot).
@@ -59,6 +60,8 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
     let (mut damaged, mut backlog) = (0, BacklogView::empty());
     for file in &args.files {
         let name = file.file_name().and_then(|name| name.to_str());
+        let aside = name.and_then(|it| it.strip_prefix(ASIDE_PREFIX)?.split_once('.'));
+        let name = aside.map(|it| it.1).or(name);
         let (base, kind) = name.and_then(parse_file_name).ok_or_else(|| {
             Failure::usage(format!(
                 "{} is no file of a log; give one such as 00000000000000000000.log, .index, .timeindex, .txnindex or .snapshot",

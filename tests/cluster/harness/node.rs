@@ -277,7 +277,9 @@ impl Node {
 
     /// The segment files of a partition such as `orders-0`, oldest first.
     pub fn segments(&self, partition: &str) -> Vec<PathBuf> {
-        self.files(partition, "log")
+        let mut paths = self.files(partition, "log");
+        paths.retain(|path| !path.to_string_lossy().contains("before-salvage-"));
+        paths
     }
 
     fn files(&self, partition: &str, extension: &str) -> Vec<PathBuf> {

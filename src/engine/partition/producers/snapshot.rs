@@ -31,6 +31,7 @@ use super::{NO_SEQUENCE, ProducerStates, RememberedBatch};
 use crate::partition::error::CorruptCheckpoint;
 use ringmain_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use ringmain_storage::aborted::{AbortedTransaction, decode_aborted, encode_aborted};
+use ringmain_storage::salvage::SnapshotTransactions;
 
 const VERSION: i16 = 1;
 const ENTRIES_START: usize = 6;
@@ -176,6 +177,16 @@ pub fn read_snapshot(file: &[u8]) -> Result<Snapshot, CorruptCheckpoint> {
         Ok(aborted) => Ok(Snapshot { producers, aborted }),
         Err(reason) => corrupt(format!("aborted transactions: {reason}")),
     }
+}
+
+/// For [`ringmain_storage::salvage`].
+pub fn snapshot_transactions(file: &[u8]) -> Option<SnapshotTransactions> {
+    let Snapshot { producers, aborted } = read_snapshot(file).ok()?;
+    let open = producers
+        .iter()
+        .map(|it| (it.producer_id, it.transaction_first_offset));
+    let open = open.filter(|(_, first)| first.0 >= 0).collect();
+    Some(SnapshotTransactions { aborted, open })
 }
 
 impl SnapshotEntry {

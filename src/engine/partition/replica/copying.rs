@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::gaps::is_gap_batch;
 use super::{Partition, SharedFile};
 use crate::partition::replayed::TransactionChange;
 use crate::partition::{ReplicaError, StorageError};
@@ -36,6 +37,13 @@ impl<D: Disk> Partition<D> {
     ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), ReplicaError> {
         loop {
             let dropped_below = self.dropped_below();
+            if let Some(end) = self.skip_gap(from)? {
+                let source = CopySource {
+                    dropped_below,
+                    ..CopySource::default()
+                };
+                return Ok((vec![Extent::Memory(self.gap_batch(from..end))], source));
+            }
             let found = self
                 .log
                 .read(from, bytes_max as u64, self.log_end(), true)
@@ -83,6 +91,10 @@ impl<D: Disk> Partition<D> {
         }
         if source.dropped_below > from {
             self.inherit_dropped_below(&batches, source).await?;
+        }
+        if BatchView::header(&batches).is_ok_and(|it| is_gap_batch(&it)) {
+            let batch = BatchView::whole(&batches).map_err(invalid_copy)?;
+            return Box::pin(self.copy_gap(batch, leader_epoch, now)).await;
         }
         while !batches.is_empty() {
             let batch = self.check_copied(&batches, leader_epoch)?;

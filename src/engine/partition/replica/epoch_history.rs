@@ -84,6 +84,10 @@ impl<D: Disk> Partition<D> {
         let mut epochs = LeaderEpochs::new();
         let (mut next, end) = (self.log_start(), self.log_end());
         while next < end {
+            if let Some(gap) = self.log.gap_at(next) {
+                next = gap.end;
+                continue;
+            }
             let from = next;
             let found = self
                 .log

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Partition;
 use super::flush_times::FlushTimes;
 use super::follower::Following;
+use super::gaps::LostRecords;
 use crate::partition::PartitionError;
 use crate::partition::admission::truncated::TruncatedBatches;
 use crate::partition::consumers::subscriptions::{Notifier, Subscriptions};
@@ -59,6 +60,7 @@ pub(in crate::partition) struct RoleState {
     /// Whether a leader can lack committed records: after an unclean election, or with relaxed flushing.
     pub may_lose_committed: bool,
     pub truncated_batches: TruncatedBatches,
+    pub lost_records: LostRecords,
     /// See [`crate::partition::cut_off`].
     pub is_cut_off: bool,
     /// A mirror that takes no more batches from its source.
@@ -210,6 +212,10 @@ impl<D: Disk> Partition<D> {
         if is_new_epoch {
             self.replayed.borrow_mut().producers.void_verifications();
             replication.is_cut_off = false;
+            // Whoever removes a segment on one node may do so on all, and then none must be rebuilt.
+            if (image.replica_states(key)).is_some_and(|it| !it.offline.is_empty()) {
+                self.log.suspect_files();
+            }
             let former_epoch = self.leader_epoch();
             // Another node may have led in an epoch that this replica has not seen.
             let keeps_leading = matches!(replication.role, Role::Leader(_))

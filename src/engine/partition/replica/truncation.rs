@@ -39,6 +39,30 @@ impl<D: Disk> Partition<D> {
             .await
     }
 
+    /// Goes on at `until`, behind a gap of records from `epoch`, durably. Must not be cancelled.
+    pub(super) async fn skip_to(
+        &self,
+        until: Offset,
+        epoch: LeaderEpoch,
+        now: TimestampMs,
+    ) -> io::Result<()> {
+        let from = self.log_end();
+        let (mut epochs, was_mirror) = {
+            let replayed = self.replayed.borrow();
+            (replayed.epochs.clone(), replayed.was_mirror)
+        };
+        epochs.truncate_from_end(from);
+        epochs.assign(epoch, from);
+        let cut = Cut::Gap {
+            until,
+            epochs: epochs.encode(),
+        };
+        let blank = || Replayed::new(epochs, now).of_mirror(was_mirror);
+        self.log
+            .truncate(cut, blank, || self.follow_cut(from), now)
+            .await
+    }
+
     /// Empties the log, which then begins at `start`, durably. Must not be cancelled.
     pub(crate) async fn reset_to(
         &self,

@@ -187,7 +187,11 @@ impl<D: Disk> Partition<D> {
         if let Some(tier) = self.tier()
             && !self.log.is_truncating()
         {
-            let start = expired.below.max(tier.start).min(uploaded(tier));
+            // What a missing segment held is then read from the object store.
+            let mut gaps = self.log.gaps().into_iter();
+            let gap = gaps.rfind(|it| it.start < uploaded(tier));
+            let below = gap.map_or(expired.below, |it| it.end.max(expired.below));
+            let start = below.max(tier.start).min(uploaded(tier));
             self.delete_records(Some(start)).map_err(io::Error::other)?;
         }
         if is_short_of_space {

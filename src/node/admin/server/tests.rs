@@ -127,6 +127,7 @@ async fn the_status_counts_topics_and_names_offline_partitions_that_exist() {
             {"partition": "orders-eu-2", "shard": 1, "reason": "its log is damaged"},
         ],
         "moves": [],
+        "missing_records": [],
         "disk_problems": [],
         "remote_problems": [],
         "disks": [],

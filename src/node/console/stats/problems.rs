@@ -12,6 +12,7 @@ use ringmain_services::admin::cluster::{
     BrokerState, BrokerStatus, ClusterStatus, why_leaderless, why_sole_replica_is_offline,
 };
 use ringmain_services::admin::disk_problems::{DiskProblem, DiskState};
+use ringmain_services::admin::missing_records;
 use ringmain_services::admin::stats::query::{GrowingLag, NodeOverview};
 use ringmain_services::admin::stats::shell_word;
 
@@ -281,12 +282,22 @@ impl Finder<'_> {
             let reason =
                 example.map(|(_, (name, reason))| format!("{}: {}. ", short(name), short(reason)));
             let action = format!(
-                "{}Check the disk. With the node stopped, `ringmain log verify DATA_DIR` finds all damage.",
+                "{}Check the disk. With the node stopped, `ringmain log verify DATA_DIR` finds all damage, and `ringmain log salvage DATA_DIR` gives up what is lost.",
                 reason.unwrap_or_default()
             );
             let summary = format!("Node {id} cannot serve {count}");
             let problem = self.add(Critical, "offline_partitions", summary, action);
             problem.topic = example.map(|(topic, _)| short(topic));
+        }
+        for missing in &symptoms.missing_records {
+            let topic = self.visible_topic(&missing.partition);
+            let summary = match topic {
+                Some(_) => short(&missing.summary()),
+                None => format!("Node {id} lacks records, because a segment file is missing"),
+            };
+            let action = missing_records::ACTION.to_owned();
+            self.add(Critical, missing_records::KIND, summary, action)
+                .topic = topic.map(short);
         }
         if symptoms.damaged_replicas > 0 {
             let count = counted(symptoms.damaged_replicas, "damaged replica");

@@ -10,6 +10,7 @@ use super::query::{
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
 use crate::admin::disk_problems::DiskProblem;
+use crate::admin::missing_records::MissingRecords;
 use crate::admin::remote_problems::RemoteProblem;
 use crate::admin::{AdminState, Status, placement};
 use ringmain_base::TimestampMs;
@@ -170,6 +171,9 @@ fn symptoms(
         offline_partition_count: status.offline_partitions.len(),
         offline_partitions: offline
             .map(|it| (it.partition.clone(), it.reason.clone()))
+            .collect(),
+        missing_records: (MissingRecords::all(state).into_iter())
+            .take(OFFLINE_LISTED_MAX)
             .collect(),
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::limits::{Limit, Limits};
 use crate::admin::MovedPartition;
 use crate::admin::disk_problems::DiskProblem;
+use crate::admin::missing_records::MissingRecords;
 use crate::admin::placement::{CoresInUse, PoolStatus, TopicOnCore};
 use crate::admin::remote_problems::RemoteProblem;
 use ringmain_cluster::pools::warnings::Warning;
@@ -125,6 +126,8 @@ pub struct Symptoms {
     pub offline_partition_count: usize,
     /// The first few, as `topic-0` and the reason.
     pub offline_partitions: Vec<(String, String)>,
+    /// The first few.
+    pub missing_records: Vec<MissingRecords>,
     pub damaged_replicas: u64,
     pub is_disk_full: bool,
     /// Whether topics acknowledge before fsync by default.

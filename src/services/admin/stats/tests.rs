@@ -25,6 +25,7 @@ fn snapshot(at: Instant, topic: TopicId, received: &[u64]) -> ShardSnapshot {
     let partitions = (0..)
         .zip(received)
         .map(|(partition, bytes)| PartitionSnapshot {
+            gaps: Vec::new(),
             topic: Arc::clone(&name),
             topic_id: topic,
             partition,

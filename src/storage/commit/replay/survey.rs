@@ -9,6 +9,7 @@ use crate::checkpoint::{MergedCheckpoint, core_dir, core_dirs};
 use crate::commit::files::file_paths;
 use crate::commit::format::{Entry, FileHeader, GROUP_HEADER_BYTES, GroupHeader};
 use crate::commit::kept::read_entries;
+use crate::error::SALVAGE_ADVICE;
 use crate::inventory::InventoryEntry;
 use crate::{core_folders, inventory, lost};
 use ringmain_base::ShardId;
@@ -49,26 +50,10 @@ impl Survey {
         let (mut carried, mut logs) = (Vec::new(), Vec::new());
         let dirs = core_dirs(disk, data_dir).await.map_err(failed)?;
         for dir in &dirs {
-            let headers = headers(disk, dir).await?;
-            if let Some(generation) = headers.iter().map(|(_, it)| it.generation).max() {
-                let mut shards = checkpoints.guests_from.get(dir).cloned();
-                shards
-                    .iter_mut()
-                    .for_each(|it| it.extend(core_folders::shard_of(dir)));
-                logs.push(FormerLog {
-                    dir: dir.clone(),
-                    headers,
-                    generation,
-                    checkpoint: checkpoints.released_groups.get(dir).copied(),
-                    shards,
-                });
-            }
+            logs.extend(FormerLog::open(disk, dir, checkpoints).await?);
         }
         let mut listed = inventory::read(disk, data_dir).await.map_err(failed)?;
-        // An interrupted startup may have written the checkpoints of some cores only.
-        let oldest = checkpoints.released_groups.values().map(|it| it.0).min();
-        let recent = listed.iter().filter(|it| Some(it.generation) >= oldest);
-        carried.extend(recent.filter_map(|it| it.to_reference()));
+        carried.extend(inventory::recent_references(&listed, checkpoints));
         let crashed = inventory::crashed_generation(&listed, checkpoints.generation);
         listed.retain(|it| Some(it.generation) == crashed);
         require_listed_logs(disk, data_dir, &listed).await?;
@@ -90,6 +75,35 @@ impl Survey {
 }
 
 impl FormerLog {
+    /// `None` if no file in the core's folder has a header.
+    pub(crate) async fn open<D: Disk>(
+        disk: &D,
+        dir: &Path,
+        checkpoints: &MergedCheckpoint,
+    ) -> Result<Option<Self>, ReplayError> {
+        let headers = headers(disk, dir).await?;
+        let Some(generation) = headers.iter().map(|(_, it)| it.generation).max() else {
+            return Ok(None);
+        };
+        let mut shards = checkpoints.guests_from.get(dir).cloned();
+        shards
+            .iter_mut()
+            .for_each(|it| it.extend(core_folders::shard_of(dir)));
+        Ok(Some(Self {
+            dir: dir.to_owned(),
+            headers,
+            generation,
+            checkpoint: checkpoints.released_groups.get(dir).copied(),
+            shards,
+        }))
+    }
+
+    /// Of the run that wrote it.
+    pub(crate) fn shard_count(&self) -> Option<u16> {
+        let newest = self.headers.iter().max_by_key(|it| it.1.generation);
+        newest.map(|it| it.1.shard_count)
+    }
+
     /// Whether it may have entries of partitions that start on the shard.
     pub fn may_hold(&self, shard: ShardId) -> bool {
         self.shards.as_ref().is_none_or(|it| it.contains(&shard))
@@ -144,7 +158,7 @@ impl FormerLog {
 
 /// After a crash, every file of every commit log must be there, and those of one log have one size. The error does not
 /// count as damage, since a repair would overwrite the other files.
-async fn require_listed_logs<D: Disk>(
+pub(crate) async fn require_listed_logs<D: Disk>(
     disk: &D,
     data_dir: &Path,
     listed: &[InventoryEntry],
@@ -171,8 +185,7 @@ async fn require_listed_logs<D: Disk>(
             .fold(BLOCK, u64::max);
         if let Some(file) = file_paths(&dir).find(|it| size_of(it) < size_bytes) {
             let reason = format!(
-                "it is missing or shortened, and may be the only copy of acknowledged records. Nothing was changed; put it back, or remove {} and this core's other commit files to go on without their records",
-                entry.path(data_dir).display()
+                "it is missing or shortened, and may be the only copy of acknowledged records. Nothing was changed; put it back, or {SALVAGE_ADVICE}"
             );
             return Err(ReplayError::Unknown { file, reason });
         }

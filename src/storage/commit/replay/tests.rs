@@ -195,7 +195,7 @@ fn expect_damage(found: Result<LoggedEntries, ReplayError>, file: &Path, positio
     let text = error.to_string();
     assert!(text.contains(&file.display().to_string()), "{text}");
     assert!(text.contains(&format!("byte {position}")), "{text}");
-    assert!(text.contains("backup"), "{text}");
+    assert!(text.contains("log salvage"), "{text}");
 }
 
 // --- what is there -----------------------------------------------------------------------------

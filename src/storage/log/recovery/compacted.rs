@@ -5,9 +5,7 @@ use std::rc::Rc;
 
 use super::{Recovery, Start};
 use crate::derived::DerivedState;
-use crate::dropped::{
-    DROPPED_BELOW, NEXT_DROPPED_BELOW, decode_dropped_below, encode_dropped_below,
-};
+use crate::dropped::{DROPPED_BELOW, decode_dropped_below, encode_dropped_below};
 use crate::error::OpenError;
 use crate::log::scan::Found;
 use crate::log::segment::Segment;
@@ -21,33 +19,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// offset records may be missing.
     pub(super) async fn finish_compaction(&mut self) -> Result<(), OpenError> {
         let disk = &self.core.disk;
-        for name in std::mem::take(&mut self.folder.unfinished) {
-            self.io(disk.remove_file(&self.dir.join(name)).await)?;
-        }
-        if self.folder.has_next_dropped_below {
-            let next = self.dir.join(NEXT_DROPPED_BELOW);
-            if self.folder.replacements.is_empty() {
-                self.io(disk.remove_file(&next).await)?;
-            } else {
-                self.io(disk.rename(&next, &self.dir.join(DROPPED_BELOW)).await)?;
-                self.folder.has_dropped_below = true;
-            }
-            self.io(disk.sync_dir(self.dir).await)?;
-        }
-        for (replacement, size_bytes) in std::mem::take(&mut self.folder.replacements) {
-            let range = replacement.base..replacement.end;
-            let folder = &mut self.folder;
-            let mut bases: Vec<Offset> = folder.logs.range(range.clone()).map(|it| *it.0).collect();
-            bases.extend(folder.offset_indexes.range(range.clone()));
-            bases.extend(folder.time_indexes.range(range.clone()));
-            folder.logs.retain(|base, _| !range.contains(base));
-            folder.offset_indexes.retain(|base| !range.contains(base));
-            folder.time_indexes.retain(|base| !range.contains(base));
-            folder.aborted.retain(|base, _| !range.contains(base));
-            folder.logs.insert(replacement.base, size_bytes);
-            let placed = replacement.put_in_place(disk, self.dir, &bases).await;
-            self.io(placed)?;
-        }
+        let finished = self.folder.finish_compaction(disk, self.dir).await;
+        self.io(finished)?;
         if !self.folder.has_compaction_checkpoint {
             return Ok(());
         }
@@ -119,7 +92,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             }
             let end = segments.get(nth + 1).map_or(log_end, |next| next.base);
             let aborted = self.derived.borrow().aborted(segment.base, end);
-            if aborted.is_empty() {
+            if aborted.is_empty() || segment.is_missing.get() {
                 continue;
             }
             let whole = Start {

@@ -47,7 +47,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             let end = trusted
                 .get(nth + 1)
                 .map_or(start.segment_base, |next| next.base);
-            if end > from {
+            if segment.is_missing.get() {
+                self.require_snapshot_behind(segment.base..end)?;
+            } else if end > from {
                 let whole = Start {
                     segment_base: segment.base,
                     position: segment.size_bytes.get(),

@@ -124,14 +124,27 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
 
     /// Notes the batches from `from` up to the scan's start in the index. The inner error is where
     /// and why the batches do not lead there.
-    pub(super) async fn walk(
+    async fn walk(
+        &mut self,
+        segment: &Segment<D::File>,
+        index: &mut SegmentIndex,
+        from: u64,
+        expected: Option<Offset>,
+        start: Start,
+    ) -> Result<Result<(), (u64, String)>, OpenError> {
+        let walked = self.note_batches(segment, index, from, expected, start);
+        Ok(walked.await?.and_then(|end| check_end(end, start)))
+    }
+
+    /// The same, wherever the batches end. Returns that offset.
+    async fn note_batches(
         &mut self,
         segment: &Segment<D::File>,
         index: &mut SegmentIndex,
         from: u64,
         mut expected: Option<Offset>,
         start: Start,
-    ) -> Result<Result<(), (u64, String)>, OpenError> {
+    ) -> Result<Result<Offset, (u64, String)>, OpenError> {
         let open = self.open_segment(segment).await?;
         let mut scanner = open.walk(start.position);
         let mut position = from;
@@ -143,15 +156,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                     position += batch.len() as u64;
                     expected = Some(batch.last_offset().next());
                 }
-                Found::End => {
-                    break match expected {
-                        Some(end) if end != start.offset => Err((
-                            position,
-                            format!("the log is at {end} where {} was due", start.offset),
-                        )),
-                        _ => Ok(()),
-                    };
-                }
+                Found::End => break Ok(expected.unwrap_or(start.offset)),
                 Found::Bad(fault) => break Err((position, fault.to_string())),
             }
         };
@@ -174,12 +179,13 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         Ok(())
     }
 
-    /// Makes and saves the indexes of a segment that has a successor beginning at `end`.
+    /// Makes and saves the indexes of a segment that has a successor beginning at `end`. Returns where it ends,
+    /// which is earlier if a gap follows.
     pub(super) async fn rebuild_rolled(
         &mut self,
         segment: &Segment<D::File>,
         end: Offset,
-    ) -> Result<(), OpenError> {
+    ) -> Result<Offset, OpenError> {
         self.report.rebuilt_indexes += 1;
         let mut index = SegmentIndex::new(segment.base);
         let whole = Start {
@@ -187,15 +193,20 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             position: segment.size_bytes.get(),
             offset: end,
         };
-        if let Err((position, reason)) = self
-            .walk(segment, &mut index, 0, Some(segment.base), whole)
-            .await?
-        {
-            return Err(self.corrupt(segment.base, position, reason));
-        }
+        let walked = self.note_batches(segment, &mut index, 0, Some(segment.base), whole);
+        let reached =
+            walked.await?.and_then(
+                |reached| match self.may_precede_gap(segment, reached..end) {
+                    true => Ok(reached),
+                    false => check_end(reached, whole).map(|()| end),
+                },
+            );
+        let reached =
+            reached.map_err(|(position, reason)| self.corrupt(segment.base, position, reason))?;
         index.note_time();
         segment.change_index(self.core, |it| *it = PagedIndex::new(index));
-        self.save_index(segment, end).await
+        self.save_index(segment, reached).await?;
+        Ok(reached)
     }
 
     /// Replaces what follows the stored entries in the files with the recent ones.
@@ -210,4 +221,12 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         segment.index_saved_bytes.set(size_bytes);
         Ok(())
     }
+}
+
+fn check_end(end: Offset, start: Start) -> Result<(), (u64, String)> {
+    if end == start.offset {
+        return Ok(());
+    }
+    let reason = format!("the log is at {end} where {} was due", start.offset);
+    Err((start.position, reason))
 }

@@ -90,7 +90,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     /// whole below the log's start stay deleted.
     pub(super) async fn apply_logged(
         &mut self,
-        logged: Vec<Entry>,
+        mut logged: Vec<Entry>,
         mut from: Offset,
         log_start: Offset,
     ) -> Result<(), OpenError> {
@@ -100,7 +100,8 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             .filter(|base| *base <= log_start)
             .max()
             .unwrap_or(Offset::ZERO);
-        self.check_restorable(&logged, first_base, from)?;
+        let gaps = self.unrestorable(&logged, first_base, from)?;
+        logged.retain(|entry| !gaps.contains(&entry.place.segment_base));
         let mut patch: Option<Patch> = None;
         let mut durable_end = Offset::ZERO;
         for entry in logged {
@@ -161,16 +162,17 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// A segment without a file is made from the commit log only if that has all of it. Otherwise the original is missing,
-    /// and its name must stay free.
-    fn check_restorable(
+    /// and its name must stay free. Returns the bases of those that are closed, and fails for any other.
+    fn unrestorable(
         &self,
         logged: &[Entry],
         first_base: Offset,
         from: Offset,
-    ) -> Result<(), OpenError> {
+    ) -> Result<Vec<Offset>, OpenError> {
+        let mut gaps = Vec::new();
         let lacks_file = |base| base >= first_base && !self.folder.logs.contains_key(&base);
         if !logged.iter().any(|it| lacks_file(it.place.segment_base)) {
-            return Ok(());
+            return Ok(gaps);
         }
         // The positions that entries cover, and the offset at which each ends.
         let mut pieces = BTreeMap::<Offset, BTreeSet<(u64, u64, Offset)>>::new();
@@ -194,7 +196,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 }
                 EntryKind::Reference(reference) => log_end = log_end.max(reference.end),
                 // Only the scan can tell what is left.
-                EntryKind::Truncation { .. } => return Ok(()),
+                EntryKind::Truncation { .. } => return Ok(gaps),
                 EntryKind::Deletion => {}
             }
         }
@@ -205,12 +207,16 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                     covered = covered.max((position, offset));
                 }
             }
-            if covered.1 < *bases.range(base..).nth(1).unwrap_or(&log_end) {
+            if covered.1 >= *bases.range(base..).nth(1).unwrap_or(&log_end) {
+                continue;
+            }
+            if Some(base) > self.last_base() {
                 let reason = "the file is missing, and the commit log does not restore it";
                 return Err(self.corrupt(base, covered.0, reason));
             }
+            gaps.push(base);
         }
-        Ok(())
+        Ok(gaps)
     }
 
     /// Whether the last batches that the commit logs have may stay out of the segments: a few, right behind all that

@@ -13,7 +13,7 @@ use crate::backlog::segment::parse_marker_name;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::commit::format::{Entry, EntryKind};
 use crate::derived::DerivedState;
-use crate::error::OpenError;
+use crate::error::{OpenError, SALVAGE_ADVICE};
 use crate::log_manager::salvage::INCOMPLETE;
 use crate::names::FileKind;
 use crate::partition_files::replace_file;
@@ -66,11 +66,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 continue;
             };
             match self.folder.logs.get(&base).copied() {
+                None if base >= log_start && Some(base) < last => self.suspect(base),
                 None if base >= log_start => {
                     return Err(self.corrupt(base, 0, "the file is missing"));
                 }
                 // By a truncation, or else it is damaged.
-                Some(size_bytes) if size_bytes < end && Some(base) != last => self.suspect(base),
+                Some(size_bytes) if size_bytes < end && Some(base) != last => {
+                    self.shortened.push(base);
+                    self.suspect(base);
+                }
                 _ => {}
             }
         }
@@ -78,7 +82,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
     }
 
     /// Has the segment with this base verified or, if there is none, the one that would have to reach beyond it.
-    fn suspect(&mut self, base: Offset) {
+    pub(super) fn suspect(&mut self, base: Offset) {
         if let Some((base, _)) = self.folder.logs.range(..=base).next_back() {
             self.folder.offset_indexes.remove(base);
         }
@@ -115,19 +119,19 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         self.io(Err(io::Error::other(format!(
             "{} is damaged: its last acknowledged records may depend on {first:?} of the backlog, which was missing or shortened \
              after a crash. Unless another replica can lead, stop the node and put back the files that `{INCOMPLETE}` in this \
-             folder lists. To go on without those records for good, remove `{INCOMPLETE}`",
+             folder lists, or {SALVAGE_ADVICE}",
             self.path(base, FileKind::Log).display()
         ))))
     }
 
-    /// For a log without a checkpoint.
-    pub(super) fn check_first_segment(&self, logged: &[Entry]) -> Result<(), OpenError> {
+    /// For a log without a checkpoint: the base of a missing segment before the first file.
+    pub(super) fn missing_first(&self, logged: &[Entry]) -> Option<Offset> {
         let has_recent_writes = |base: Offset| {
             logged.iter().any(|it| it.place.segment_base == base)
                 || self.folder.markers.iter().any(|it| it.0 == base)
         };
         let found_all = self.core.found_all_checkpoints.get();
-        self.refuse_missing(self.files().missing_first(found_all, has_recent_writes))
+        self.files().missing_first(found_all, has_recent_writes)
     }
 
     /// A reference is made only to a segment that is durable.
@@ -156,7 +160,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         };
         let size_bytes = match self.folder.logs.get(&base) {
             _ if position == 0 || base < self.compaction.gaps_below => return Ok(()),
-            None if base < log_start => return Ok(()),
+            None if base < log_start || Some(base) < self.last_base() => return Ok(()),
             None => return Err(self.corrupt(base, 0, "the file is missing")),
             Some(size_bytes) => *size_bytes,
         };

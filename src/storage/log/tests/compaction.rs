@@ -534,7 +534,7 @@ fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside
                 .unwrap()
                 .log
         };
-        for state in ["empty", "missing", "back"] {
+        for state in ["missing", "empty", "back"] {
             let files = ["log", "index", "timeindex"].map(|it| path.with_extension(it));
             match state {
                 "empty" => disk.write_file(&path, &[]).await.unwrap(),
@@ -545,7 +545,12 @@ fn a_missing_segment_stops_compaction_and_one_that_returns_after_it_is_set_aside
             let compacted = log
                 .compact(&rules(1000), log.log_end_offset(), &HashSet::new(), NOW)
                 .await;
-            assert_eq!(compacted.is_ok(), state == "back", "{state}: {compacted:?}");
+            let segments = compacted.ok().flatten().map(|it| it.segments);
+            match state {
+                "missing" => assert_eq!(segments, None),
+                "empty" => assert_eq!(segments, Some(1)),
+                _ => assert!(segments > Some(1), "{segments:?}"),
+            }
             log.close().await.unwrap();
             disk.write_file(&path, &bytes).await.unwrap();
         }

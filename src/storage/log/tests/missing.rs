@@ -3,7 +3,7 @@
 use futures_lite::future::yield_now;
 
 use super::backlog::{check, ends, load, pass_seconds, usage};
-use super::node::{Node, key};
+use super::node::{Node, batch_of, key};
 use super::*;
 use crate::log_manager::StartupReader;
 use crate::lost;
@@ -11,14 +11,14 @@ use ringmain_base::ShardId;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
 
-const PARTITIONS: [usize; 3] = [0, 1, 2];
+pub(super) const PARTITIONS: [usize; 3] = [0, 1, 2];
 
-fn now<T>(work: impl Future<Output = io::Result<T>>) -> T {
+pub(super) fn now<T>(work: impl Future<Output = io::Result<T>>) -> T {
     SimExecutor::new(0).run(work).unwrap().unwrap()
 }
 
 /// One life on two cores, in which partitions may be offline.
-fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Result<T, String> {
+pub(super) fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Result<T, String> {
     let executor = SimExecutor::new(1);
     let spawn = executor.spawn();
     let lived = executor.run(async {
@@ -37,7 +37,7 @@ fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Result<T, Stri
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Ending {
+pub(super) enum Ending {
     Stopped,
     /// The last records are in the backlog.
     KilledInOverload,
@@ -45,7 +45,7 @@ enum Ending {
     KilledAfterOverload,
 }
 
-fn written(ending: Ending) -> (SimDisk, Vec<Offset>) {
+pub(super) fn written(ending: Ending) -> (SimDisk, Vec<Offset>) {
     let disk = SimDisk::new(1);
     let ends = live(&disk, async |node| {
         load(node, 170).await;
@@ -69,13 +69,13 @@ fn written(ending: Ending) -> (SimDisk, Vec<Offset>) {
     (disk.kill(1), ends.unwrap())
 }
 
-fn entries(disk: &SimDisk, dir: &Path) -> Option<Vec<PathBuf>> {
+pub(super) fn entries(disk: &SimDisk, dir: &Path) -> Option<Vec<PathBuf>> {
     let names = SimExecutor::new(0).run(disk.list_dir(dir)).unwrap().ok()?;
     Some(names.iter().map(|it| dir.join(it)).collect())
 }
 
 /// Removes a file or a folder, and returns its files.
-fn take(disk: &SimDisk, path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub(super) fn take(disk: &SimDisk, path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let Some(files) = entries(disk, path) else {
         let bytes = now(disk.read_file(path));
         now(disk.remove_file(path));
@@ -96,6 +96,12 @@ fn put_back(disk: &SimDisk, path: &Path, files: &[(PathBuf, Vec<u8>)]) {
     }
 }
 
+fn last_segment(disk: &SimDisk) -> PathBuf {
+    let mut paths = entries(disk, Path::new("/data/t-0")).unwrap().into_iter();
+    let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "log");
+    paths.rfind(is_segment).unwrap()
+}
+
 async fn wait_until_idle(disk: &SimDisk) {
     let mut operations = None;
     while operations.replace(disk.operations()) != Some(disk.operations()) {
@@ -105,19 +111,30 @@ async fn wait_until_idle(disk: &SimDisk) {
     }
 }
 
-/// Asserts that each online partition has all its records, lets write-back run, and returns those partitions.
-fn serve(disk: &SimDisk, expected: &[Offset]) -> Result<Vec<usize>, String> {
+/// Asserts that each online partition has all its records outside its gaps, and lets write-back run. Returns the
+/// partitions that are online and have no gap.
+pub(super) fn serve(disk: &SimDisk, expected: &[Offset]) -> Result<Vec<usize>, String> {
     live(disk, async |node| {
         for held in &node.partitions {
-            assert_eq!(held.log().log_end_offset(), expected[held.partition]);
+            let (log, end) = (held.log(), expected[held.partition]);
+            assert_eq!(log.log_end_offset(), end);
+            let mut from = log.log_start_offset();
+            for gap in log.gaps().into_iter().chain(std::iter::once(end..end)) {
+                let batch = |it: &BatchView<'_>| batch_of(held.partition, it.base_offset());
+                check_offsets(&log, from..gap.start, 6_000, batch)
+                    .await
+                    .unwrap();
+                from = gap.end;
+            }
+            held.check_trace().unwrap();
         }
-        check(node).await;
         for _ in 0..6 {
             node.tick();
             wait_until_idle(disk).await;
         }
         node.close().await.unwrap();
-        node.partitions.iter().map(|it| it.partition).collect()
+        let whole = node.partitions.iter().filter(|it| !it.log().has_gaps());
+        whole.map(|it| it.partition).collect()
     })
 }
 
@@ -204,7 +221,9 @@ fn a_segment_with_runs_is_missed_with_all_its_files_or_when_shortened() {
                 });
                 put_back(&disk, dir, &left);
                 assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
-                put_back(&disk, dir, &copy);
+                for (path, bytes) in copy.iter().filter(|it| !left.contains(it)) {
+                    now(disk.write_file(path, bytes));
+                }
                 assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
             }
         }
@@ -217,7 +236,7 @@ fn the_entries_of_an_offline_partition_outlast_the_replacement_of_its_folder() {
     let dir = Path::new("/data/t-0");
     let copy = take(&disk, dir);
     put_back(&disk, dir, &copy);
-    take(&disk, &dir.join("00000000000000000000.log"));
+    take(&disk, &last_segment(&disk));
     assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
     put_back(&disk, dir, &copy);
     assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
@@ -246,7 +265,7 @@ fn a_missing_backlog_file_takes_only_its_own_partitions_offline() {
 #[test]
 fn an_offline_partition_takes_no_more_space_and_its_runs_go_with_its_topic() {
     let (disk, _) = written(Ending::Stopped);
-    take(&disk, Path::new("/data/t-0/00000000000000000000.log"));
+    take(&disk, &last_segment(&disk));
     let lived = live(&disk, async |node| {
         pass_seconds(node, 7).await;
         // Partition 2 has all its runs in files that partition 0 keeps.
@@ -345,5 +364,36 @@ fn a_segment_or_folder_is_missed_before_the_commit_log_knows_of_its_direct_write
         put_back(&disk, &path, &files);
         assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
         assert_eq!(entries(&disk, Path::new("/data/inventory")), Some(vec![]));
+    }
+}
+
+#[test]
+fn closed_segments_leave_gaps_whose_runs_are_kept() {
+    for ending in [Ending::Stopped, Ending::KilledAfterOverload] {
+        let (disk, expected) = written(ending);
+        let mut paths = entries(&disk, Path::new("/data/t-0")).unwrap();
+        paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
+        let files = [0, 1].map(|nth| take(&disk, &paths[nth]));
+        let gap_names = || {
+            let all = entries(&disk, Path::new("/data/t-0")).unwrap().into_iter();
+            let names = all.map(|it| it.file_name().unwrap().to_string_lossy().into_owned());
+            names
+                .filter(|it| it.ends_with(".missing"))
+                .collect::<Vec<_>>()
+        };
+        let base = |nth: usize| {
+            paths[nth]
+                .file_stem()
+                .unwrap()
+                .to_string_lossy()
+                .into_owned()
+        };
+        for nth in [0, 1] {
+            assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+            assert_eq!(gap_names(), [format!("{}-{}.missing", base(nth), base(2))]);
+            put_back(&disk, &paths[nth], &files[nth]);
+        }
+        assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+        assert_eq!(gap_names(), [""; 0]);
     }
 }

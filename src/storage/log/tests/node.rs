@@ -42,7 +42,7 @@ fn dir(partition: usize) -> PathBuf {
     Path::new(DATA_DIR).join(folder(partition))
 }
 
-fn placement(topic: TopicId, _: PartitionIndex, shard_count: u16) -> ShardId {
+pub fn placement(topic: TopicId, _: PartitionIndex, shard_count: u16) -> ShardId {
     ShardId((topic.0.as_u128() as u16 - 1) % shard_count)
 }
 

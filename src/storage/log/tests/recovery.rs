@@ -120,6 +120,8 @@ enum Outcome {
     Offline(&'static str),
     /// Nothing is wrong at the start; reading everything shows the damage.
     ReadFails,
+    /// The segment with this number is missing, and the others are there.
+    Gap(usize),
 }
 
 struct Row {
@@ -167,6 +169,15 @@ fn check(row: &Row) -> Result<(), String> {
             if cut.is_some() != (row.outcome == Outcome::CutBeforeLast) {
                 return Err(format!("cut is {cut:?}"));
             }
+            let gaps = match row.outcome {
+                Outcome::Gap(nth) => Vec::from_iter(Some(left.bases[nth]..left.bases[nth + 1])),
+                _ => Vec::new(),
+            };
+            if opened.log.gaps() != gaps {
+                return Err(format!("its gaps are {:?}", opened.log.gaps()));
+            } else if !gaps.is_empty() {
+                return opened.check_trace();
+            }
             if row.outcome == Outcome::ReadFails {
                 return match opened.check().await {
                     Err(error) if error.contains("is damaged at byte") => Ok(()),
@@ -197,7 +208,7 @@ fn check(row: &Row) -> Result<(), String> {
 fn the_decision_table_holds() {
     use End::{CleanStop, Kill};
     use FileKind::{Log, OffsetIndex, Snapshot, TimeIndex};
-    use Outcome::{CutBeforeLast, Offline, ReadFails, Whole};
+    use Outcome::{CutBeforeLast, Gap, Offline, ReadFails, Whole};
     let row = |name, end, damage, with_checkpoint, outcome| Row {
         name,
         end,
@@ -435,7 +446,7 @@ fn the_decision_table_holds() {
                 left.remove(&left.path(0, Log));
             },
             true,
-            Offline("is missing"),
+            Gap(0),
         ),
         row(
             "file in the middle missing, no checkpoint",
@@ -444,7 +455,7 @@ fn the_decision_table_holds() {
                 left.remove(&left.path(1, Log));
             },
             false,
-            Offline("the next file begins"),
+            Gap(1),
         ),
         row(
             "all files missing",

@@ -14,7 +14,7 @@ use crate::log::compaction::Output;
 use crate::log::recovery::indexed;
 use crate::log::scan::Found;
 use crate::log::segment::Segment;
-use crate::names::{FileKind, file_name};
+use crate::names::{FileKind, file_name, gap_name};
 use crate::partition_files::{
     COMPACTION_CHECKPOINT, CompactionMark, LEADER_EPOCH_CHECKPOINT, encode_compaction_mark,
 };
@@ -45,6 +45,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             )));
         }
         self.remove_staged().await?;
+        // Otherwise recovery would take the first file for the log start.
+        self.inner.find_missing().await?;
         let empty_at = |start| Truncation {
             count,
             log_start: start,
@@ -68,6 +70,23 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                     .await?;
                 self.stage_snapshot(&mut plan).await?;
                 self.stage_marks(plan.end).await?;
+                Ok(plan)
+            }
+            Cut::Gap { until, epochs } => {
+                let from = self.log_end_offset();
+                let mut plan = Truncation {
+                    end: from,
+                    snapshots_from: self.dropped_below().min(from),
+                    ..empty_at(self.log_start_offset())
+                };
+                self.stage_last_segment(&mut plan, &[], false).await?;
+                plan.end = until;
+                let snapshot = self.inner.derived.borrow().encode_snapshot();
+                self.stage_file(&file_name(until, FileKind::Snapshot), &snapshot)
+                    .await?;
+                self.stage_file(&gap_name(&(from..until)), &[]).await?;
+                self.stage_file(LEADER_EPOCH_CHECKPOINT, epochs.as_bytes())
+                    .await?;
                 Ok(plan)
             }
             Cut::Reset {
@@ -119,6 +138,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             let Some(segment) = segment else {
                 return Ok(());
             };
+            if segment.is_missing.get() {
+                plan.end = segment.base.max(plan.log_start);
+                match segment.base > plan.log_start {
+                    true => continue,
+                    false => return Ok(()),
+                }
+            }
             let kept = self
                 .kept_below(&segment, plan.end)
                 .await

@@ -115,7 +115,7 @@ impl Verification {
                     }
                     Err(reason) => {
                         let what = format!(
-                            "{reason}: it has acknowledged records of when the partition was offline, and no start opens the partition with it; restore it from a backup, or move it away to go on without them"
+                            "{reason}: it has acknowledged records of when the partition was offline, and no start opens the partition with it; restore it from a backup"
                         );
                         self.add(&path, None, what, true);
                     }

@@ -1,0 +1,51 @@
+//! The records that a node's replicas lack because segments are missing, for `/v1/status` and the console.
+
+use serde::{Deserialize, Serialize};
+
+use super::state::AdminState;
+use ringmain_base::compact::SortCompact;
+
+/// Of the problem in `/v1/overview`.
+pub const KIND: &str = "missing_records";
+
+/// Commands stand between backticks.
+pub const ACTION: &str = "An intact replica restores them by itself; start any that is down. \
+    Otherwise stop the node and put the segment files back. To give the records up, wait for retention, \
+    run `ringmain topic delete-records`, or stop the node and run `ringmain log salvage DATA_DIR`.";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MissingRecords {
+    pub node_id: i32,
+    /// `topic-0`
+    pub partition: String,
+    pub first_offset: i64,
+    pub last_offset: i64,
+}
+
+impl MissingRecords {
+    pub fn all(state: &AdminState) -> Vec<Self> {
+        let mut all = Vec::new();
+        for shard in state.metrics().shards() {
+            let snapshot = shard.snapshots().latest();
+            for replica in &snapshot.partitions {
+                all.extend(replica.gaps.iter().map(|gap| Self {
+                    node_id: state.node_id().0,
+                    partition: format!("{}-{}", replica.topic, replica.partition),
+                    first_offset: gap.start,
+                    last_offset: gap.end - 1,
+                }));
+            }
+        }
+        all.sort_compact();
+        // A replica that changes its core may be in two snapshots.
+        all.dedup();
+        all
+    }
+
+    pub fn summary(&self) -> String {
+        format!(
+            "Node {} lacks offsets {} to {} of {}, because a segment file is missing",
+            self.node_id, self.first_offset, self.last_offset, self.partition
+        )
+    }
+}

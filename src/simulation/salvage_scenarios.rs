@@ -1,0 +1,263 @@
+//! Files that are lost for good: segments that the operator removes, and the operator's `log salvage`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+use std::rc::Rc;
+
+use futures_lite::future::block_on;
+
+use super::broker::DATA_DIR;
+use super::clients::Load;
+use super::disks::FIRST;
+use super::operator_scenarios::start;
+use super::plan::Cleanup;
+use super::records::decode;
+use super::requests::Request;
+use super::script::{Script, plan};
+use super::seeds::run_seeds;
+use super::world::{Cluster, Stop, World};
+use ringmain_base::testing::sized;
+use ringmain_base::{NodeId, Offset, PartitionKey, TimestampMs};
+use ringmain_cluster::shard_of;
+use ringmain_engine::partition::producers::snapshot_transactions;
+use ringmain_io::disk::Disk;
+use ringmain_io::sim_disk::SimFile;
+use ringmain_io::sim_executor::SimExecutor;
+use ringmain_storage::names::{FileKind, file_name};
+use ringmain_storage::salvage::{Replica, Salvage};
+
+/// What the salvage has shown of a partition.
+#[derive(Default)]
+struct Shown {
+    lost: Vec<Range<Offset>>,
+    is_end_uncertain: bool,
+    has_guessed: bool,
+}
+
+impl World {
+    /// Returns whether it ran to its end.
+    fn salvage(&self, node: NodeId, shown: &mut BTreeMap<PartitionKey, Shown>) -> bool {
+        let replica = |key| Replica {
+            key,
+            folder: self.folder(key),
+            has_peers: false,
+            uploaded_below: Offset::ZERO,
+            copies: Vec::new(),
+        };
+        let replicas: Vec<_> = self.keys().into_iter().map(replica).collect();
+        let (disk, dir) = (self.disk(node, FIRST), Path::new(DATA_DIR));
+        let finished = SimExecutor::new(self.next_seed()).run(async {
+            let salvage = Salvage::read(disk, dir, shard_of, snapshot_transactions);
+            let (salvage, mut findings) = (salvage.await.unwrap(), Vec::new());
+            for replica in &replicas {
+                findings.extend(salvage.examine(replica).await.unwrap());
+            }
+            for finding in &findings {
+                let (causes, lost) = (&finding.causes, &finding.lost);
+                self.trace.log(
+                    node,
+                    format_args!("{}: {causes:?} {lost:?}", finding.replica.folder),
+                );
+                let shown = shown.entry(finding.replica.key).or_default();
+                shown.lost.extend(lost.iter().cloned());
+                shown.is_end_uncertain |= finding.is_end_uncertain;
+                shown.has_guessed |= finding.aborted_transactions > 0;
+            }
+            salvage.apply(&replicas, findings).await.unwrap();
+        });
+        finished.is_some()
+    }
+
+    /// The replica has each committed record that was not shown as lost, and its transactions have their results.
+    fn check_salvaged(self: &Rc<Self>, node: NodeId, key: PartitionKey, shown: &Shown) {
+        let replica = self.broker(node).unwrap().replica(key).unwrap();
+        let (reader, end) = (Rc::clone(&replica), replica.log_end());
+        let (start, mut records) = self.block_on(node, async move {
+            let _segments = reader.keep_segments().await;
+            let (mut records, mut next) = (Vec::new(), reader.log_start());
+            while next < end {
+                let extents = match reader.read_for_copy(next, 1 << 20).await {
+                    Err(_) if next < reader.log_start() => {
+                        next = reader.log_start();
+                        continue;
+                    }
+                    read => read.unwrap().0,
+                };
+                let read = decode(SimFile::read_as_follower(extents).await.unwrap());
+                records.extend(read.0);
+                next = read.1;
+            }
+            (reader.log_start(), records)
+        });
+        let is_lost = |offset: Offset| shown.lost.iter().any(|it| it.contains(&offset));
+        let history = self.history(key);
+        let committed_end = history.committed_end();
+        assert!(
+            shown.is_end_uncertain || end >= committed_end,
+            "an acknowledged offset is used again"
+        );
+        records.retain(|it| !is_lost(it.offset) && (start..committed_end).contains(&it.offset));
+        let compacted_below = history.gaps_below.max(replica.log().gaps_below());
+        let mut kept = history.committed.iter().map(|it| it.0.offset);
+        let missing = kept.find(|it| {
+            (start.max(compacted_below)..end).contains(it)
+                && !is_lost(*it)
+                && records
+                    .binary_search_by_key(it, |record| record.offset)
+                    .is_err()
+        });
+        assert_eq!(missing, None, "a record is lost that salvage did not show");
+        drop(history);
+        let open = replica.active_producers().into_iter();
+        assert_eq!(
+            open.filter_map(|it| it.transaction_first_offset).min(),
+            None,
+            "a transaction hangs"
+        );
+        if !shown.has_guessed {
+            self.check_consumed(node, key, &records, &replica.aborted_transactions());
+        }
+    }
+}
+
+/// No peer can repair the node's replicas. The power may fail during the salvage, which is then repeated.
+fn salvage_a_node(seed: u64) -> Cluster {
+    let (cluster, node) = (start(seed, 1), NodeId(1));
+    let load = Load::start(&cluster);
+    cluster.run_for(2_000 + cluster.below(3_000));
+    load.finish();
+    cluster.check_convergence();
+    match cluster.percent(30) {
+        true => cluster.stop_cleanly(node),
+        false => cluster.stop_node(node, Stop::Kill),
+    }
+    let disk = cluster.disk(node, FIRST);
+    let files = cluster.needed_files(&disk);
+    let (_, path) = &files[cluster.below(files.len() as u64) as usize];
+    let size_bytes = block_on(disk.read_file(path)).map_or(0, |it| it.len() as u64);
+    cluster
+        .trace
+        .log(node, format_args!("harming {}", path.display()));
+    if size_bytes > 4 && cluster.percent(50) {
+        let position = cluster.below(size_bytes - 4) as usize;
+        disk.damage(path, position, b"junk").unwrap();
+    } else {
+        let removed = block_on(disk.remove_file(path));
+        removed
+            .or_else(|_| block_on(disk.remove_dir_all(path)))
+            .unwrap();
+    }
+    block_on(disk.sync_dir(path.parent().unwrap())).unwrap();
+    let mut shown = BTreeMap::new();
+    disk.crash_at(disk.operations() + 1 + cluster.below(60));
+    let is_finished = cluster.salvage(node, &mut shown);
+    cluster.stop_node(node, cluster.pick(&[Stop::Kill, Stop::PowerLoss]));
+    assert!(is_finished || cluster.salvage(node, &mut shown));
+    cluster.trace.count(
+        node,
+        if is_finished {
+            "salvage"
+        } else {
+            "interrupted salvage"
+        },
+    );
+
+    cluster.machine(node).is_salvaged.set(true);
+    cluster.start_node(node);
+    cluster.run_until("all partitions are served", || {
+        let replica = |key| cluster.broker(node)?.replica(key);
+        (cluster.keys().into_iter()).all(|key| replica(key).is_some_and(|it| it.is_leader()))
+    });
+    for key in cluster.keys() {
+        cluster.check_salvaged(node, key, &shown.remove(&key).unwrap_or_default());
+    }
+    cluster
+}
+
+#[test]
+fn salvage_seeds_lose_only_what_was_shown() {
+    run_seeds("salvage_seeds", sized(2, 100), salvage_a_node);
+}
+
+impl Script {
+    /// Three replicas with at least four segments.
+    fn with_segments() -> Self {
+        let script = Self::start(plan(3, 2, Cleanup::Never));
+        while (1..=3)
+            .any(|node| script.replica(node).log().last_checkpoint().segment_base == Offset::ZERO)
+            || script.replica(1).log().segments().len() < 4
+        {
+            script.commit(script.random_batch());
+        }
+        script
+    }
+
+    /// Returns the end of the segment.
+    fn remove_first_segment(&self, node: i32) -> Offset {
+        let (disk, folder) = self.locate(NodeId(node), self.key);
+        block_on(disk.remove_file(&folder.join(file_name(Offset::ZERO, FileKind::Log)))).unwrap();
+        block_on(disk.sync_dir(&folder)).unwrap();
+        self.machine(NodeId(node)).damaged.set(Some(self.key));
+        self.replica(node).log().segments()[0].end
+    }
+
+    /// As its next retention check would.
+    fn notice_gap(&self, node: i32) {
+        let replica = self.replica(node);
+        self.block_on(NodeId(node), async move {
+            replica.log().check_files(TimestampMs(0)).await;
+        });
+    }
+
+    fn gaps_of(&self, node: i32) -> Option<Vec<Range<Offset>>> {
+        Some(self.broker(NodeId(node))?.replica(self.key)?.log().gaps())
+    }
+}
+
+#[test]
+fn a_gap_that_all_replicas_have_is_skipped_and_copied_and_rebuilds_nobody() {
+    let script = Script::with_segments();
+    let ends = [1, 2, 3].map(|node| script.remove_first_segment(node));
+    script.notice_gap(1);
+    script.run_until("a consumer passes the gap", || {
+        script.run_for(200);
+        script
+            .ask(Request::Consume(Offset::ZERO))
+            .is_ok_and(|end| ends.iter().any(|it| end > *it))
+    });
+    let leader = script.partition(script.key).leader.0;
+    script.wait_for(leader, &[1, 2, 3]);
+    assert_eq!(script.trace.count_of("rebuild"), 0);
+
+    let (follower, gaps) = (leader % 3 + 1, script.gaps_of(leader));
+    script.wipe(NodeId(follower));
+    script
+        .machine(NodeId(follower))
+        .damaged
+        .set(Some(script.key));
+    script.start_node(NodeId(follower));
+    script.run_until("the gap is copied", || {
+        script.gaps_of(follower) == gaps && script.isr().len() == 3
+    });
+    script.power_off(follower);
+    script.start_node(NodeId(follower));
+    script.run_until("the gap is recovered", || script.gaps_of(follower) == gaps);
+    script.commit(script.record());
+}
+
+#[test]
+fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
+    let script = Script::with_segments();
+    script.power_off(3);
+    script.wait_for(1, &[1, 2]);
+    for node in [2, 1] {
+        script.remove_first_segment(node);
+    }
+    script.notice_gap(1);
+    script.run_for(20_000);
+    assert!(script.ask(Request::Consume(Offset::ZERO)).is_err());
+    script.commit(script.record());
+    script.finish();
+    assert_eq!(script.trace.count_of("rebuild"), 2);
+}

@@ -1,0 +1,243 @@
+//! Closed segments whose files are missing, as after an operator has removed them to make space.
+//!
+//! ```text
+//!   log start                                       log end
+//!      [ missing ][== segment ==][ missing ][== active ==]
+//! ```
+//! The log stays open. Each missing segment keeps its place in the list, so the log start does not move, and a startup
+//! that finds the file again serves it. An empty file `FROM-UNTIL.missing` tells that startup which segments to verify.
+//! It is only a hint: the segments' batches decide where a gap is.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::rc::Rc;
+
+use super::indexes::IndexError;
+use super::locate::Locator;
+use super::segment::Segment;
+use super::{Log, LogInner, LogState};
+use crate::derived::DerivedState;
+use crate::names::{FileKind, gap_name, parse_file_name, parse_gap_name};
+use ringmain_base::compact::CollectCompact;
+use ringmain_base::{Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+
+/// The offsets of each missing segment. The active one is never among them.
+pub(super) fn gaps_in<'a, F: DiskFile>(
+    segments: impl Iterator<Item = &'a Rc<Segment<F>>> + Clone,
+) -> Vec<Range<Offset>> {
+    let closed = segments.clone().zip(segments.skip(1));
+    let missing = closed.filter(|(it, _)| it.is_missing.get());
+    missing.map(|(it, next)| it.base..next.base).collect()
+}
+
+/// Makes the folder's `.missing` files, which are those of `former`, name `gaps`. Durable when it resolves.
+pub(super) async fn save_gaps<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    former: &[Range<Offset>],
+    gaps: &[Range<Offset>],
+) -> io::Result<()> {
+    let new: Vec<_> = gaps.iter().filter(|it| !former.contains(it)).collect();
+    for gap in &new {
+        let path = dir.join(gap_name(gap));
+        disk.open(&path, OpenMode::Create).await?;
+    }
+    if !new.is_empty() {
+        disk.sync_dir(dir).await?;
+    }
+    for gap in former.iter().filter(|it| !gaps.contains(it)) {
+        disk.remove_files(vec![dir.join(gap_name(gap))]).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn log_gap(dir: &Path, gap: &Range<Offset>) {
+    ringmain_base::log::error!(dir = %dir.display(), from = %gap.start, until = %gap.end,
+        "a segment is missing; the partition serves its other records. `ringmain cluster status` says what to do");
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// Whether records from the log start on are in a missing segment.
+    #[doc(hidden)]
+    pub fn has_gaps(&self) -> bool {
+        let state = self.inner.state.borrow();
+        state.log_start < state.missing_below
+    }
+
+    /// The offsets of those records, ascending. Adjacent segments make one range.
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Vec<Range<Offset>> {
+        let mut merged: Vec<Range<Offset>> = Vec::new();
+        if !self.has_gaps() {
+            return merged;
+        }
+        let state = self.inner.state.borrow();
+        for gap in gaps_in(state.segments.iter()) {
+            match merged.last_mut() {
+                _ if gap.end <= state.log_start => {}
+                Some(last) if last.end == gap.start => last.end = gap.end,
+                _ => merged.push(gap.start.max(state.log_start)..gap.end),
+            }
+        }
+        merged
+    }
+
+    #[doc(hidden)]
+    pub fn gap_at(&self, offset: Offset) -> Option<Range<Offset>> {
+        if offset >= self.inner.state.borrow().missing_below {
+            return None;
+        }
+        self.gaps().into_iter().find(|it| it.contains(&offset))
+    }
+
+    /// Notices segments that were removed or emptied while the log is open, and closes them, which frees their space.
+    /// Appends leave a removed active segment.
+    #[doc(hidden)]
+    pub async fn check_files(&self, now: TimestampMs) {
+        let inner = &self.inner;
+        inner.state.borrow_mut().integrity.are_files_suspect = false;
+        // Most often all is there, and nobody has to wait.
+        if inner.look_at_files().await.is_none_or(|it| it.is_whole) {
+            return;
+        }
+        let _turn = inner.maintenance.acquire(1).await;
+        let lacks_active = inner.find_missing().await.unwrap_or(false);
+        let can_roll = {
+            let state = inner.state.borrow();
+            // The writer needs the file once more, to finish it.
+            state.check_condition().is_ok()
+                && state.active().is_open()
+                && state.active().size_bytes.get() > 0
+        };
+        if lacks_active && can_roll && !self.is_truncating() {
+            self.begin_roll(now);
+        }
+    }
+}
+
+/// How a folder differs from its log's list of segments.
+struct Files<F: DiskFile> {
+    /// Closed segments that are not known to be missing yet.
+    absent: Vec<Rc<Segment<F>>>,
+    lacks_active: bool,
+    /// What the `.missing` files name.
+    saved: Vec<Range<Offset>>,
+    is_whole: bool,
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// `None` if the log has no files, or they cannot be listed.
+    async fn look_at_files(&self) -> Option<Files<D::File>> {
+        // Before the listing, since files are created meanwhile.
+        let (segments, finished_below) = {
+            let state = self.state.borrow();
+            let created = state.segments.iter().filter(|it| it.exists.get());
+            let created: Vec<_> = created.cloned().collect();
+            (created, state.flushed.segment_base)
+        };
+        if segments.is_empty() {
+            return None;
+        }
+        let (files, has_folder) = match self.core.disk.poll_files(&self.dir).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), false),
+            files => (files.ok()?, true),
+        };
+        let state = self.state.borrow();
+        if state.is_closed() {
+            return None; // the folder may have another owner by now
+        }
+        let logs = files.iter().filter_map(|(name, size_bytes)| {
+            let (base, kind) = parse_file_name(name)?;
+            (kind == FileKind::Log).then_some((base, *size_bytes))
+        });
+        let logs: BTreeMap<Offset, u64> = logs.collect_compact();
+        let lacks_active = has_folder
+            && (segments.last())
+                .is_some_and(|it| Rc::ptr_eq(it, state.active()) && !logs.contains_key(&it.base));
+        let mut absent = segments;
+        absent.retain(|it| {
+            it.base < finished_below
+                && !it.is_missing.get()
+                && logs.get(&it.base).is_none_or(|size_bytes| *size_bytes == 0)
+        });
+        let saved = files.iter().filter_map(|(name, _)| parse_gap_name(name));
+        let (saved, gaps) = (saved.collect::<Vec<_>>(), gaps_in(state.segments.iter()));
+        let is_saved = saved.len() == gaps.len() && gaps.iter().all(|it| saved.contains(it));
+        Some(Files {
+            is_whole: absent.is_empty() && !lacks_active && (is_saved || !has_folder),
+            absent,
+            lacks_active,
+            saved,
+        })
+    }
+
+    /// The caller holds `maintenance`. Returns whether the active segment lacks its file.
+    ///
+    /// # Errors
+    /// The gaps are known, but not saved.
+    pub(super) async fn find_missing(&self) -> io::Result<bool> {
+        let Some(files) = self.look_at_files().await.filter(|it| !it.is_whole) else {
+            return Ok(false);
+        };
+        for segment in &files.absent {
+            segment.is_missing.set(true);
+            segment.close();
+            self.note_gap(segment.base..self.written_end(segment));
+        }
+        let gaps = gaps_in(self.state.borrow().segments.iter());
+        save_gaps(&self.core.disk, &self.dir, &files.saved, &gaps).await?;
+        Ok(files.lacks_active)
+    }
+
+    /// After a failed read. It does not wait for whoever changes the segments, since the reader tries again.
+    pub(super) async fn explain_failed_read(&self) {
+        if let Some(_turn) = self.maintenance.try_acquire(1) {
+            // The next check saves them.
+            let _ = self.find_missing().await;
+        }
+    }
+
+    /// For a closed segment that ends before the next one begins: those between were removed with their indexes.
+    pub(super) async fn note_short_segment(
+        &self,
+        segment: &Rc<Segment<D::File>>,
+        locator: &mut Locator<'_, D, S>,
+    ) -> Result<(), IndexError> {
+        let Some(_turn) = self.maintenance.try_acquire(1) else {
+            return Ok(());
+        };
+        let end = locator.end_offset().await?;
+        let gap = {
+            let mut state = self.state.borrow_mut();
+            let at = (state.segments.iter()).position(|it| Rc::ptr_eq(it, segment));
+            let next = at.and_then(|at| Some((at + 1, state.segments.get(at + 1)?.base)));
+            let is_finished = segment.base < state.flushed.segment_base && !state.is_closed();
+            let Some((at, until)) = next.filter(|it| is_finished && end < it.1) else {
+                return Ok(());
+            };
+            let missing = Segment::missing(end, segment.created);
+            state.segments.insert(at, Rc::new(missing));
+            end..until
+        };
+        self.note_gap(gap);
+        let _ = self.find_missing().await;
+        Ok(())
+    }
+
+    fn note_gap(&self, gap: Range<Offset>) {
+        log_gap(&self.dir, &gap);
+        self.state.borrow_mut().update_missing_below();
+        self.core.has_new_gap.set(true);
+        self.core.changed.mark(self.identity.key());
+    }
+}
+
+impl<F: DiskFile> LogState<F> {
+    pub(super) fn update_missing_below(&mut self) {
+        let last = gaps_in(self.segments.iter()).pop();
+        self.missing_below = last.map_or(Offset::ZERO, |it| it.end);
+    }
+}

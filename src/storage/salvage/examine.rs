@@ -1,0 +1,294 @@
+//! Judges one replica by its [`Survey`], and lays out its new contents.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::batches::Piece;
+use super::merge::merge;
+use super::rewrite::{KeptSegment, Layout};
+use super::survey::{SegmentFile, Survey};
+use super::transactions::{Hole, MarkerSearch};
+use super::{Action, Finding, Replica, Salvage};
+use crate::backlog::segment::parse_marker_name;
+use crate::high_watermarks::SavedOffset;
+use crate::names::{FileKind, file_name, parse_file_name, parse_gap_name};
+use crate::partition_files::{COMPACTION_CHECKPOINT, CompactionMark, encode_compaction_mark};
+use crate::truncation::COUNT_MAX;
+use ringmain_base::Offset;
+use ringmain_io::disk::Disk;
+
+impl<D: Disk> Salvage<D> {
+    /// Reads all of the replica, and changes nothing. `None` if nothing is wrong with it.
+    pub async fn examine(&self, replica: &Replica) -> io::Result<Option<Finding>> {
+        let mut survey = match self.survey(replica).await? {
+            Ok(survey) => survey,
+            Err(finding) => return Ok(Some(*finding)),
+        };
+        survey.check_segments();
+        let is_damaged = !survey.causes.is_empty();
+        if !is_damaged && !survey.is_end_uncertain {
+            return Ok(None);
+        }
+        let end = survey.known_end(self.evidence.high_watermarks.get(&replica.key), is_damaged);
+        let mut layout = survey.lay_out(end, replica.uploaded_below);
+        let lost = layout.holes.iter().map(|it| it.offsets.clone());
+        let lost: Vec<_> = lost.filter(|it| !it.is_empty()).collect();
+        let is_deferred = replica.has_peers && (survey.is_end_uncertain || !lost.is_empty());
+        let mut aborted_transactions = 0;
+        let may_lack_markers = layout.holes.iter().any(|it| it.may_have_markers);
+        if survey.has_transactions && may_lack_markers && !is_deferred {
+            aborted_transactions = self.restore_markers(&survey, &mut layout).await?;
+        }
+        layout.holes.retain(|it| !it.offsets.is_empty());
+        let end = layout
+            .holes
+            .last()
+            .map_or(end, |it| end.max(it.offsets.end));
+        survey.plan_files(&mut layout, end);
+        let action = if is_deferred {
+            Action::Defer
+        } else if is_damaged || !layout.holes.is_empty() {
+            Action::Rewrite
+        } else {
+            Action::Keep
+        };
+        if action == Action::Rewrite && layout.truncations >= COUNT_MAX {
+            let reason = format!(
+                "{} was truncated too often; delete its topic",
+                replica.folder
+            );
+            return Err(io::Error::other(reason));
+        }
+        Ok(Some(Finding {
+            replica: replica.clone(),
+            action,
+            lost,
+            is_end_uncertain: survey.is_end_uncertain,
+            aborted_transactions,
+            end,
+            is_interrupted: survey.is_compacting && action == Action::Rewrite,
+            has_bad_file: survey.has_bad_file,
+            causes: survey.causes,
+            layout,
+        }))
+    }
+
+    /// Returns how many transactions it aborts for lack of their result.
+    async fn restore_markers(&self, survey: &Survey, layout: &mut Layout) -> io::Result<usize> {
+        let embedded = survey
+            .checkpoint
+            .as_ref()
+            .and_then(|it| it.snapshot.as_ref());
+        let mut newest =
+            embedded.and_then(|(end, bytes)| Some((*end, (self.read_snapshot)(bytes)?)));
+        for end in survey.folder.snapshots.iter().copied() {
+            if newest.as_ref().is_none_or(|it| it.0 < end) {
+                let path = survey.dir.join(file_name(end, FileKind::Snapshot));
+                let bytes = self.evidence.read_whole(&path).await?;
+                let read = bytes.and_then(|it| (self.read_snapshot)(&it));
+                newest = read.map(|it| (end, it)).or(newest);
+            }
+        }
+        let (snapshot_end, snapshot) = newest.unwrap_or_default();
+        let mut holes = std::mem::take(&mut layout.holes);
+        let mut search = MarkerSearch::new(&mut holes, snapshot_end, &snapshot);
+        for part in &layout.parts {
+            let see = async |batch: &Bytes, _| {
+                search.see(batch);
+                Ok(())
+            };
+            self.visit_part(layout, part, see).await?;
+        }
+        let aborted = search.finish();
+        layout.holes = holes;
+        Ok(aborted)
+    }
+}
+
+impl Survey {
+    /// Adds the causes for which a startup would not serve all that is readable or acknowledged.
+    fn check_segments(&mut self) {
+        let mark = self.checkpoint.as_ref().filter(|it| it.position.0 > 0);
+        let mark = mark.map(|it| it.segment_base).filter(|base| {
+            let is_deleted = self
+                .folder
+                .logs
+                .range(base.next()..)
+                .next()
+                .is_some_and(|it| *it.0 <= self.log_start);
+            *base >= self.compaction.gaps_below && !is_deleted
+        });
+        let mut causes = Vec::new();
+        for file in &self.segments {
+            let (found, name) = (&file.scanned, file_name(file.base, FileKind::Log));
+            let is_short = file.next_base.is_some_and(|next| next != found.clean_end)
+                || (mark == Some(file.base) && !found.has_mark)
+                || found.clean_bytes < file.runs_end;
+            if found.has_rest && (is_short || file.next_base.is_some()) {
+                causes.push(format!("{name} is damaged at byte {}", found.clean_bytes));
+            } else if is_short {
+                causes.push(format!("{name} ends at offset {}", found.clean_end));
+            } else if file.next_base.is_some() && file.size_bytes < file.runs_end {
+                causes.push(format!("{name} is shortened"));
+            }
+        }
+        if let Some(base) = mark.filter(|it| !self.folder.logs.contains_key(it)) {
+            causes.push(format!("{} is missing", file_name(base, FileKind::Log)));
+        }
+        let own = &self.pieces[..self.own_piece_count];
+        let (_, holes) = merge(own.iter(), self.log_start..self.acknowledged);
+        let (parts, _) = merge(self.pieces.iter(), self.log_start..Offset(i64::MAX));
+        let own_sources = own.last().map_or(0, |it| it.source + 1);
+        if parts.iter().any(|it| it.source >= own_sources) {
+            causes
+                .push("some of its records are only in files that a startup does not read".into());
+        } else if causes.is_empty() && !holes.is_empty() {
+            causes.push("acknowledged records are in no file".into());
+        }
+        self.causes.extend(causes);
+    }
+
+    /// Behind all offsets that any file knows of.
+    fn known_end(&self, high_watermark: Option<&SavedOffset>, is_damaged: bool) -> Offset {
+        let pieces = self.pieces.iter().filter(|it| !it.offsets.is_empty());
+        let ends = pieces.map(|it| it.offsets.end);
+        let mut end = ends.fold(self.acknowledged.max(self.log_start), Offset::max);
+        if !is_damaged {
+            // What follows the first hole is a torn tail.
+            let (_, holes) = merge(self.pieces.iter(), self.log_start..end);
+            end = holes.first().map_or(end, |it| it.start);
+        } else {
+            let folder = &self.folder;
+            let named = folder
+                .snapshots
+                .iter()
+                .chain(&folder.offset_indexes)
+                .copied();
+            let damaged = self.damaged.iter().map(|it| it.offsets.end);
+            end = named.chain(damaged).fold(end, Offset::max);
+        }
+        let saved = high_watermark.filter(|it| {
+            self.epochs
+                .at(it.offset.plus(-1))
+                .is_none_or(|epoch| epoch == it.epoch_before)
+        });
+        saved.map_or(end, |it| end.max(it.offset))
+    }
+
+    fn lay_out(&mut self, end: Offset, uploaded_below: Offset) -> Layout {
+        let mut log_start = self.log_start;
+        // Empty batches would hide what the object store has.
+        let (_, holes) = merge(self.pieces.iter(), log_start..end);
+        if let Some(hole) = holes.iter().rfind(|it| it.start < uploaded_below) {
+            log_start = hole.end.min(uploaded_below);
+        }
+        let kept = self.kept_segments(log_start, &holes);
+        // The batch with the log start may begin below it.
+        let first = kept.first().map(|it| &it.offsets).into_iter();
+        let mut first = first.chain(self.pieces.iter().map(|it| &it.offsets));
+        let from = first
+            .find(|it| it.contains(&log_start))
+            .map_or(log_start, |it| it.start);
+        let is_kept = |piece: &&Piece| {
+            let file = self.segments.get(piece.source);
+            file.is_some_and(|file| {
+                kept.binary_search_by_key(&file.base, |it| it.offsets.start)
+                    .is_ok()
+            })
+        };
+        let pieces = self.pieces.iter().filter(is_kept).chain(&self.pieces);
+        let (parts, mut holes) = merge(pieces, from..end);
+        if self.is_end_uncertain && holes.last().is_none_or(|it| it.end < end) {
+            holes.push(end..end);
+        }
+        let hole = |offsets: Range<Offset>| {
+            let can_grow = self.is_end_uncertain && offsets.end == end;
+            let known = self.damaged.iter().find(|it| it.offsets == offsets);
+            Hole {
+                may_have_markers: can_grow || known.is_none_or(|it| it.may_be_marker),
+                can_grow,
+                offsets,
+                markers: Vec::new(),
+            }
+        };
+        Layout {
+            holes: holes.into_iter().map(hole).collect(),
+            sources: std::mem::take(&mut self.sources),
+            from,
+            log_start,
+            parts,
+            kept,
+            truncations: self.truncations,
+            ..Layout::default()
+        }
+    }
+
+    /// Those that need no change, but for what a startup would cut too.
+    fn kept_segments(&self, log_start: Offset, holes: &[Range<Offset>]) -> Vec<KeptSegment> {
+        let finished_below = self.checkpoint.as_ref().map(|it| it.segment_base);
+        let mut kept: Vec<KeptSegment> = Vec::new();
+        for file in &self.segments {
+            let SegmentFile { base, scanned, .. } = file;
+            let is_torn = file.next_base.is_none()
+                && scanned
+                    .pieces
+                    .iter()
+                    .all(|it| it.bytes.end <= scanned.clean_bytes)
+                && scanned.clean_bytes >= file.runs_end
+                && holes.iter().all(|it| it.start != scanned.clean_end);
+            if scanned.clean_end > log_start.max(*base)
+                && kept.last().is_none_or(|it| it.offsets.end <= *base)
+                && (!scanned.has_rest || is_torn)
+            {
+                kept.push(KeptSegment {
+                    offsets: *base..scanned.clean_end,
+                    size_bytes: scanned.clean_bytes,
+                    is_unfinished: Some(*base) >= finished_below
+                        || file.size_bytes != scanned.clean_bytes
+                        || file.next_base != Some(scanned.clean_end),
+                });
+            }
+        }
+        kept
+    }
+
+    /// Decides on all files but the new segments.
+    fn plan_files(&mut self, layout: &mut Layout, end: Offset) {
+        layout.epochs = self.epochs.clone();
+        let known_below = self
+            .checkpoint
+            .as_ref()
+            .map_or(Offset::ZERO, |it| it.flushed_offset);
+        // A folder from a backup may be older than the checkpoint.
+        let known_below = known_below.min(self.epochs.0.last().map_or(Offset::ZERO, |it| it.1));
+        (layout.epochs).update(&layout.parts, known_below, layout.from..end);
+        layout.small_files = std::mem::take(&mut self.small_files);
+        if self.folder.has_compaction_checkpoint {
+            let mark = CompactionMark {
+                gaps_below: self.compaction.gaps_below.min(end),
+                // Records from elsewhere may be some that compaction had removed.
+                dirty_from: Offset::ZERO,
+            };
+            (layout.small_files).push((COMPACTION_CHECKPOINT, encode_compaction_mark(mark).into()));
+        }
+        let is_gone = |base| {
+            (layout
+                .kept
+                .binary_search_by_key(&base, |it| it.offsets.start))
+            .is_err()
+        };
+        let is_replaced = |name: &&String| match (parse_file_name(name), parse_marker_name(name)) {
+            // The producers are replayed from what is left.
+            (Some((offset, FileKind::Snapshot)), _) => !layout.holes.is_empty() || offset > end,
+            (Some((base, FileKind::Log)), _) if base == end => {
+                self.folder.logs.get(&base) != Some(&0)
+            }
+            (Some((base, _)), _) | (_, Some((base, _))) => is_gone(base),
+            (None, None) => parse_gap_name(name).is_some(),
+        };
+        layout.replaced = self.names.iter().filter(is_replaced).cloned().collect();
+        layout.replaced.append(&mut self.replaced);
+    }
+}

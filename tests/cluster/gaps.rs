@@ -1,0 +1,88 @@
+//! Partitions of which no replica is whole.
+
+use std::fs;
+
+use crate::harness::disk::{FIRST_RECORD, flip};
+use crate::harness::requests::NO_LEADER;
+use crate::harness::{Cluster, wait_equal};
+use crate::repair::{SMALL_SEGMENTS, assert_consumed, write_segments};
+
+#[test]
+#[ignore = "gate, release"]
+fn without_their_oldest_segment_all_replicas_serve_the_rest_until_one_has_it_again() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[SMALL_SEGMENTS]);
+    let mut values = write_segments(&cluster, "t");
+    cluster.end_all(libc::SIGTERM);
+    let oldest = cluster[2].segments("t-0").remove(0);
+    let copy = fs::read(&oldest).unwrap();
+    for node in &cluster.nodes {
+        fs::remove_file(&node.segments("t-0")[0]).unwrap();
+    }
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.write("t", "later");
+    values.push("later".to_owned());
+    assert_consumed(&cluster, "t", &values[1..]);
+    for node in &cluster.nodes {
+        wait_equal("the missing offsets", 1.0, || {
+            node.metric("missing_offsets")
+        });
+        assert_eq!(node.folders_aside(), [""; 0]);
+    }
+
+    cluster[2].stop();
+    fs::write(&oldest, copy).unwrap();
+    cluster.revive();
+    for id in [1, 3] {
+        wait_equal("the repairs", 1.0, || {
+            cluster[id].metric("replica_repairs_total")
+        });
+    }
+    assert_consumed(&cluster, "t", &values);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn one_replica_is_salvaged_with_the_records_of_another_and_the_others_are_rebuilt() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[SMALL_SEGMENTS]);
+    let mut values = write_segments(&cluster, "t");
+    cluster.end_all(libc::SIGTERM);
+    for node in &cluster.nodes {
+        fs::remove_file(&node.segments("t-0")[2]).unwrap();
+    }
+    flip(&cluster[3].segments("t-0")[0], FIRST_RECORD);
+    cluster.revive();
+    cluster.wait_state("t", NO_LEADER, &[]);
+    assert!(
+        cluster[3]
+            .get("/v1/status")
+            .1
+            .contains("ringmain log salvage")
+    );
+
+    cluster[3].stop();
+    let salvage = format!("log salvage {} --yes", cluster[3].data_dir.display());
+    assert!(
+        cluster
+            .run(&salvage)
+            .contains("repeat this with --last-copy for: t-0")
+    );
+    let copy = cluster[1].data_dir.join("t-0");
+    let said = cluster.run(&format!(
+        "{salvage} --last-copy t-0 --from {}",
+        copy.display()
+    ));
+    assert!(
+        said.contains("gives up offsets 2; the next record gets offset 3"),
+        "{said}"
+    );
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.write("t", "later");
+    values[2] = "later".to_owned();
+    assert_consumed(&cluster, "t", &values);
+    cluster.stop_and_compare(&[]);
+}
