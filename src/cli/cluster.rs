@@ -496,7 +496,7 @@ mod tests {
         };
         assert_eq!(
             text(&report.offline_partitions),
-            "t-2: only broker 1 is there, and was not in sync; start broker 2\n\
+            "t-2: only broker 1 is there, and was not in sync; start broker 2, or accept a loss with the topic's unclean.leader.election.enable=true\n\
              t-3: none of its replicas is there; start broker 1, 2\n\
              t-4: its file is damaged"
         );

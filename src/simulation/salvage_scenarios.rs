@@ -13,14 +13,15 @@ use super::disks::FIRST;
 use super::operator_scenarios::start;
 use super::plan::Cleanup;
 use super::records::decode;
-use super::requests::Request;
+use super::requests::{Acks, Request};
 use super::script::{Script, plan};
 use super::seeds::run_seeds;
 use super::world::{Cluster, Stop, World};
 use ringmain_base::testing::sized;
-use ringmain_base::{NodeId, Offset, PartitionKey, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs};
 use ringmain_cluster::shard_of;
 use ringmain_engine::partition::producers::snapshot_transactions;
+use ringmain_engine::partition::state::Isolation;
 use ringmain_io::disk::Disk;
 use ringmain_io::sim_disk::SimFile;
 use ringmain_io::sim_executor::SimExecutor;
@@ -243,7 +244,12 @@ fn a_gap_that_all_replicas_have_is_skipped_and_copied_and_rebuilds_nobody() {
     script.power_off(follower);
     script.start_node(NodeId(follower));
     script.run_until("the gap is recovered", || script.gaps_of(follower) == gaps);
-    script.commit(script.record());
+    script.run_until("a write", || {
+        script.run_for(200);
+        script
+            .ask(Request::Produce(script.record(), Acks::All))
+            .is_ok()
+    });
 }
 
 #[test]
@@ -257,6 +263,12 @@ fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
     script.notice_gap(1);
     script.run_for(20_000);
     assert!(script.ask(Request::Consume(Offset::ZERO)).is_err());
+    let leader = script.replica(1);
+    let found = script.block_on(NodeId(1), async move {
+        let found = leader.find_offset(0, 7, LeaderEpoch::UNKNOWN, Isolation::HighWatermark);
+        found.await.map(|it| it.offset).ok()
+    });
+    assert_eq!(found, None, "a search by time skips the gap");
     script.commit(script.record());
     script.finish();
     assert_eq!(script.trace.count_of("rebuild"), 2);

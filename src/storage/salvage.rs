@@ -24,6 +24,9 @@ use crate::backlog::write_back::segments_with_runs;
 use crate::inventory;
 use crate::log::recovery::folder::Folder;
 use crate::log_manager::Placement;
+use crate::log_manager::salvage::{AFTER_DAMAGE, INCOMPLETE};
+use crate::partition_files::replace_file;
+use crate::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, Truncation, finish_pending};
 use evidence::Evidence;
 use rewrite::Layout;
 use ringmain_base::{Offset, PartitionKey};
@@ -123,7 +126,12 @@ impl<D: Disk> Salvage<D> {
         for mut finding in findings {
             if finding.is_interrupted {
                 let dir = self.dir_of(&finding.replica);
-                let (mut folder, _) = Folder::open(&self.disk, &dir).await?;
+                self.abandon_damaged_truncation(&dir).await?;
+                let mut folder = Folder::list(&self.disk, &dir).await?;
+                if folder.has_pending_truncation {
+                    finish_pending(&self.disk, &dir).await?;
+                    folder = Folder::list(&self.disk, &dir).await?;
+                }
                 folder.finish_compaction(&self.disk, &dir).await?;
                 match self.examine(&finding.replica).await? {
                     Some(again) => finding = again,
@@ -151,6 +159,29 @@ impl<D: Disk> Salvage<D> {
 
     fn dir_of(&self, replica: &Replica) -> PathBuf {
         self.data_dir.join(&replica.folder)
+    }
+
+    /// If the pending truncation is unreadable, its staged segments become a source of records like any other.
+    async fn abandon_damaged_truncation(&self, dir: &Path) -> io::Result<()> {
+        let (disk, pending) = (&self.disk, dir.join(PENDING_TRUNCATION));
+        let bytes = self.evidence.read_whole(&pending).await?;
+        if bytes.is_none_or(|it| Truncation::decode(&it).is_ok()) {
+            return Ok(());
+        }
+        replace_file(disk, dir, INCOMPLETE, &[]).await?;
+        let sources = dir.join(AFTER_DAMAGE);
+        disk.create_dir_all(&sources).await?;
+        for name in disk.list_dir(dir).await? {
+            if let Some(own) = name
+                .strip_suffix(STAGED_SUFFIX)
+                .filter(|it| it.ends_with(".log"))
+            {
+                self.put_aside(&sources.join(own)).await?;
+                disk.rename(&dir.join(&name), &sources.join(own)).await?;
+            }
+        }
+        disk.sync_dir(&sources).await?;
+        self.put_aside(&pending).await
     }
 
     /// Writes back the segments that have runs in a backlog file which is about to go.

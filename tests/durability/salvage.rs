@@ -21,6 +21,7 @@ use crate::support::{
 };
 
 const CONFIG: &str = "log.retention.check.interval.ms = 100
+log.retention.ms = -1
 ringmain.commit.log.bytes = 4194304
 offsets.topic.num.partitions = 1
 transaction.state.log.num.partitions = 1
@@ -160,8 +161,8 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
         .for_each(|(aside, path)| fs::rename(path, aside).unwrap());
 
     broker.start_again();
-    assert_serves(&broker, &[(1, "b"), (3, "d"), (4, "e")], 5);
     wait_missing(&broker, &[(0, 0), (2, 2)]);
+    assert_serves(&broker, &[(1, "b"), (3, "d"), (4, "e")], 5);
     assert_eq!(broker.metric("missing_offsets"), 2);
     let said = command(
         &broker,
@@ -288,7 +289,28 @@ fn salvage_follows_each_reason_for_an_offline_partition() {
         fs::remove_dir_all(folder).unwrap();
         fs::rename(backup, folder).unwrap();
     };
-    let harms: [(Harm, &[(i64, i64)], &[(i64, &str)]); 8] = [
+    type Case<'a> = (Harm, &'a [(i64, i64)], &'a [(i64, &'a str)]);
+    let harms: [Case; 10] = [
+        (
+            |folder, _| {
+                fs::write(folder.join("truncation.pending"), "RMTR").unwrap();
+                let last = files(folder, "log").pop().unwrap();
+                fs::rename(&last, last.with_extension("log.staged")).unwrap();
+            },
+            &[],
+            &all,
+        ),
+        // The count of the first batch is a billion too high, and its segment is scanned.
+        (
+            |folder, _| {
+                let first = files(folder, "log").remove(0);
+                let file = fs::File::options().write(true).open(&first).unwrap();
+                file.write_all_at(&[0x40], 23).unwrap();
+                fs::remove_file(first.with_extension("index")).unwrap();
+            },
+            &[(0, 0)],
+            &all[1..],
+        ),
         // The backup is one record old.
         (restore, &[(2, 2)], &all[..2]),
         (
@@ -453,4 +475,57 @@ fn transactions_keep_their_results_without_their_markers_and_coordinators_load()
     });
     assert_eq!(groups::committed(&mut wire, "lost", "t", 0), (0, -1));
     assert_ne!(transactions::producer(&mut wire, "id").0, session.0);
+}
+
+/// `tests/fixtures/salvage/record` says what it holds.
+#[test]
+fn a_stored_gap_is_known_and_a_stored_salvage_is_finished() {
+    let Some(mut broker) = start() else { return };
+    broker.stop();
+    let data = &broker.data_dir().to_owned();
+    let fixture =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/salvage/interrupted.tar.gz");
+    fs::remove_dir_all(data).unwrap();
+    fs::create_dir(data).unwrap();
+    let mut tar = Command::new("tar");
+    tar.args(["--strip-components=1", "-xzmf"]).arg(fixture);
+    assert!(tar.arg("-C").arg(data).status().unwrap().success());
+    broker.start_again();
+    wait_missing(&broker, &[(1, 1)]);
+    assert_eq!(status(&broker)["missing_records"][0]["partition"], "gap-0");
+    assert_serves(&broker, &[(0, "a"), (2, "c")], 3);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn no_offset_is_used_again_that_a_damaged_batch_or_a_copy_tells_of() {
+    let Some(mut broker) = start() else { return };
+    let (data, home) = (&broker.data_dir().to_owned(), temp_dir());
+    write(&broker, &["aa", "bb"], 10);
+    broker.stop();
+    for core in ["core-000", "core-001"]
+        .map(|it| data.join(it))
+        .iter()
+        .filter(|it| it.exists())
+    {
+        fs::write(core.join("checkpoint"), "junk").unwrap();
+    }
+    damage(&segment(data, 0), "bb:", 2);
+    assert_eq!(salvage(data, ""), [(1, 1)]);
+
+    let copy = home.path().join("t-0");
+    fs::create_dir(&copy).unwrap();
+    fs::copy(
+        data.join("t-0/partition.metadata"),
+        copy.join("partition.metadata"),
+    )
+    .unwrap();
+    let [absurd, snapshot] = [i64::MAX, 5].map(|it| copy.join(format!("{it:020}.snapshot")));
+    fs::write(&absurd, "").unwrap();
+    let from = format!(" --from {}", copy.display());
+    assert_fails(&format!("salvage --yes{from}"), data, "which cannot be");
+    fs::rename(absurd, snapshot).unwrap();
+    assert_eq!(salvage(data, &from), [(2, 4)]);
+    broker.start_again();
+    assert_serves(&broker, &[(0, "aa")], 5);
 }

@@ -179,6 +179,7 @@ where
             };
             if replica.log().are_files_suspect() {
                 replica.log().check_files(timestamp).await;
+                replica.log().check_segment_ends(async || {}).await;
             }
             if replica.log().has_gaps() {
                 replica.review_gaps(self.report_time, now);
@@ -328,6 +329,11 @@ where
                     repaired += 1;
                     self.logs.keep_as_stray(&copy).await
                 }
+                Some((_, it)) if it.isr.contains(&self.node) && self.has_gaps(key) => {
+                    warn!(copy = %copy.display(), "a rebuilt replica lacks segments as its leader does; its damaged copy is kept for `ringmain log salvage --from`");
+                    repaired += 1;
+                    self.logs.keep_as_stray(&copy).await
+                }
                 Some((topic, it)) if it.isr.contains(&self.node) => {
                     info!(
                         topic = &*topic.name,
@@ -351,6 +357,10 @@ where
             self.copies.borrow_mut().remove(&key);
         }
         repaired
+    }
+
+    fn has_gaps(&self, key: PartitionKey) -> bool {
+        matches!(self.logs.get(key), Some(Slot::Online(it)) if it.log().has_gaps())
     }
 
     async fn has_other_records(&self, key: PartitionKey, copy: &Path) -> bool {

@@ -495,7 +495,12 @@ impl<D: Disk> Partition<D> {
         let (found, below) = match plan {
             Plan::Answer(answer) => return Ok(answer),
             Plan::FindTimestamp { timestamp, below } => {
-                (self.log.search_time(timestamp, below, None).await, below)
+                let found = self.log.search_time(timestamp, below, None).await;
+                if let Ok(Some(found)) = &found {
+                    // The right answer may be in a gap just before it.
+                    self.skip_gap(found.offset.plus(-1))?;
+                }
+                (found, below)
             }
             Plan::FindMaxTimestamp => {
                 let found = self.log.search_max_timestamp(None).await;

@@ -14,12 +14,15 @@ use ringmain_cluster::log_dirs::LogDir;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::local_task;
 use ringmain_io::runtime::{Runtime, Task};
+use ringmain_storage::log_manager::Slot;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Between two passes, the scrubber looks so often for replicas that have come from another core.
 const ARRIVALS_INTERVAL: Duration = Duration::from_secs(60);
 /// The rate at which a core verifies suspect segments.
 const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
+/// After reading where a segment ends.
+const SEGMENT_END_PAUSE: Duration = Duration::from_millis(10);
 
 impl<R: Runtime> ReplicaManager<R> {
     /// Updates the metrics of repairs.
@@ -53,6 +56,25 @@ impl<R: Runtime> ReplicaManager<R> {
         let is_full = |dir: &LogDir| dir.space().is_some_and(|it| it.is_full);
         report.is_disk_full &= !dirs.has_map() || dirs.online().all(|(_, dir)| is_full(dir));
         report
+    }
+
+    /// Looks once for the gaps that a startup does not see, when retention is first due. Runs until it is dropped.
+    pub(crate) async fn find_gaps(&self) {
+        R::sleep(Duration::from_millis(
+            self.config().retention_check_interval_ms,
+        ))
+        .await;
+        self.keep_each_store(async |_, store: Rc<Store<R>>| {
+            let keys: Vec<_> = store.logs.online().into_iter().map(|it| it.0).collect();
+            for key in keys {
+                if let Some(Slot::Online(replica)) = store.logs.get(key) {
+                    let pause = async || R::sleep(SEGMENT_END_PAUSE).await;
+                    replica.log().check_segment_ends(pause).await;
+                }
+                R::yield_if_needed().await;
+            }
+        })
+        .await;
     }
 
     /// For a registered node of a cluster. Runs until it is dropped.

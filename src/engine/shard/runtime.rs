@@ -431,6 +431,9 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
             )),
             Some(_) => {}
         }
+        let shard = Rc::clone(&self.shard);
+        let find_gaps = async move { shard.replicas().find_gaps().await };
+        self.background.push(executor::spawn_local(find_gaps));
         if peer_listener.is_some() {
             let shard = Rc::clone(&self.shard);
             self.background.push(executor::spawn_local(async move {

@@ -117,6 +117,8 @@ pub fn why_sole_replica_is_offline(broker: i32) -> String {
     format!("its only replica is damaged or on a failed disk; see the log of broker {broker}")
 }
 
+const UNCLEAN_ELECTION: &str = "accept a loss with the topic's unclean.leader.election.enable=true";
+
 /// Why a partition has no leader, and which brokers to start. `down` are its replicas that are not available.
 pub fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String {
     let list = |brokers: &[i32]| {
@@ -128,7 +130,9 @@ pub fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String
     // With eligible leader replicas (KIP-966), the ISR can be empty.
     let awaited = if in_sync.is_empty() { down } else { in_sync };
     if awaited.is_empty() {
-        "no replica is known to have all records; unless an election follows shortly, see the controller's log".to_owned()
+        format!(
+            "no replica is known to have all records; unless an election follows shortly, {UNCLEAN_ELECTION}"
+        )
     } else if alive.is_empty() {
         format!(
             "none of its replicas is there; start broker {}",
@@ -136,7 +140,7 @@ pub fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String
         )
     } else {
         format!(
-            "only broker {} is there, and was not in sync; start broker {}",
+            "only broker {} is there, and was not in sync; start broker {}, or {UNCLEAN_ELECTION}",
             list(&alive),
             list(awaited)
         )

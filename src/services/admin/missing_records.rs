@@ -10,8 +10,9 @@ pub const KIND: &str = "missing_records";
 
 /// Commands stand between backticks.
 pub const ACTION: &str = "An intact replica restores them by itself; start any that is down. \
-    Otherwise stop the node and put the segment files back. To give the records up, wait for retention, \
-    run `ringmain topic delete-records`, or stop the node and run `ringmain log salvage DATA_DIR`.";
+    Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
+    Until then, compaction waits there and a new replica may. If the topic's cleanup.policy has delete, \
+    retention or `ringmain topic delete-records` also ends this.";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MissingRecords {

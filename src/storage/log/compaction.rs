@@ -363,6 +363,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 Found::Batch(batch) => batch,
                 // Compaction would close the gap, and hide the loss for good.
                 Found::End if next < *end => {
+                    self.note_short_segment(segment, next).await;
                     let reason = format!(
                         "it ends before offset {next}; it was shortened, or the next segment is missing"
                     );

@@ -14,7 +14,6 @@ use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::indexes::IndexError;
 use super::locate::Locator;
 use super::segment::Segment;
 use super::{Log, LogInner, LogState};
@@ -91,6 +90,36 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             return None;
         }
         self.gaps().into_iter().find(|it| it.contains(&offset))
+    }
+
+    /// Notices segments that were removed with their indexes while the log was closed, by reading where each closed
+    /// segment ends. `pace` is awaited after each.
+    #[doc(hidden)]
+    pub async fn check_segment_ends(&self, pace: impl AsyncFn()) {
+        let inner = &self.inner;
+        // Compaction checks the segments that it has rewritten.
+        let mut from = inner.state.borrow().compaction.gaps_below;
+        loop {
+            let segment = {
+                let state = inner.state.borrow();
+                let nth = state.segments.partition_point(|it| it.base < from);
+                match state.segments.get(nth) {
+                    Some(it) if it.base < state.flushed.segment_base && !state.is_closed() => {
+                        Rc::clone(it)
+                    }
+                    _ => return,
+                }
+            };
+            from = segment.base.next();
+            // Other damage is left to readers and the scrubber.
+            if let Ok(open) = inner.open_for_reading(&segment).await
+                && let Ok(end) = Locator::new(inner, &segment, &open).end_offset().await
+                && end < inner.written_end(&segment)
+            {
+                inner.note_short_segment(&segment, end).await;
+            }
+            pace().await;
+        }
     }
 
     /// Notices segments that were removed or emptied while the log is open, and closes them, which frees their space.
@@ -200,23 +229,20 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
-    /// For a closed segment that ends before the next one begins: those between were removed with their indexes.
-    pub(super) async fn note_short_segment(
-        &self,
-        segment: &Rc<Segment<D::File>>,
-        locator: &mut Locator<'_, D, S>,
-    ) -> Result<(), IndexError> {
+    /// For a closed segment whose batches end at `end`. If the next one begins later, those between were removed with their indexes.
+    pub(super) async fn note_short_segment(&self, segment: &Segment<D::File>, end: Offset) {
         let Some(_turn) = self.maintenance.try_acquire(1) else {
-            return Ok(());
+            return;
         };
-        let end = locator.end_offset().await?;
         let gap = {
             let mut state = self.state.borrow_mut();
-            let at = (state.segments.iter()).position(|it| Rc::ptr_eq(it, segment));
+            let at = (state.segments.iter()).position(|it| std::ptr::eq(&**it, segment));
             let next = at.and_then(|at| Some((at + 1, state.segments.get(at + 1)?.base)));
             let is_finished = segment.base < state.flushed.segment_base && !state.is_closed();
-            let Some((at, until)) = next.filter(|it| is_finished && end < it.1) else {
-                return Ok(());
+            let Some((at, until)) =
+                next.filter(|it| is_finished && segment.base < end && end < it.1)
+            else {
+                return;
             };
             let missing = Segment::missing(end, segment.created);
             state.segments.insert(at, Rc::new(missing));
@@ -224,7 +250,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         };
         self.note_gap(gap);
         let _ = self.find_missing().await;
-        Ok(())
     }
 
     fn note_gap(&self, gap: Range<Offset>) {

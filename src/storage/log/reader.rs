@@ -361,7 +361,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let Some(first) = found else {
             if offset < limit_offset {
-                Box::pin(self.note_short_segment(segment, &mut locator)).await?;
+                let end = Box::pin(locator.end_offset()).await?;
+                Box::pin(self.note_short_segment(segment, end)).await;
                 let reason = format!(
                     "it ends before offset {offset}; it was shortened, or the next segment is missing"
                 );

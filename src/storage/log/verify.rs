@@ -195,7 +195,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 Found::Batch(batch) if follows(next, batch.base_offset()) => batch,
                 Found::End if follows(next, end) => break,
                 Found::Bad(fault) => return Err(self.corrupt(segment, position, fault)),
-                _ => {
+                found => {
+                    if matches!(found, Found::End) {
+                        self.note_short_segment(segment, next).await;
+                    }
                     return Err(self.corrupt(
                         segment,
                         position,

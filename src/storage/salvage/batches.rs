@@ -215,6 +215,15 @@ pub(super) struct Scanned {
     pub has_transactions: bool,
 }
 
+impl Scanned {
+    /// Of its intact and damaged batches.
+    pub fn end(&self) -> Offset {
+        let ends = self.pieces.iter().map(|it| it.offsets.end);
+        let damaged = self.damaged.iter().map(|it| it.offsets.end);
+        ends.chain(damaged).max().unwrap_or_default()
+    }
+}
+
 pub(super) async fn scan<F: DiskFile>(
     reader: &mut Reader<F>,
     source: usize,
@@ -271,6 +280,12 @@ pub(super) async fn scan<F: DiskFile>(
         }
     }
     found.has_rest |= reader.has_unreadable;
+    // The damage may be in a count.
+    for damaged in &mut found.damaged {
+        let mark = expected.mark.filter(|it| damaged.end_position <= it.0);
+        let limit = mark.map(|it| it.1).or(expected.next_base);
+        damaged.offsets.end = limit.map_or(damaged.offsets.end, |it| it.min(damaged.offsets.end));
+    }
     Ok(found)
 }
 

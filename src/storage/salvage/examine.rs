@@ -19,6 +19,9 @@ use crate::truncation::COUNT_MAX;
 use ringmain_base::Offset;
 use ringmain_io::disk::Disk;
 
+/// No log has more. Empty batches for so many offsets take 8,192 segments.
+const OFFSETS_MAX: i64 = 1 << 44;
+
 impl<D: Disk> Salvage<D> {
     /// Reads all of the replica, and changes nothing. `None` if nothing is wrong with it.
     pub async fn examine(&self, replica: &Replica) -> io::Result<Option<Finding>> {
@@ -32,6 +35,12 @@ impl<D: Disk> Salvage<D> {
             return Ok(None);
         }
         let end = survey.known_end(self.evidence.high_watermarks.get(&replica.key), is_damaged);
+        if end > survey.log_start.plus(OFFSETS_MAX) {
+            return Err(io::Error::other(format!(
+                "the name of a file in {} or its copies says that it ends at offset {end}, which cannot be",
+                replica.folder
+            )));
+        }
         let mut layout = survey.lay_out(end, replica.uploaded_below);
         let lost = layout.holes.iter().map(|it| it.offsets.clone());
         let lost: Vec<_> = lost.filter(|it| !it.is_empty()).collect();
@@ -146,6 +155,12 @@ impl Survey {
                 .push("some of its records are only in files that a startup does not read".into());
         } else if causes.is_empty() && !holes.is_empty() {
             causes.push("acknowledged records are in no file".into());
+        }
+        let has_copied = parts.iter().any(|it| it.source >= self.first_copied_source);
+        if has_copied && self.folder.has_dropped_below {
+            causes.push(
+                "the copy may bring back keys whose tombstones compaction has removed".into(),
+            );
         }
         self.causes.extend(causes);
     }

@@ -44,6 +44,8 @@ pub(super) struct Survey {
     /// Those that are not wholly below the log start. They are the first sources.
     pub segments: Vec<SegmentFile>,
     pub sources: Vec<Source>,
+    /// The sources from this one on are in copies of the folder.
+    pub first_copied_source: usize,
     /// In the order of their sources, which is that of preference.
     pub pieces: Vec<Piece>,
     /// So many of them are in what a startup reads.
@@ -135,6 +137,7 @@ impl<D: Disk> Salvage<D> {
             survey.replaced.push(AFTER_DAMAGE.to_owned());
             self.scan_copy(&mut survey, &after_damage).await?;
         }
+        survey.first_copied_source = survey.sources.len();
         for copy in &replica.copies {
             self.scan_copy(&mut survey, copy).await?;
         }
@@ -337,8 +340,7 @@ impl<D: Disk> Salvage<D> {
             survey.damaged.extend(scanned.damaged.iter().cloned());
             if mark.is_none() && !self.evidence.has_all_checkpoints {
                 // Nothing tells damage from a torn tail.
-                let ends = scanned.pieces.iter().map(|it| it.offsets.end);
-                survey.acknowledged = ends.fold(survey.acknowledged, Offset::max);
+                survey.acknowledged = survey.acknowledged.max(scanned.end());
             }
             survey.segments.push(SegmentFile {
                 base,
@@ -358,19 +360,13 @@ impl<D: Disk> Salvage<D> {
                     let expected = within(entry.place.segment_base, 0..batches.len() as u64);
                     let source = Source::Memory(batches.clone());
                     let scanned = self.scan_source(survey, source, &expected).await?;
-                    let damaged = scanned.damaged.iter().map(|it| it.offsets.end);
-                    let end = scanned
-                        .pieces
-                        .iter()
-                        .map(|it| it.offsets.end)
-                        .chain(damaged)
-                        .max();
+                    let end = scanned.end();
                     // Its last batches may be beyond recognition.
                     let intact = scanned.pieces.iter().map(|it| it.bytes.end);
                     let mut ends = intact.chain(scanned.damaged.iter().map(|it| it.end_position));
                     survey.is_end_uncertain |= ends.all(|it| it != expected.bytes.end);
                     survey.damaged.extend(scanned.damaged);
-                    end.unwrap_or_default()
+                    end
                 }
                 EntryKind::Reference(reference) => reference.end,
                 // No release writes the first, and the second has ended its predecessors.
@@ -436,8 +432,17 @@ impl<D: Disk> Salvage<D> {
                 size_bytes,
                 runs: None,
             };
-            self.scan_source(survey, source, &expected).await?;
+            let scanned = self.scan_source(survey, source, &expected).await?;
+            let damaged = scanned.damaged.iter().map(|it| it.offsets.end);
+            survey.acknowledged = damaged.fold(survey.acknowledged.max(base), Offset::max);
         }
+        let named = folder
+            .snapshots
+            .iter()
+            .chain(&folder.offset_indexes)
+            .copied();
+        let named = named.chain(folder.gaps.iter().map(|it| it.end));
+        survey.acknowledged = named.fold(survey.acknowledged, Offset::max);
         survey.confine_to_history(first);
         Ok(())
     }

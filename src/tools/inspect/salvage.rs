@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::holder::holder;
-use crate::command::{Failure, require_owner};
+use crate::command::{Failure, require_owner, tell};
 use ringmain_base::PartitionKey;
 use ringmain_cluster::identity::{Identity, is_one_of_several, lock_checked, read_identity};
 use ringmain_cluster::log_dirs::file;
@@ -53,6 +53,15 @@ pub(crate) fn find_replicas(
     let image = read_image(metadata_dir, &own.cluster_id).map_err(Failure::run)?;
     let map = is_one_of_several(metadata_dir).then(|| file::read(&RealFiles, metadata_dir));
     let map = map.transpose().map_err(Failure::run)?;
+    if let Some(all) = map
+        .as_ref()
+        .map(|it| it.directories.len())
+        .filter(|it| *it > given.len())
+    {
+        tell(&format!(
+            "this node has {all} data directories; only those that you give are examined"
+        ));
+    }
     // Without an entry in the map, a replica has no folder yet.
     let is_in = |key, dir: &PathBuf, identity: &Identity| match &map {
         None => dir == *metadata_dir,

@@ -128,7 +128,7 @@ async fn salvage(args: &SalvageArgs, dirs: &[DataDir]) -> Result<(), Failure> {
     if report.has_changes() && !args.dry_run {
         let question = || {
             format!(
-                "Give up {}, and go on?",
+                "A backup can be used only now, with --from. Give up {} for good?",
                 counted(report.lost_count(), "offset")
             )
         };
@@ -158,6 +158,14 @@ async fn salvage(args: &SalvageArgs, dirs: &[DataDir]) -> Result<(), Failure> {
         tell(&format!(
             "salvaged; start the node. The replaced files are named {ASIDE_PREFIX}N.NAME, and can be removed"
         ));
+    }
+    if report.is_salvaged && !args.last_copy.is_empty() {
+        tell(
+            "if a partition then has no leader although all nodes run, elect this copy with \
+             `ringmain topic alter TOPIC -c unclean.leader.election.enable=true`, and set that back afterwards",
+        );
+    } else if !report.has_changes() && !args.from.is_empty() {
+        tell("nothing was taken from a copy; offsets that an earlier salvage gave up stay empty");
     }
     if args.json {
         print_json(&report)?;
@@ -282,7 +290,7 @@ impl Report {
             "left to be rebuilt from another replica; if none is whole, repeat this with --last-copy for",
         );
         if lines.is_empty() {
-            lines.push("nothing to salvage: a startup finds all records".to_owned());
+            lines.push("nothing to salvage in the given directories".to_owned());
         }
         lines
     }

@@ -1,5 +1,5 @@
-//! A replica with missing segments. It counts as damaged, so an intact one takes over and it is rebuilt. Only where no
-//! replica has the records do readers skip them: consumers go on behind the gap, and a follower gets the same gap.
+//! A replica with missing segments. It counts as damaged, so an intact one takes over and it is rebuilt. Only where none
+//! can take over do readers skip the gap: consumers go on behind the gap, and a follower gets the same gap.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -16,12 +16,19 @@ use ringmain_protocol::compaction::{MISSING_SEQUENCE, filler, gap_filler};
 use ringmain_storage::BatchView;
 
 /// What a leader has concluded about its gaps.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(in crate::partition) struct LostRecords {
-    /// No replica has the records of the gaps below it.
-    below: Offset,
-    /// Since when that seems true of the next gap.
-    next_since: Option<Duration>,
+    /// The gaps that seem to be on all replicas, each with the time from which they have.
+    reviewed: Vec<(Range<Offset>, Duration)>,
+    /// Those that no other replica can serve.
+    gaps: Vec<Range<Offset>>,
+}
+
+impl LostRecords {
+    /// The log start may have moved into a gap.
+    fn covers(&self, gap: &Range<Offset>) -> bool {
+        (self.gaps.iter()).any(|it| it.start <= gap.start && gap.end <= it.end)
+    }
 }
 
 impl<D: Disk> Partition<D> {
@@ -30,7 +37,6 @@ impl<D: Disk> Partition<D> {
     pub(crate) fn review_gaps(&self, election_time: Duration, now: Duration) {
         let replication = &mut *self.replication.state.borrow_mut();
         let lost = &mut replication.lost_records;
-        let next = self.log.gaps().into_iter().find(|it| it.end > lost.below);
         let state = self.state.borrow();
         let seems_lost = |gap: &Range<Offset>| match &replication.role {
             Role::Leader(leadership) if !replication.is_cut_off => {
@@ -41,13 +47,18 @@ impl<D: Disk> Partition<D> {
             }
             _ => false,
         };
-        let Some(gap) = next.filter(seems_lost) else {
-            lost.next_since = None;
-            return;
-        };
-        if now >= *lost.next_since.get_or_insert(now) + election_time {
-            (lost.below, lost.next_since) = (gap.end, None);
-        }
+        let (former, mut gaps) = (std::mem::take(&mut lost.reviewed), self.log.gaps());
+        gaps.retain(|gap| {
+            if lost.covers(gap) {
+                return true;
+            }
+            let since = former.iter().find(|it| it.0 == *gap).map_or(now, |it| it.1);
+            let seems_lost = seems_lost(gap);
+            lost.reviewed
+                .extend(seems_lost.then(|| (gap.clone(), since)));
+            seems_lost && now >= since + election_time
+        });
+        lost.gaps = gaps;
     }
 
     /// The end of the gap that a read from `offset` skips; `None` outside of gaps.
@@ -62,7 +73,7 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::NotLeader.into());
         }
         let is_lost =
-            self.is_sole_replica() || gap.end <= self.replication.state.borrow().lost_records.below;
+            self.is_sole_replica() || self.replication.state.borrow().lost_records.covers(&gap);
         if is_lost && self.tier().is_none_or(|it| it.end.offset <= offset) {
             return Ok(Some(gap.end));
         }
