@@ -50,7 +50,8 @@ fn one_replica_is_salvaged_with_the_records_of_another_and_the_others_are_rebuil
     cluster.create("t", &[1, 2, 3], &[SMALL_SEGMENTS]);
     let mut values = write_segments(&cluster, "t");
     cluster[1].stop();
-    cluster.end_all(libc::SIGTERM);
+    (2..=3).for_each(|id| cluster[id].signal(libc::SIGTERM));
+    (2..=3).for_each(|id| assert_eq!(cluster[id].wait_exit(), Some(0)));
     for node in &cluster.nodes {
         fs::remove_file(&node.segments("t-0")[2]).unwrap();
     }

@@ -162,6 +162,7 @@ impl Survey {
                 "the copy may bring back keys whose tombstones compaction has removed".into(),
             );
         }
+        causes.retain(|it| !self.causes.contains(it));
         self.causes.extend(causes);
     }
 
