@@ -35,6 +35,7 @@ mod dev;
 mod disks;
 mod placement;
 mod reassignments;
+mod rebuild_metadata;
 mod recover;
 mod relaxed_flush;
 mod remote;
@@ -72,6 +73,7 @@ enum ClusterCommand {
     /// Remove a voter from the metadata quorum. It keeps running.
     RemoveVoter(voters::VoterArgs),
     Recover(recover::RecoverArgs),
+    RebuildMetadata(rebuild_metadata::RebuildMetadataArgs),
 }
 
 /// Show brokers, the quorum, unavailable partitions with the cause, and load per core.
@@ -118,6 +120,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
         ClusterCommand::AddVoter(args) => voters::set_voter(&args, true),
         ClusterCommand::RemoveVoter(args) => voters::set_voter(&args, false),
         ClusterCommand::Recover(args) => recover::run(&args),
+        ClusterCommand::RebuildMetadata(args) => rebuild_metadata::run(&args),
     }
 }
 

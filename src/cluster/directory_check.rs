@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::identity::{DataDirectoryError, IDENTITY_FILE_NAME, LOCK_FILE_NAME};
-use super::store::has_records;
+use super::store::{MEMBER_REMEDY, SINGLE_NODE_REMEDY, has_records};
 use ringmain_storage::core_folders;
 use ringmain_storage::names::{is_folder_aside, parse_file_name, parse_partition_folder};
 use ringmain_storage::partition_files::PARTITION_METADATA;
@@ -20,7 +20,7 @@ use ringmain_storage::partition_files::PARTITION_METADATA;
 const KAFKA_IDENTITY_FILE_NAME: &str = "meta.properties";
 
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+pub(super) enum Refusal {
     #[error(
         "it contains meta.properties, so it is an Apache Kafka log directory. Nothing was changed; \
          choose another directory with --data-dir"
@@ -44,12 +44,13 @@ enum Refusal {
     Locked,
     #[error(
         "it contains {0:?} but no ringmain.json. Nothing was changed; if this is Ringmain's data, \
-         restore ringmain.json from a backup, otherwise choose another directory with --data-dir"
+         restore ringmain.json from a backup or run `ringmain cluster rebuild-metadata`; otherwise choose \
+         another directory with --data-dir"
     )]
     NoIdentity(String),
     #[error(
-        "it contains {0:?} but metadata/ is missing or empty. Nothing was changed; restore metadata/ \
-         from a backup, or choose another directory with --data-dir"
+        "it contains {0:?} but metadata/ is missing or empty. Nothing was changed. {SINGLE_NODE_REMEDY}. \
+         {MEMBER_REMEDY}"
     )]
     NoMetadata(String),
     #[error("{0}; make it readable, or choose another directory with --data-dir")]
@@ -66,6 +67,14 @@ pub fn check_directory(path: &Path) -> Result<(), DataDirectoryError> {
 pub fn check_further_directory(path: &Path) -> Result<(), DataDirectoryError> {
     match inspect(path) {
         Ok(()) | Err(Refusal::NoMetadata(_)) => Ok(()),
+        Err(refusal) => Err(refusal.of(path)),
+    }
+}
+
+/// The same for a directory whose identity or metadata is to be rebuilt.
+pub(crate) fn check_incomplete_directory(path: &Path) -> Result<(), DataDirectoryError> {
+    match inspect(path) {
+        Ok(()) | Err(Refusal::NoIdentity(_) | Refusal::NoMetadata(_)) => Ok(()),
         Err(refusal) => Err(refusal.of(path)),
     }
 }

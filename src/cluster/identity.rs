@@ -22,6 +22,7 @@ use ringmain_base::{NodeId, TopicId};
 
 use super::directory_check::check_directory;
 use super::store::files::{MetadataFiles, RealFiles, publish_file};
+use super::store::remedy_for;
 
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
@@ -63,21 +64,20 @@ pub enum DataDirectoryError {
         holder.map(|id| format!(" (process {id})")).unwrap_or_default()
     )]
     Held { path: PathBuf, holder: Option<u32> },
-    #[error("cannot {action} {}: {error}", path.display())]
+    #[error("cannot {action} {}: {error}{}", path.display(), remedy_for(error))]
     Io {
         action: &'static str,
         path: PathBuf,
         error: io::Error,
     },
     #[error(
-        "{} cannot be read: {reason}; restore it from a copy, or choose another directory with \
-         --data-dir",
+        "{} cannot be read: {reason}; restore it from a copy, or run `ringmain cluster rebuild-metadata`",
         path.display()
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
         "{} is of format {found}, and this version knows formats up to {SEVERAL_DIRS_FORMAT_VERSION}; start \
-         the version that wrote it",
+         the version that wrote it. If no newer one has run here, remove the file and run `ringmain cluster rebuild-metadata`",
         path.display()
     )]
     UnknownFormat { path: PathBuf, found: u64 },

@@ -23,6 +23,7 @@ pub mod directory_check;
 pub mod identity;
 pub mod log_dirs;
 pub mod quorum;
+pub mod rebuild;
 pub mod store;
 
 pub mod addressing;

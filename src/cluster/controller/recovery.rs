@@ -1,12 +1,14 @@
-//! What the loss of nodes means for the partitions when the quorum is recovered from one survivor.
+//! What the loss of nodes means for the partitions when the quorum is recovered from one survivor, and the topics of
+//! metadata that is [rebuilt](crate::rebuild) from partition folders.
 
 use std::collections::BTreeSet;
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
+use super::partitions::{OFFSETS_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME};
 use crate::entries::MetadataEntry;
-use crate::image::{BrokerImage, MetadataImage};
+use crate::image::{BrokerImage, MetadataImage, Overrides, PartitionImage};
 use crate::records::MetadataRecord;
-use ringmain_base::{LeaderEpoch, NodeId, ProducerId};
+use ringmain_base::{LeaderEpoch, NodeId, ProducerId, TopicId};
 use ringmain_storage::log_manager::PartitionKey;
 
 /// The lost voters may have gone on without the survivor. Leader epochs and terms skip so many, because clients and
@@ -82,4 +84,38 @@ fn remove_lost(draft: &mut PartitionDraft, lost: &BTreeSet<NodeId>) -> Option<Ri
     (states.eligible, states.crashed) = (surviving.clone(), surviving);
     states.had_unclean_election = true;
     Some(Risk::OutOfSync)
+}
+
+/// Its configs are unknown, so it gets those that delete no record. `last_epochs` may be behind the logs.
+pub(crate) fn rebuilt_topic(
+    id: TopicId,
+    name: &str,
+    last_epochs: &[Option<LeaderEpoch>],
+    node: NodeId,
+) -> MetadataRecord {
+    let configs: &[(&str, &str)] = match name {
+        OFFSETS_TOPIC_NAME | TRANSACTIONS_TOPIC_NAME => &[
+            ("cleanup.policy", "compact"),
+            ("segment.bytes", "104857600"),
+        ],
+        _ => &[
+            ("cleanup.policy", "delete"),
+            ("retention.bytes", "-1"),
+            ("retention.ms", "-1"),
+        ],
+    };
+    let mut overrides = Overrides::new();
+    for (key, value) in configs {
+        overrides.insert((*key).to_owned(), (*value).to_owned());
+    }
+    let partitions = last_epochs.iter().map(|last| PartitionImage {
+        leader_epoch: LeaderEpoch(last.map_or(0, |it| it.0).saturating_add(EPOCH_GAP.into())),
+        ..PartitionImage::new(vec![node])
+    });
+    MetadataRecord::TopicCreated {
+        id,
+        name: name.into(),
+        partitions: partitions.collect(),
+        overrides,
+    }
 }

@@ -53,7 +53,8 @@ pub fn read(files: &impl MetadataFiles, metadata_dir: &Path) -> Result<StoredDir
     let bytes = files.read(&path).map_err(|error| error.to_string());
     bytes.and_then(|it| decode(&it)).map_err(|reason| {
         format!(
-            "{} cannot be read: {reason}. It says which directory has each replica; restore it from a backup",
+            "{} cannot be read: {reason}. It says which directory has each replica; run `ringmain cluster \
+             rebuild-metadata` on all of them, or restore a copy made since the last change of `log.dirs` and the last move",
             path.display()
         )
     })

@@ -56,8 +56,8 @@ pub fn survey(
             }
             None if matches!(content, Content::Data { has_replicas, .. } if *has_replicas) => {
                 return Err(format!(
-                    "{path} has partitions, but this node has given that directory up; empty it to use it again, or \
-                     take it out of `log.dirs`"
+                    "{path} has partitions, but this node has given that directory up, or has metadata from before it \
+                     was added; take it out of `log.dirs`, or move its contents aside to use it again"
                 ));
             }
             None => Role::New,

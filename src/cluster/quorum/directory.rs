@@ -13,11 +13,15 @@ use super::file::{Contents, QuorumFile, path_in};
 use super::log::RaftLog;
 use super::state::{RaftId, State};
 use super::{QuorumError, QuorumSettings};
+use crate::controller::recovery::EPOCH_GAP;
 use crate::identity::{
     DATA_FORMAT_VERSION, Identity, read_identity_file, read_identity_on, write_identity,
 };
 use crate::image::MetadataImage;
-use crate::store::{LocalMetadataStore, MetadataFiles, RealFiles, StoreError, io_error};
+use crate::store::{
+    LocalMetadataStore, MetadataFiles, RealFiles, SnapshotPolicy, StoreError, io_error,
+};
+use ringmain_base::{NodeId, TopicId};
 use ringmain_storage::names::parse_file_name;
 
 /// The files of a node that belongs to a cluster.
@@ -83,6 +87,21 @@ pub(super) fn create<F: MetadataFiles>(
     Ok(Stored { identity, file })
 }
 
+/// A quorum of one with a [rebuilt](crate::rebuild) image. Its history conflicts with that of any cluster, so a member
+/// that was rebuilt by mistake is [refused](super::divergence).
+pub(crate) fn create_rebuilt(
+    data_dir: &Path,
+    node: NodeId,
+    image: MetadataImage,
+    random: u64,
+) -> Result<(), StoreError> {
+    let id = random.max(1);
+    let mut state = State::founded(id, node, image);
+    state.advance(state.index + 1, EPOCH_GAP.into(), Some(random));
+    let (log, policy) = (RaftLog::new(state), SnapshotPolicy::default());
+    QuorumFile::create(&RealFiles, path_in(data_dir), id, &log, policy).map(drop)
+}
+
 fn migrate<F: MetadataFiles + Clone>(
     files: &F,
     settings: &QuorumSettings,
@@ -143,6 +162,24 @@ pub fn is_single_node(data_dir: &Path) -> bool {
     contents.is_some_and(|Contents { id, log, .. }| {
         let is_normal = |entry: &Entry| entry.entry_type == EntryType::EntryNormal;
         log.state.membership.nodes.keys().eq([&id]) && log.unapplied().iter().all(is_normal)
+    })
+}
+
+/// What `ringmain.json` had when the node last registered, if the metadata can be read.
+pub(crate) fn registered_identity(data_dir: &Path) -> Option<Identity> {
+    let path = path_in(data_dir);
+    let Contents { id, log, .. } = Contents::decode(&path, &RealFiles.read(&path).ok()?).ok()?;
+    let node_id = *log.state.membership.nodes.get(&id)?;
+    let cluster_id = log.state.image.cluster_id().to_string();
+    let image = read_image(&RealFiles, data_dir, &cluster_id).ok()?;
+    let directory_id = match image.registration(node_id) {
+        Some(registration) => registration.directory_id.clone(),
+        None => TopicId::random().to_string(),
+    };
+    Some(Identity {
+        node_id,
+        cluster_id,
+        directory_id,
     })
 }
 

@@ -153,7 +153,8 @@ impl<F: MetadataFiles> Quorum<F> {
         (!nodes.is_empty()).then(|| {
             format!(
                 "waiting for a quorum: this node's metadata history differs from that of {}, as after restoring copies of \
-                 different ages; start the other voters, or run `ringmain cluster recover` on the copy to keep",
+                 different ages. If the others have a quorum, start this node empty. Otherwise start the other voters, or \
+                 run `ringmain cluster recover` on the copy to keep and start the rest empty",
                 Vec::from_iter(nodes).join(" and ")
             )
         })

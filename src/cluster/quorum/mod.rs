@@ -80,6 +80,10 @@ pub struct QuorumSettings {
     pub seed: u64,
 }
 
+/// The remedy for a node whose metadata the quorum cannot continue.
+const START_EMPTY: &str = "Move all of this node's data directories away and start it empty: it then copies from the \
+    others, and loses the partitions that only it held";
+
 /// The process must end with this message.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
@@ -96,19 +100,19 @@ pub enum QuorumError {
     )]
     NoVoters,
     #[error(
-        "this node's metadata lacks entries that it has acknowledged, as after restoring an old copy; move its data directory away and start it empty, and it copies everything from the others"
+        "this node's metadata lacks entries that it has acknowledged, as after restoring an old copy. {START_EMPTY}"
     )]
     LostEntries,
     #[error(
-        "this node's metadata history differs from the quorum's, as after restoring copies of different ages. Move its data directory away and start it empty, and it copies everything from the others; to keep this copy instead, stop the others and run `ringmain cluster recover` here"
+        "this node's metadata history differs from the quorum's, as after restoring copies of different ages. {START_EMPTY}. To keep this copy instead, stop the others, run `ringmain cluster recover` here, and start them empty, which loses what this copy lacks"
     )]
     Diverged,
     #[error(
-        "node {0} belongs to a quorum that `ringmain cluster recover` has started without this node's latest metadata. Move this node's data directory away and start it empty, and it copies everything from the others. Keep the old directory: partitions that only this node held are not in the new cluster"
+        "node {0} belongs to a quorum that `ringmain cluster recover` has started without this node's latest metadata. {START_EMPTY}"
     )]
     LeftOutOfRecovery(NodeId),
     #[error(
-        "node {0} belongs to another recovery of this cluster, and only one can go on. Stop that one, or move this node's data directory away and start it empty"
+        "node {0} belongs to another recovery of this cluster, and only one can go on. {START_EMPTY}. To keep this recovery instead, do that with node {0}"
     )]
     RecoveredTwice(NodeId),
     #[error(

@@ -23,6 +23,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::directory_check::Refusal;
 use super::image::MetadataImage;
 use super::quorum;
 
@@ -39,10 +40,18 @@ pub use frame::{BATCH_BYTES_MAX, Damage};
 use files::{UntouchedFiles, publish_file};
 use frame::{FILE_HEADER_BYTES, FileHeader, FileKind, FrameTooLarge};
 
+/// The remedy for metadata that is damaged or missing, where no other node has it.
+pub(crate) const SINGLE_NODE_REMEDY: &str = "On a single node, restore metadata/ from a backup, which undoes later \
+    changes and puts later topics aside, or run `ringmain cluster rebuild-metadata`, which keeps all records but no \
+    configs, users or ACLs";
+/// It is then repaired like a damaged file.
+pub(crate) const MEMBER_REMEDY: &str =
+    "In a cluster, create an empty metadata/quorum.log, and the node copies it from the controller";
+
 /// What went wrong in the store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    #[error("cannot {action} {}: {error}", path.display())]
+    #[error("cannot {action} {}: {error}{}", path.display(), remedy_for(error))]
     Io {
         action: &'static str,
         path: PathBuf,
@@ -56,9 +65,8 @@ pub enum StoreError {
     #[error(transparent)]
     TooLarge(#[from] FrameTooLarge),
     #[error(
-        "the metadata is damaged: {}, position {position}: {damage}. Nothing was changed. Restore \
-         the directory `metadata` from a copy made while the broker was stopped; to continue \
-         without it means to lose topics",
+        "the metadata is damaged: {}, position {position}: {damage}. Nothing was changed. \
+         {SINGLE_NODE_REMEDY}. A node of a cluster copies it from the controller, if its configuration lists the other nodes",
         path.display()
     )]
     Damaged {
@@ -68,12 +76,13 @@ pub enum StoreError {
     },
     #[error(
         "the metadata is damaged: {} does not fit what comes before it: {reason}. Nothing was \
-         changed. Restore the directory `metadata` from a copy made while the broker was stopped",
+         changed. {SINGLE_NODE_REMEDY}",
         path.display()
     )]
     Inconsistent { path: PathBuf, reason: String },
     #[error(
-        "{} was written by a newer version of Ringmain (format {version}); start that version",
+        "{} was written by a newer version of Ringmain (format {version}); start that version. If none has run \
+         here, the file is damaged: move it away. {SINGLE_NODE_REMEDY}. {MEMBER_REMEDY}",
         path.display()
     )]
     TooNew { path: PathBuf, version: u16 },
@@ -254,6 +263,18 @@ pub(super) fn io_error(action: &'static str, path: &Path, error: io::Error) -> S
         action,
         path: path.to_owned(),
         error,
+    }
+}
+
+/// What to do about an error of the file system, after a semicolon. A refused directory has its own remedy.
+pub fn remedy_for(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "; let this user read and write the data directory and all files in it"
+        }
+        _ if is_disk_full(error) => "; free some space",
+        _ if error.get_ref().is_some_and(|it| it.is::<Refusal>()) => "",
+        _ => "; check the path and its disk",
     }
 }
 

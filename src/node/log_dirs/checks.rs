@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ringmain_base::log::warn;
 
 use super::{HeldDirs, Listed, Locks};
-use ringmain_cluster::directory_check::{check_further_directory, resolve};
+use ringmain_cluster::directory_check::{check_directory, check_further_directory, resolve};
 use ringmain_cluster::identity::{
     DataDirectoryError, IDENTITY_FILE_NAME, Identity, SEVERAL_DIRS_FORMAT_VERSION,
     is_one_of_several, read_identity_file,
@@ -225,7 +225,7 @@ fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
         }
         Err(DataDirectoryError::Unreadable { reason, .. }) => {
             return Ok(Seen::Unreadable(format!(
-                "its ringmain.json is damaged: {reason}"
+                "its ringmain.json is damaged ({reason}), and `ringmain cluster rebuild-metadata` can rewrite it"
             )));
         }
         Err(error) => return Err(for_log_dirs(&error)),
@@ -262,6 +262,10 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
         })
     };
     let Some((at, owner)) = ours().find(|(at, _)| seen[*at].has_metadata()) else {
+        if let Some((at, _)) = ours().find(|(at, _)| file::path_in(&paths[*at]).exists()) {
+            // Only its `quorum.log` is gone.
+            check_directory(&paths[at]).map_err(|it| for_log_dirs(&it))?;
+        }
         if let Some((at, _)) = ours().next() {
             let unreadable = paths.iter().zip(seen).find_map(|(path, seen)| match seen {
                 Seen::Unreadable(reason) => Some(format!(" ({}: {reason})", path.display())),
@@ -269,9 +273,10 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
             });
             return Err(format!(
                 "{} is one of several directories of this node, and none that is configured has the metadata{}; mount \
-                 that disk, and list it in `log.dirs` or as `metadata.log.dir`. If it is lost for good, move the \
-                 contents of the other directories aside: a node of a cluster then copies its replicas from the \
-                 other nodes",
+                 that disk, and list it in `log.dirs` or as `metadata.log.dir`. If it is lost for good: on a single \
+                 node, restore its metadata/ from a backup, or run `ringmain cluster rebuild-metadata` on the remaining \
+                 directories. In a cluster, move their contents aside: the node then copies from the others, and loses \
+                 the partitions that only it held",
                 paths[at].display(),
                 unreadable.unwrap_or_default()
             ));

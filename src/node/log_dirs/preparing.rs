@@ -20,7 +20,7 @@ use ringmain_cluster::log_dirs::survey::{Content, Role};
 use ringmain_cluster::log_dirs::{
     DirIndex, DirSpace, LogDir, LogDirs, ReplicaDirs, ballast_of, file,
 };
-use ringmain_cluster::store::RealFiles;
+use ringmain_cluster::store::{RealFiles, remedy_for};
 use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_engine::replica_manager::sweep::{
     attempt, mark_dropped, put_second_copies_aside, put_unowned_aside, sweep_data_dir,
@@ -279,5 +279,6 @@ fn announce(dirs: &Arc<LogDirs>, cores: &[usize]) {
 }
 
 fn cannot(action: &str, path: &Path, error: io::Error) -> String {
-    format!("cannot {action} {}: {error}", path.display())
+    let remedy = remedy_for(&error);
+    format!("cannot {action} {}: {error}{remedy}", path.display())
 }

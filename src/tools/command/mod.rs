@@ -95,10 +95,11 @@ pub fn one_line(error: ConfigError) -> Failure {
 
 /// For commands that create files in a data directory, which its broker must be able to use.
 pub fn require_owner(dir: &Path) -> Result<(), Failure> {
-    let owner = dir.join("ringmain.json").metadata().map_err(Failure::run)?;
-    if owner.uid() == rustix::process::geteuid().as_raw() {
+    let mut files = ["ringmain.json", ".lock"].into_iter();
+    let owner = files.find_map(|name| dir.join(name).metadata().ok());
+    let Some(owner) = owner.filter(|it| it.uid() != rustix::process::geteuid().as_raw()) else {
         return Ok(());
-    }
+    };
     Err(Failure::usage(format!(
         "{} belongs to user {1}; run this command as that user, for example with `sudo -u '#{1}'`",
         dir.display(),
