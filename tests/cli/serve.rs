@@ -496,16 +496,7 @@ fn a_data_directory_that_cannot_be_written_is_named() {
     let data = home.path().join("data");
     fs::create_dir(&data).unwrap();
     fs::set_permissions(&data, fs::Permissions::from_mode(0o555)).unwrap();
-    let mut settings = Settings::default();
-    if rustix::process::geteuid().is_root() {
-        // Without this capability, permissions apply to root too.
-        settings = settings.wrapper(&[
-            "setpriv",
-            "--inh-caps=-dac_override",
-            "--bounding-set=-dac_override",
-        ]);
-    }
-    let command = settings.command(&data);
+    let command = Settings::default().obeying_permissions().command(&data);
     let dir = data.display().to_string();
     assert_refused(&run_to_end(command), 1, &[&dir]);
     // A file where the directory should be.

@@ -1,5 +1,6 @@
 //! Wrong configurations and wrong bytes get a message that names the cause, and change no data.
 
+use crate::advice::assert_serves;
 use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT};
 use crate::harness::{Cluster, PATIENCE};
 use crate::support::wire::{Wire, header_v1};
@@ -23,7 +24,7 @@ fn assert_unharmed(mut cluster: Cluster) {
 fn a_second_node_with_the_same_id_is_refused() {
     let mut cluster = with_a_record();
     // Its own file is consistent, so only the cluster can object.
-    let voters = cluster.voters(2);
+    let (voters, all_voters) = (cluster.voters(2), cluster.voters(3));
     let twin = cluster.add_node(3);
     twin.set("node.id", "3");
     twin.set(
@@ -33,8 +34,13 @@ fn a_second_node_with_the_same_id_is_refused() {
     twin.spawn();
     twin.wait_log(&["duplicate node id", "node.id 3"]);
     assert!(!twin.has_ready_line());
-    cluster.nodes.pop();
+    assert_eq!(twin.wait_exit(), Some(1));
+    twin.set("node.id", "4");
+    twin.set("controller.quorum.voters", &all_voters);
+    twin.start();
     assert_eq!(cluster.leader("t").id, 3);
+    assert_serves(&cluster, 4);
+    cluster.run("cluster add-voter 4");
     assert_unharmed(cluster);
 }
 
@@ -72,6 +78,7 @@ fn voter_lists_that_disagree_found_no_cluster() {
     cluster[2].set("controller.quorum.voters", &right);
     cluster.revive();
     cluster.wait_healthy();
+    assert_serves(&cluster, 2);
 }
 
 #[test]

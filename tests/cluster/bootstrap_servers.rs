@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::harness::node::CONTROLLER_PORT;
 use crate::harness::{Cluster, wait_equal};
 
-fn set_servers(cluster: &mut Cluster, node: i32, servers: &[i32]) {
+pub fn set_servers(cluster: &mut Cluster, node: i32, servers: &[i32]) {
     let address = |id: &i32| cluster[*id].address(CONTROLLER_PORT).to_string();
     let list = servers.iter().map(address).collect::<Vec<_>>().join(",");
     cluster[node].set("controller.quorum.voters", "");

@@ -14,6 +14,7 @@ use crate::can_stop::can_stop;
 use crate::harness::node::{ADMIN_PORT, CONTROLLER_PORT, Node};
 use crate::harness::security::{ADMIN, APP, Peers};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
+use crate::restores::{assert_holds, write};
 use crate::support::calls;
 use crate::support::wire::Wire;
 use crate::voters::assert_refused;
@@ -177,7 +178,8 @@ fn a_node_becomes_a_controller_once_it_has_no_replicas_and_can_leave() {
     wait_equal("the controllers", json!([]), || {
         cluster[1].status()["dedicated_controllers"].take()
     });
-    assert_eq!(cluster.read("t"), ["kept"]);
+    write(&cluster, "t", "new");
+    assert_holds(&cluster, "t", &["kept", "new"]);
 }
 
 #[test]

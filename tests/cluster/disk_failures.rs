@@ -437,6 +437,35 @@ fn a_node_exits_if_no_controller_hears_of_its_failed_disk() {
     assert_eq!(produce(&cluster[1], &single), KafkaStorageError.code());
     assert_eq!(cluster[1].wait_exit(), Some(1));
     cluster[1].wait_log(&["log.dir.failure.timeout.ms"]);
+    cluster[1].second_disk_mut().remount();
+    cluster.revive();
+    cluster.wait_healthy();
+    Writer::new(&cluster).assert_consumed(&cluster);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_node_exits_if_its_only_disk_fails_and_serves_once_that_is_repaired() {
+    if is_unavailable(&current_test(), true) {
+        return;
+    }
+    let mut cluster = Cluster::configure(1, None, &[("min.insync.replicas", "1")]);
+    cluster[1].add_second_disk(256 << 20);
+    let only = cluster[1].second_disk().path().display().to_string();
+    cluster[1].set("log.dirs", &only);
+    cluster.revive();
+    cluster.run(&format!("topic create t -p {PARTITIONS} -r 1"));
+    cluster.create("other", &[1], &[]);
+    let (mut writer, mut wire) = (Writer::new(&cluster), cluster[1].wire());
+    cluster[1].second_disk().fail();
+    let request = calls::produce_request("other", 0, -1, Batch::of(&["a"]).build());
+    wire.send(calls::PRODUCE_BY_NAME, &request);
+    assert_eq!(cluster[1].wait_exit(), Some(1));
+    cluster[1].wait_log(&["a write or flush", "check the disk, then start"]);
+    cluster[1].second_disk_mut().remount();
+    cluster.revive();
+    writer.write();
+    writer.assert_consumed(&cluster);
 }
 
 #[test]
@@ -460,6 +489,7 @@ fn a_node_that_loses_its_metadata_directory_exits_and_is_rebuilt_once_its_disks_
     cluster[2].second_disk_mut().replace();
     cluster.revive();
     cluster.wait_healthy();
+    writer.write();
     writer.assert_consumed(&cluster);
     cluster.stop_and_compare(&[]);
 }

@@ -11,6 +11,7 @@ mod support;
 
 mod addresses;
 mod admin;
+mod advice;
 mod backlog;
 mod bad_input;
 mod bootstrap_servers;

@@ -30,7 +30,7 @@ fn restore(node: &Node) {
 }
 
 /// With an idempotent librdkafka producer.
-fn write(cluster: &Cluster, topic: &str, value: &str) {
+pub fn write(cluster: &Cluster, topic: &str, value: &str) {
     let deliveries = Deliveries::default();
     let mut config = clients::config(&cluster.bootstrap());
     let producer = clients::producer(config.set("enable.idempotence", "true"), &deliveries);
@@ -41,7 +41,7 @@ fn write(cluster: &Cluster, topic: &str, value: &str) {
 }
 
 #[track_caller]
-fn assert_holds(cluster: &Cluster, topic: &str, expected: &[&str]) {
+pub fn assert_holds(cluster: &Cluster, topic: &str, expected: &[&str]) {
     let mut values = Vec::new();
     let consumer = clients::consumer(&cluster.bootstrap(), topic, 1);
     clients::consume(&consumer, expected.len(), PATIENCE, |message| {
@@ -106,9 +106,8 @@ fn a_restore_that_starts_the_newest_copy_first_keeps_all_that_it_holds() {
     cluster.stop_and_compare(&[]);
 }
 
-#[test]
-#[ignore = "gate, release"]
-fn the_newest_copy_ends_if_the_older_ones_have_gone_on_without_it() {
+/// Node 3 has the newest copy, and has exited.
+fn restored_in_the_wrong_order() -> Cluster {
     let mut cluster = restored_from_a_rolling_backup();
     cluster[1].spawn();
     cluster[2].start();
@@ -116,16 +115,64 @@ fn the_newest_copy_ends_if_the_older_ones_have_gone_on_without_it() {
     cluster.create("u", &[1, 2], &[]);
     write(&cluster, "t1", "new");
 
-    cluster[3].spawn();
-    assert_eq!(cluster[3].wait_exit(), Some(1));
-    cluster[3].wait_log(&["metadata history differs", "start it empty"]);
+    cluster[3].assert_refused(&["metadata history differs", "start it empty"]);
+    cluster
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn the_newest_copy_ends_if_the_older_ones_have_gone_on_without_it() {
+    let mut cluster = restored_in_the_wrong_order();
     assert!(cluster[3].data_dir.join("t3-0").is_dir());
     cluster[3].wipe();
     cluster[3].start();
     cluster.wait_healthy();
     assert_topics(&cluster, "t1 t2 u");
-    assert_holds(&cluster, "t1", &["1", "2", "new"]);
+    write(&cluster, "t1", "last");
+    assert_holds(&cluster, "t1", &["1", "2", "new", "last"]);
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn the_newest_copy_is_kept_by_a_recovery_after_the_older_ones_have_gone_on() {
+    let mut cluster = restored_in_the_wrong_order();
+    for id in [1, 2] {
+        cluster[id].kill();
+        cluster[id].wipe();
+    }
+    assert!(recover(&cluster, 3, "--yes").status.success());
+    cluster.revive();
+    cluster.wait_healthy();
+    assert_topics(&cluster, "t1 t2 t3");
+    write(&cluster, "t1", "last");
+    assert_holds(&cluster, "t1", &["1", "2", "3", "last"]);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn either_of_two_recovered_nodes_can_be_kept() {
+    for emptied in [2, 1] {
+        let mut cluster = Cluster::start(&[SHORT_SESSIONS]);
+        cluster.create("t", &[1, 2, 3], &[]);
+        write(&cluster, "t", "old");
+        cluster.end_all(libc::SIGKILL);
+        for id in [1, 2] {
+            assert!(recover(&cluster, id, "--yes").status.success());
+        }
+        cluster[1].start();
+        cluster[2].assert_refused(&["another recovery", "start it empty", "with node 1"]);
+        if emptied == 1 {
+            cluster[1].kill();
+        }
+        for id in [emptied, 3] {
+            cluster[id].wipe();
+        }
+        cluster.revive();
+        cluster.wait_healthy();
+        write(&cluster, "t", "new");
+        assert_holds(&cluster, "t", &["old", "new"]);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::support::{
     wait_until,
 };
 
-const PARTITIONS: i32 = 12;
+pub const PARTITIONS: i32 = 12;
 
 fn start(disks: &[&str], config: &str) -> Option<Broker> {
     let settings = Settings::default().config(config).disks(disks);
@@ -24,7 +24,7 @@ fn start(disks: &[&str], config: &str) -> Option<Broker> {
 }
 
 /// Each partition gets one record with the value `round`.
-fn write(broker: &Broker, topic: &str, round: usize) {
+pub fn write(broker: &Broker, topic: &str, round: usize) {
     let deliveries = Deliveries::default();
     let producer = clients::producer(&clients::config(&broker.bootstrap()), &deliveries);
     let value = round.to_string();
@@ -39,14 +39,14 @@ fn write(broker: &Broker, topic: &str, round: usize) {
     assert_eq!(deliveries.acknowledged_count(), PARTITIONS as usize);
 }
 
-fn check(broker: &Broker, topic: &str, rounds: usize) {
+pub fn check(broker: &Broker, topic: &str, rounds: usize) {
     let consumer = clients::consumer(&broker.bootstrap(), topic, PARTITIONS);
     clients::consume(&consumer, rounds * PARTITIONS as usize, PATIENCE, |it| {
         assert_eq!(it.payload(), Some(it.offset().to_string().as_bytes()));
     });
 }
 
-fn count(dir: &Path, prefix: &str) -> usize {
+pub fn count(dir: &Path, prefix: &str) -> usize {
     let names = fs::read_dir(dir).unwrap().map(|it| it.unwrap().file_name());
     names
         .filter(|it| it.to_string_lossy().starts_with(prefix))
@@ -290,7 +290,8 @@ fn a_list_that_could_lose_data_is_refused_and_changes_nothing() {
     );
     fs::rename(&wrong, &right).unwrap();
     broker.start_again();
-    check(&broker, "orders", 1);
+    write(&broker, "orders", 1);
+    check(&broker, "orders", 2);
 }
 
 #[test]
@@ -315,5 +316,6 @@ fn a_moved_folder_is_refused_although_nothing_else_tells_of_its_records() {
     assert!(ended.stderr.contains("move the folder back"), "{ended:?}");
     fs::rename(wrong, right).unwrap();
     broker.start_again();
-    check(&broker, "orders", 1);
+    write(&broker, "orders", 1);
+    check(&broker, "orders", 2);
 }

@@ -8,6 +8,7 @@ mod clients;
 #[path = "../support/power/mod.rs"]
 mod power;
 
+mod advice;
 mod backlog;
 mod crash;
 mod descriptors;

@@ -13,7 +13,7 @@ use crate::clients::{self, Deliveries};
 use crate::support::waiting::PATIENCE;
 use crate::support::{Broker, calls, temp_dir};
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").args([from, to]).status();
     assert!(status.unwrap().success());
 }

@@ -203,6 +203,18 @@ impl Settings {
         self
     }
 
+    /// Makes file permissions apply to root too.
+    pub fn obeying_permissions(self) -> Self {
+        match rustix::process::geteuid().is_root() {
+            true => self.wrapper(&[
+                "setpriv",
+                "--inh-caps=-dac_override,-dac_read_search",
+                "--bounding-set=-dac_override,-dac_read_search",
+            ]),
+            false => self,
+        }
+    }
+
     /// The command line over `data_dir`; the configuration file is written beside it.
     pub fn command(&self, data_dir: &Path) -> Command {
         let mut toml = self.config.clone().unwrap_or_default();

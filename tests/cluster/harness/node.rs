@@ -244,6 +244,17 @@ impl Node {
         String::from_utf8_lossy(&fs::read(self.file("log")).unwrap_or_default()).into_owned()
     }
 
+    /// Starts the node, which must exit with code 1 and a log line that has all of `words`.
+    #[track_caller]
+    pub fn assert_refused(&mut self, words: &[&str]) {
+        let earlier = self.log().len();
+        self.spawn();
+        assert_eq!(self.wait_exit(), Some(1), "{words:?}");
+        let log = self.log().split_off(earlier);
+        let has_all = |line: &str| words.iter().all(|word| line.contains(word));
+        assert!(log.lines().any(has_all), "{words:?} is not in:\n{log}");
+    }
+
     /// Waits for a log line that has all of `words`.
     pub fn wait_log(&self, words: &[&str]) {
         wait_until(&format!("{words:?} in the log of node {}", self.id), || {
