@@ -297,3 +297,24 @@ fn write_back_names_a_damaged_file_and_keeps_it_until_it_is_restored() {
     wait_until("write-back", || !is_marked(&data.join("known-0")));
     model.check(broker.address(), 0);
 }
+
+#[test]
+#[ignore = "gate, release"]
+fn salvage_ends_the_warnings_of_write_back_and_corrects_a_flipped_bit() {
+    let Some(mut broker) = start("") else { return };
+    let data = &broker.data_dir().to_owned();
+    let mut model = defer_known(&broker, &mut Load::create(&broker));
+    broker.stop();
+    let (file, record_at) = &files_with_known(data).remove(0);
+    let opened = fs::OpenOptions::new().write(true).open(file).unwrap();
+    opened.write_all_at(b"j", *record_at).unwrap();
+    broker.start_again();
+    wait_until("the warning", || broker.stderr().contains("log salvage"));
+    broker.stop();
+    json("salvage --yes", data);
+    broker.start_again();
+    wait_until("write-back", || !is_marked(&data.join("known-0")));
+    model.check(broker.address(), 0);
+    let end = list_offsets(&mut broker.wire(), "known", 0, LATEST).offset;
+    crate::missing::assert_librdkafka_reads(&broker, end);
+}

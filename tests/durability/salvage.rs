@@ -224,7 +224,14 @@ fn segments_that_go_under_a_running_node_are_named_and_deletions_pass_them() {
 fn salvage_follows_each_refused_startup_after_a_kill() {
     type Harm = fn(&Path);
     let all = [(0, "before"), (1, "hit"), (2, "after")];
-    let harms: [(Harm, &[(i64, i64)], &[(i64, &str)], i64); 5] = [
+    type Case<'a> = (Harm, &'a [(i64, i64)], &'a [(i64, &'a str)], i64);
+    let harms: [Case; 6] = [
+        (
+            |data| fs::write(data.join("core-000/commit-log-entries"), "RMCG").unwrap(),
+            &[],
+            &all,
+            3,
+        ),
         // One bit is corrected.
         (
             |data| damage(&commit_file_with(data, "hit:"), "hit:", 1),

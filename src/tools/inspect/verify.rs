@@ -250,7 +250,7 @@ impl Verification {
         let identity = match read_identity(dir) {
             Ok(Some(identity)) => identity,
             Ok(None) => {
-                let what = "it is missing: the broker refuses to start without it; restore the file from a backup";
+                let what = "it is missing: the broker refuses to start without it; restore the file from a backup, or run `ringmain cluster rebuild-metadata`";
                 self.add(&path, None, what, true);
                 return None;
             }
@@ -264,7 +264,7 @@ impl Verification {
             return self.metadata_elsewhere(dir);
         }
         if !path.is_dir() {
-            let what = "it is missing: the broker would know no topic, and refuses to start; restore it from a backup";
+            let what = "it is missing: the broker would know no topic, and refuses to start; restore it from a backup, or on a single node run `ringmain cluster rebuild-metadata`";
             self.add(&path, None, what, true);
             return None;
         }
