@@ -20,6 +20,7 @@ use ringmain_cluster::image::tiers::Purge;
 use ringmain_cluster::tier::bucket::Bucket;
 use ringmain_cluster::tier::catalog::{self, CATALOGS, Catalog, SavedTopic};
 use ringmain_cluster::tier::forks;
+use ringmain_cluster::tier::rotation::Rotation;
 use ringmain_cluster::tier::store::{Store, StoreError};
 use ringmain_cluster::tier::writers::{Access, Writer};
 use ringmain_cluster::{MetadataImage, TopicImage};
@@ -139,7 +140,7 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
     /// A write of the node that was in charge before may arrive for so long.
     const REPEAT_AFTER: Duration = Duration::from_secs(120);
     let (mut saved, mut repeat_at) = (None::<(Catalog, Arc<MetadataImage>)>, None);
-    let mut was_fork = false;
+    let (mut was_fork, mut rotation) = (false, None);
     loop {
         if saved.is_none() {
             wait_until(state, |it| {
@@ -166,7 +167,9 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
         };
         let current = catalog_of(&image, &config);
         if valid.is_none_or(|(catalog, _)| *catalog != current) {
-            match save_catalog(bucket, &image, &current, is_fork).await {
+            let rotation = rotation
+                .get_or_insert_with(|| Rotation::new(catalog::catalog_key(image.cluster_id())));
+            match save_catalog(bucket, rotation, &image, &current, is_fork).await {
                 Ok(true) => {}
                 Ok(false) => continue,
                 Err(_) => {
@@ -186,9 +189,10 @@ async fn save_catalogs(bucket: &Bucket, state: &AdminState) {
 }
 
 /// False if the node may not write it yet. Tiered topics that only one of the stored and the current catalog has stay
-/// in the store either way.
+/// in the store either way, unless the stored one cannot be read.
 async fn save_catalog(
     bucket: &Bucket,
+    rotation: &mut Rotation,
     image: &MetadataImage,
     current: &Catalog,
     is_fork: bool,
@@ -197,27 +201,30 @@ async fn save_catalog(
     if !is_fork && !bucket.confirm(Access::Overwrite, cluster_id).await? {
         return Ok(false);
     }
-    let key = catalog::catalog_key(cluster_id);
-    if let Some(mut stored) = catalog::load_if_intact::<Catalog>(bucket, key.clone()).await? {
-        if stored == *current {
+    let found = rotation.load::<Catalog>(bucket).await?;
+    match found.map(|it| it.saved.map(|it| it.contents)) {
+        Some(Ok(stored)) if stored == *current => return Ok(true),
+        Some(stored @ (Ok(_) | Err(StoreError::Denied { .. }))) if is_fork => {
+            let main = stored.map(|it| it.topics).unwrap_or_default();
+            forks::save(bucket, cluster_id, current.clone(), &main, now_ms).await?;
             return Ok(true);
         }
-        if is_fork {
-            forks::save(bucket, cluster_id, current.clone(), &stored.topics, now_ms).await?;
-            return Ok(true);
+        Some(Ok(mut stored)) => {
+            stored
+                .topics
+                .retain(|it| !image.tiers().purges.contains_key(&it.id));
+            let topics = forks::save(bucket, cluster_id, stored, &current.topics, now_ms).await?;
+            if topics > 0 {
+                warn!(
+                    topics,
+                    "the stored catalog has tiered topics that the metadata lacks; `ringmain tier restore` still finds them"
+                );
+            }
         }
-        stored
-            .topics
-            .retain(|it| !image.tiers().purges.contains_key(&it.id));
-        let topics = forks::save(bucket, cluster_id, stored, &current.topics, now_ms).await?;
-        if topics > 0 {
-            warn!(
-                topics,
-                "the stored catalog has tiered topics that the metadata lacks; `ringmain tier restore` still finds them"
-            );
-        }
+        Some(Err(error)) => warn!(%error, "replacing the stored catalog, which cannot be read"),
+        None => {}
     }
-    bucket.put(key, catalog::encode(current, now_ms)).await?;
+    rotation.save(bucket, current, now_ms).await?;
     Ok(true)
 }
 

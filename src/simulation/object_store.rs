@@ -144,6 +144,8 @@ impl World {
         let listed = |(key, bytes): (&String, &Bytes)| Listed {
             key: key.clone(),
             bytes: bytes.len() as u64,
+            // No key is overwritten here.
+            modified_ms: 0,
         };
         found.map(listed).collect()
     }

@@ -3,6 +3,7 @@
 mod absences;
 mod copies;
 mod pace;
+mod restrictions;
 
 use std::fs;
 use std::process::Command;

@@ -502,6 +502,7 @@ impl Client {
             found.extend(location.strip_prefix(&self.prefix).map(|key| Listed {
                 key: key.to_owned(),
                 bytes: object.size,
+                modified_ms: object.last_modified.timestamp_millis(),
             }));
         }
         Ok(found)

@@ -1,5 +1,4 @@
-//! What a restore needs beside the partitions' objects. These objects are JSON behind a magic, a version and a CRC-32C,
-//! and are overwritten when they change.
+//! What a restore needs beside the partitions' objects. These objects change, so their keys [rotate](super::rotation).
 //!
 //! ```text
 //! catalogs/CLUSTER_ID/metadata         a Catalog, from one node
@@ -11,26 +10,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::keys::Origin;
+use super::rotation::{Folder, Found, Rotation, Saved};
 use super::store::{Store, StoreError};
 use ringmain_base::{NodeId, Offset, PartitionIndex, ProducerId, ShardId, TopicId};
 use ringmain_config::Entries;
 use ringmain_security::image::SecurityChange;
-use ringmain_storage::framing::{frame, unframe};
 
 pub const CATALOGS: &str = "catalogs";
-const MAGIC: &[u8; 4] = b"RMTC";
-
-/// An object's contents, and when they were written.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Saved<T> {
-    pub saved_at_ms: i64,
-    pub contents: T,
-}
 
 /// It holds no credentials and no broker settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -114,42 +103,13 @@ pub async fn load_restored_end(
     partition: PartitionIndex,
 ) -> Result<Option<Offset>, StoreError> {
     let mut end: Option<Offset> = None;
-    for listed in store.list(restored_prefix(cluster_id, origin)).await? {
-        if !listed.is_unfinished() {
-            let ranges: Option<RestoredRanges> = load_if_intact(store, listed.key).await?;
-            end = end.max(ranges.map(|it| it.get(&partition).map_or(Offset::ZERO, |it| it.end)));
-        }
+    let folder = Folder::list(store, &restored_prefix(cluster_id, origin)).await?;
+    for key in folder.first_keys() {
+        let found = folder.load::<RestoredRanges>(store, &key).await?;
+        let ranges = Found::if_intact(found)?;
+        end = end.max(ranges.map(|it| it.get(&partition).map_or(Offset::ZERO, |it| it.end)));
     }
     Ok(end)
-}
-
-pub fn encode(contents: &impl Serialize, saved_at_ms: i64) -> Bytes {
-    let saved = Saved {
-        saved_at_ms,
-        contents,
-    };
-    let json = serde_json::to_vec(&saved).expect("catalogs have string keys and go to memory");
-    frame(MAGIC, &json).into()
-}
-
-fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<Saved<T>, String> {
-    serde_json::from_slice(unframe(MAGIC, &bytes)?).map_err(|error| error.to_string())
-}
-
-pub(super) async fn load<T: DeserializeOwned + Send + 'static>(
-    store: &impl Store,
-    key: String,
-) -> Result<Saved<T>, StoreError> {
-    store.get(key, None, decode).await
-}
-
-/// `None` if the object is missing or damaged.
-pub async fn load_if_intact<T: DeserializeOwned + Send + 'static>(
-    store: &impl Store,
-    key: String,
-) -> Result<Option<T>, StoreError> {
-    let found = store.get_optional(key, |bytes| Ok(decode::<T>(bytes).ok()));
-    Ok(found.await?.flatten().map(|it| it.contents))
 }
 
 /// The ids of the clusters that have a catalog.
@@ -166,7 +126,9 @@ pub async fn load_catalog(
     store: &impl Store,
     cluster_id: &str,
 ) -> Result<Saved<Catalog>, StoreError> {
-    load(store, catalog_key(cluster_id)).await
+    let key = catalog_key(cluster_id);
+    let found = Rotation::new(key.clone()).load(store).await?;
+    found.ok_or(StoreError::Missing(key))?.saved
 }
 
 /// What all cores have saved.
@@ -178,6 +140,8 @@ pub struct LastProgress {
     pub tiers: BTreeMap<(TopicId, PartitionIndex, u32), SavedTier>,
     /// The objects that were left out.
     pub problems: Vec<String>,
+    /// The same for objects that are denied, and have no group offsets. A core that is gone never replaces its object.
+    pub notes: Vec<String>,
 }
 
 pub async fn load_progress(
@@ -185,14 +149,23 @@ pub async fn load_progress(
     cluster_id: &str,
 ) -> Result<LastProgress, StoreError> {
     let mut last = LastProgress::default();
-    for listed in store.list(format!("{CATALOGS}/{cluster_id}")).await? {
-        if listed.key == catalog_key(cluster_id) || listed.is_unfinished() {
+    let prefix = format!("{CATALOGS}/{cluster_id}");
+    let folder = Folder::list(store, &prefix).await?;
+    for key in folder.first_keys() {
+        if key == catalog_key(cluster_id) {
             continue;
         }
-        let saved: Saved<Progress> = match load(store, listed.key).await {
+        let Some(found) = folder.load::<Progress>(store, &key).await? else {
+            continue;
+        };
+        let saved = match found.saved {
             Ok(saved) => saved,
-            Err(error @ (StoreError::Unavailable(_) | StoreError::Denied { .. })) => {
-                return Err(error);
+            Err(error @ StoreError::Denied { .. })
+                if key.starts_with(&format!("{prefix}/ends-")) =>
+            {
+                let note = format!("more may be lost than is shown, since {error}");
+                last.notes.push(note);
+                continue;
             }
             Err(error) => {
                 last.problems.push(error.to_string());

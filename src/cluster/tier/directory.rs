@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::store::Listed;
@@ -68,6 +69,8 @@ pub(super) fn list(root: &Path, prefix: &str) -> io::Result<Vec<Listed>> {
                 Some(it) => found.push(Listed {
                     key,
                     bytes: it.len(),
+                    modified_ms: (it.mtime().saturating_mul(1_000))
+                        .saturating_add(it.mtime_nsec() / 1_000_000),
                 }),
                 None => {}
             }

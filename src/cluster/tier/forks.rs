@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use super::catalog::{self, Catalog, SavedTopic};
+use super::catalog::{Catalog, SavedTopic};
 use super::keys::{Stamp, topic_prefix};
+use super::rotation::{self, Folder, Rotation};
 use super::store::{Store, StoreError};
 
 /// Leaves room in a topic's name for its id and generation.
@@ -40,9 +41,9 @@ pub async fn save(
         topic.is_tiered && !by_id.get(&topic.id).is_some_and(covers)
     });
     if !fork.topics.is_empty() {
-        let checksum = crc32c::crc32c(&catalog::encode(&fork.topics, 0));
+        let checksum = crc32c::crc32c(&rotation::encode(&fork.topics, 0, 0));
         let key = format!("{}/{checksum:08x}", prefix(cluster_id));
-        store.put(key, catalog::encode(&fork, now_ms)).await?;
+        Rotation::new(key).save(store, &fork, now_ms).await?;
     }
     Ok(fork.topics.len())
 }
@@ -55,15 +56,13 @@ pub async fn merge(
     problems: &mut Vec<String>,
 ) -> Result<Vec<String>, StoreError> {
     let (mut forks, mut names) = (Vec::new(), Vec::new());
-    for listed in store.list(prefix(cluster_id)).await? {
-        if !listed.is_unfinished() {
-            match catalog::load::<Catalog>(store, listed.key).await {
-                Ok(saved) => forks.push(saved),
-                Err(error @ (StoreError::Unavailable(_) | StoreError::Denied { .. })) => {
-                    return Err(error);
-                }
-                Err(error) => problems.push(error.to_string()),
-            }
+    let folder = Folder::list(store, &prefix(cluster_id)).await?;
+    for key in folder.first_keys() {
+        let found = folder.load::<Catalog>(store, &key).await?;
+        match found.map(|it| it.saved) {
+            Some(Ok(saved)) => forks.push(saved),
+            Some(Err(error)) => problems.push(error.to_string()),
+            None => {}
         }
     }
     forks.sort_by_key(|it| it.saved_at_ms);

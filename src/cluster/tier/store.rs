@@ -37,6 +37,8 @@ impl From<StoreError> for String {
 pub struct Listed {
     pub key: String,
     pub bytes: u64,
+    /// By the store's clock, and perhaps in whole seconds.
+    pub modified_ms: i64,
 }
 
 impl Listed {

@@ -10,7 +10,7 @@ use super::inspect::{Listing, newest_manifest};
 use super::keys::{Place, Stamp};
 use super::manifest::{Batches, Cursor, Manifest, Meta, Object};
 use super::store::{Store, StoreError, Upload};
-use super::{catalog, forks, writers};
+use super::{catalog, forks, rotation, writers};
 use ringmain_base::ids::PartitionKey;
 use ringmain_base::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 use ringmain_config::tier::{Location, StoreConfig};
@@ -247,23 +247,23 @@ fn a_directory_holds_objects_of_any_size_and_tells_an_outage_from_a_missing_one(
     assert!(root.exists() && !root.join("t").exists());
 }
 
-/// `tests/fixtures/tier/README.md` says what it holds.
-#[test]
-fn the_first_formats_of_writers_forks_and_restores_are_read() {
+/// `tests/fixtures/tier/README.md` says what each holds.
+fn unpack(fixture: &str) -> (tempfile::TempDir, Bucket) {
     let home = tempfile::tempdir().unwrap();
-    let fixture = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/fixtures/tier/writers-1.tar.gz"
+    let fixture = format!(
+        "{}/../../tests/fixtures/tier/{fixture}",
+        env!("CARGO_MANIFEST_DIR")
     );
     let mut tar = std::process::Command::new("tar");
-    assert!(
-        tar.args(["-xzf", fixture, "-C"])
-            .arg(home.path())
-            .status()
-            .unwrap()
-            .success()
-    );
-    let bucket = &open(Location::Directory(home.path().to_owned()));
+    tar.args(["-xzf", &fixture, "-C"]).arg(home.path());
+    assert!(tar.status().unwrap().success());
+    let bucket = open(Location::Directory(home.path().to_owned()));
+    (home, bucket)
+}
+
+#[test]
+fn the_first_formats_of_writers_forks_and_restores_are_read() {
+    let (_home, bucket) = &unpack("writers-1.tar.gz");
     block_on(async {
         let fork = bucket.list("forks".to_owned()).await?.remove(0).key;
         let former = fork.split('/').nth(1).unwrap();
@@ -280,18 +280,55 @@ fn the_first_formats_of_writers_forks_and_restores_are_read() {
         let listed = writers::Writers::list(bucket, former).await?;
         let heartbeats = writers::load_heartbeats(bucket, former, listed.processes).await?;
         assert_eq!(
-            Vec::from_iter(heartbeats.values().map(|it| it.unwrap().interval_ms)),
+            Vec::from_iter(
+                heartbeats
+                    .values()
+                    .map(|it| it.heartbeat.unwrap().interval_ms)
+            ),
             [5_000]
         );
         let adopter = &listed.adopters[0];
-        let adopted =
-            catalog::load_if_intact::<Vec<TopicId>>(bucket, writers::adoption_key(former, adopter));
+        let adopted = rotation::load_if_intact::<Vec<TopicId>>(
+            bucket,
+            writers::adoption_key(former, adopter),
+        );
         assert_eq!(adopted.await?, Some(vec![later]));
-        let ends = catalog::load_if_intact::<catalog::RestoredRanges>(
+        let ends = rotation::load_if_intact::<catalog::RestoredRanges>(
             bucket,
             catalog::restored_key(adopter, later, "later"),
         );
         assert_eq!(ends.await?, Some([(0, Offset(0)..Offset(1))].into()));
+        Ok::<_, StoreError>(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn rotated_keys_of_the_first_format_are_read() {
+    let (_home, bucket) = unpack("rotated-1.tar.gz");
+    block_on(async {
+        let former = &catalog::list_clusters(&bucket).await?[0];
+        let t = catalog::load_catalog(&bucket, former)
+            .await?
+            .contents
+            .topics[0]
+            .id;
+        let progress = catalog::load_progress(&bucket, former).await?;
+        assert_eq!(progress.problems, [""; 0]);
+        assert_eq!(progress.high_watermarks[&(t, 0)], Offset(1));
+        assert_eq!(progress.offsets[0].offsets, [(0, Offset(1))]);
+        let listed = writers::Writers::list(&bucket, former).await?;
+        let mut heartbeats = writers::load_heartbeats(&bucket, former, listed.processes).await?;
+        assert!(
+            heartbeats
+                .pop_first()
+                .unwrap()
+                .1
+                .heartbeat
+                .unwrap()
+                .sequence
+                > 100
+        );
         Ok::<_, StoreError>(())
     })
     .unwrap();

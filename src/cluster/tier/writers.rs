@@ -1,5 +1,5 @@
 //! Which processes write a cluster's objects. A copy of a cluster has the original's id and repeats its epochs, so only
-//! these objects tell the two apart. They have the format of a [catalog](super::catalog).
+//! these objects tell the two apart. Their keys [rotate](super::rotation).
 //!
 //! ```text
 //! writers/CLUSTER_ID/NODE.DIRECTORY_ID.INCARNATION   the Heartbeat of one process
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog;
+use super::rotation::{self, Folder, Found, Rotation};
 use super::store::{Store, StoreError};
 use ringmain_base::NodeId;
 use ringmain_base::sync::lock;
@@ -96,20 +96,105 @@ impl Writers {
     }
 }
 
-/// `None` for one that is damaged, or was deleted after its listing.
-pub(crate) type Heartbeats = BTreeMap<Writer, Option<Heartbeat>>;
+/// What one look at a writer's heartbeat shows.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sighting {
+    /// `None` if it is damaged or denied, or was deleted after its listing.
+    pub heartbeat: Option<Heartbeat>,
+    /// As after its KMS key was disabled.
+    pub is_denied: bool,
+    /// `None` if it was deleted.
+    pub modified_ms: Option<i64>,
+    /// Whether its writer is known to move on from a refused key, which release 0.3.0 does not.
+    pub rotates: bool,
+}
+
+impl Sighting {
+    fn of(found: Found<Heartbeat>) -> Self {
+        Self {
+            is_denied: matches!(found.saved, Err(StoreError::Denied { .. })),
+            modified_ms: Some(found.modified_ms),
+            rotates: found.rotates(),
+            heartbeat: found.saved.ok().map(|it| it.contents),
+        }
+    }
+
+    /// Whether the writer has sent a heartbeat since `earlier`. The listing shows that even of one that cannot be read.
+    pub fn is_after(&self, earlier: &Self) -> bool {
+        match (self.heartbeat, earlier.heartbeat) {
+            (Some(now), Some(before)) => now != before,
+            _ => self.modified_ms.is_some() && self.modified_ms != earlier.modified_ms,
+        }
+    }
+}
+
+pub type Heartbeats = BTreeMap<Writer, Sighting>;
 
 pub async fn load_heartbeats(
     store: &impl Store,
     cluster_id: &str,
     writers: BTreeSet<Writer>,
 ) -> Result<Heartbeats, StoreError> {
-    let mut found = Heartbeats::new();
-    for writer in writers {
-        let heartbeat = catalog::load_if_intact(store, writer.key(cluster_id)).await?;
-        found.insert(writer, heartbeat);
+    let mut all = Heartbeats::new();
+    if writers.is_empty() {
+        return Ok(all);
     }
-    Ok(found)
+    let folder = Folder::list(store, &prefix(cluster_id)).await?;
+    for writer in writers {
+        let found = folder.load(store, &writer.key(cluster_id)).await?;
+        all.insert(writer, found.map(Sighting::of).unwrap_or_default());
+    }
+    Ok(all)
+}
+
+/// A heartbeat that has stopped changing shows a stopped writer only if the store would accept the next one. This finds
+/// out by repeating it as its writer would.
+pub async fn repeat_heartbeat(
+    store: &impl Store,
+    key: String,
+    last: &Sighting,
+    now_ms: i64,
+) -> Result<(), StoreError> {
+    if last.modified_ms.is_none() {
+        Ok(())
+    } else if last.rotates {
+        let mut rotation = Rotation::new(key);
+        rotation.save(store, &last.heartbeat, now_ms).await
+    } else {
+        let bytes = rotation::encode(&last.heartbeat, now_ms, 0);
+        store.put(key, bytes).await
+    }
+}
+
+/// A writer whose heartbeat is denied, and whose data directory has sent no later one. A disabled KMS key refuses writes
+/// too, so it may still run.
+pub fn locked_out(heartbeats: &Heartbeats) -> Option<&Writer> {
+    let has_successor = |writer: &Writer, seen: &Sighting| {
+        heartbeats.iter().any(|(other, later)| {
+            other.directory_id == writer.directory_id && later.modified_ms > seen.modified_ms
+        })
+    };
+    let mut denied = heartbeats.iter().filter(|it| it.1.is_denied);
+    denied.find(|it| !has_successor(it.0, it.1)).map(|it| it.0)
+}
+
+pub async fn delete_heartbeats(
+    store: &impl Store,
+    cluster_id: &str,
+    writers: &[Writer],
+) -> Result<(), StoreError> {
+    if writers.is_empty() {
+        return Ok(());
+    }
+    let folder = Folder::list(store, &prefix(cluster_id)).await?;
+    for writer in writers {
+        let key = writer.key(cluster_id);
+        let later = folder.later_keys(&key);
+        // Alone, the first key could show an earlier heartbeat.
+        store.delete(vec![key]).await?;
+        store.delete(later).await?;
+    }
+    Ok(())
 }
 
 /// What a node may do to the store, beside reading. Each level includes those before it.
@@ -190,5 +275,40 @@ impl WriteGuard {
         Ok(permission.access >= needed
             && listed.adopters.is_empty()
             && listed.processes.is_subset(&permission.writers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_heartbeat_may_be_a_running_writers_unless_its_directory_has_a_later_one() {
+        let heartbeat = |directory_id: &str, incarnation: u64, is_denied| {
+            let writer = Writer {
+                node: NodeId(1),
+                directory_id: directory_id.to_owned(),
+                incarnation,
+            };
+            let seen = Sighting {
+                is_denied,
+                modified_ms: Some(incarnation as i64),
+                ..Sighting::default()
+            };
+            (writer, seen)
+        };
+        for (other, expected) in [
+            (heartbeat("a", 6, false), None),
+            (heartbeat("a", 6, true), Some(6)),
+            (heartbeat("a", 4, false), Some(5)),
+            (heartbeat("b", 6, false), Some(5)),
+        ] {
+            let all = Heartbeats::from([heartbeat("a", 5, true), other]);
+            assert_eq!(
+                locked_out(&all).map(|it| it.incarnation),
+                expected,
+                "{all:?}"
+            );
+        }
     }
 }

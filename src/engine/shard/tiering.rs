@@ -14,11 +14,13 @@ use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::events;
 use ringmain_base::TimestampMs;
+use ringmain_base::time::monotonic_now;
 use ringmain_cluster::controller::tiers::{TierCommit, TierRequest};
 use ringmain_cluster::tier::bucket::Bucket;
 use ringmain_cluster::tier::cache::Host;
 use ringmain_cluster::tier::catalog::{self, Progress, SavedOffsets, SavedTier};
-use ringmain_cluster::tier::store::{Store, StoreError};
+use ringmain_cluster::tier::rotation::Rotation;
+use ringmain_cluster::tier::store::StoreError;
 use ringmain_cluster::tier::writers::Access;
 use ringmain_cluster::{ControlHandle, MetadataImage};
 use ringmain_config::tier::is_tiered;
@@ -160,29 +162,39 @@ pub(super) async fn keep_tiering(shard: Rc<Shard>, tiering: Rc<Tiering<ShardHost
     zip(poll, zip(host.send_commits(), save_progress(&shard, host))).await;
 }
 
-/// Saves high watermarks and group offsets whenever they have changed.
+/// Saves high watermarks and group offsets whenever they have changed. It also saves them after each sweep interval, since
+/// the store may have lost an object, or its encryption key.
 async fn save_progress(shard: &Shard, host: &ShardHost) {
-    let interval = shard.replicas().config().tier_tuning().catalog_interval;
-    let mut saved = BTreeMap::new();
+    let tuning = shard.replicas().config().tier_tuning();
+    let mut saved = BTreeMap::<String, (Rotation, Option<Progress>)>::new();
+    let mut cleared_at = monotonic_now();
     loop {
-        executor::sleep(interval).await;
+        executor::sleep(tuning.catalog_interval).await;
+        if monotonic_now().saturating_sub(cleared_at) >= tuning.sweep_interval {
+            saved.clear();
+            cleared_at = monotonic_now();
+        }
         let image = shard.image();
         if image.tiers().topics.is_empty() {
             continue;
         }
         let mut changed = progress(shard, &image).await;
-        changed.retain(|(key, progress)| saved.get(key) != Some(progress));
+        // Another core writes the offsets of a coordinator that has left.
+        saved.retain(|key, _| changed.iter().any(|it| it.0 == *key));
+        changed.retain(|(key, it)| saved.get(key).and_then(|it| it.1.as_ref()) != Some(it));
         let may_overwrite = host.store().confirm(Access::Overwrite, image.cluster_id());
         if changed.is_empty() || may_overwrite.await != Ok(true) {
             continue;
         }
         for (key, progress) in changed {
-            let bytes = catalog::encode(&progress, TimestampMs::now().0);
+            let entry = saved.entry(key.clone());
+            let (rotation, last) = entry.or_insert_with(|| (Rotation::new(key), None));
+            let saving = rotation.save(host.store(), &progress, TimestampMs::now().0);
             // The store logs a failure. The others would fail too, and be out of date by then.
-            if host.store().put(key.clone(), bytes).await.is_err() {
+            if saving.await.is_err() {
                 break;
             }
-            saved.insert(key, progress);
+            *last = Some(progress);
         }
     }
 }

@@ -23,11 +23,19 @@ pub(crate) enum TierError {
     Refused(String),
     #[error("{0}")]
     Unavailable(String),
+    /// One object may not be read, while the store works.
+    #[error("{0}")]
+    Denied(String),
 }
 
 impl From<StoreError> for TierError {
     fn from(error: StoreError) -> Self {
-        Self::Unavailable(error.to_string())
+        match error {
+            StoreError::Denied { .. } => Self::Denied(format!(
+                "{error}; correct the bucket's policy, or enable the KMS key"
+            )),
+            _ => Self::Unavailable(error.to_string()),
+        }
     }
 }
 

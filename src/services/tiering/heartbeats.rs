@@ -15,12 +15,12 @@ use ringmain_base::TimestampMs;
 use ringmain_base::time::monotonic_now;
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::tier::bucket::Bucket;
-use ringmain_cluster::tier::catalog;
-use ringmain_cluster::tier::store::{Store, StoreError};
-use ringmain_cluster::tier::writers::tracker::{Tracker, Verdict};
+use ringmain_cluster::tier::rotation::Rotation;
+use ringmain_cluster::tier::store::StoreError;
+use ringmain_cluster::tier::writers::tracker::Tracker;
 use ringmain_cluster::tier::writers::{
-    Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Writer, Writers, load_heartbeats,
-    timeout_of,
+    Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Sighting, Writer, Writers,
+    delete_heartbeats, load_heartbeats, repeat_heartbeat, timeout_of,
 };
 use ringmain_config::BrokerConfig;
 use ringmain_config::tier::is_tiered;
@@ -48,6 +48,16 @@ enum Problem {
          mount the directory that all nodes share, and upgrade brokers of release 0.2.0"
     )]
     Unshared,
+    #[error(
+        "the heartbeat {0} of a stopped process may not be read, so this node deletes nothing in the object store; allow \
+         reading it, or run `ringmain tier claim` if no copy of this cluster has run"
+    )]
+    Denied(String),
+    #[error(
+        "the object store refuses writes to the heartbeat {0}, so its process may still run, and this node deletes nothing \
+         there; if no copy of this cluster runs, delete all versions of that key"
+    )]
+    Refused(String),
 }
 
 pub struct Heartbeats {
@@ -57,6 +67,10 @@ pub struct Heartbeats {
     tracker: Tracker,
     /// The last one that was sent.
     last: Option<Heartbeat>,
+    /// Of this process's heartbeat.
+    rotation: Option<Rotation>,
+    /// The writers whose last heartbeat this process has repeated.
+    repeated: BTreeSet<Writer>,
     /// Since when no other broker is seen in a directory that this node has created.
     alone_since: Option<Duration>,
     problem: Option<Problem>,
@@ -71,6 +85,8 @@ impl Heartbeats {
             tracker: Tracker::new(&image.tier_writers() | &file.members),
             file,
             last: None,
+            rotation: None,
+            repeated: BTreeSet::new(),
             alone_since: None,
             problem: None,
         }
@@ -118,18 +134,9 @@ impl Heartbeats {
         let mut registered = image.tier_writers();
         registered.insert(own.clone());
         let others = &listed.processes - &registered;
-        let heartbeats = load_heartbeats(bucket, &cluster_id, others).await;
+        let heartbeats = load_heartbeats(bucket, &cluster_id, others).await?;
         let (directory, now) = ((own, &self.file.sequences), monotonic_now());
-        let verdict = match heartbeats {
-            Ok(heartbeats) => self.tracker.judge(directory, &registered, &heartbeats, now),
-            // It may be another writer's, which stops deletions but not uploads.
-            Err(StoreError::Denied { .. }) => Verdict {
-                access: Access::Add,
-                other_writer: None,
-                stopped: Vec::new(),
-            },
-            Err(error) => return Err(error),
-        };
+        let verdict = self.tracker.judge(directory, &registered, &heartbeats, now);
 
         self.file.may_be_unshared &= image.brokers().len() > 1;
         let is_alone =
@@ -140,7 +147,8 @@ impl Heartbeats {
             && self.last.is_none()
             && !bucket.guard().is_upload_requested();
         let other_writer = verdict.other_writer.map(Problem::OtherWriter);
-        self.set_problem(other_writer.or(is_unshared.then_some(Problem::Unshared)));
+        let denied = (verdict.denied).map(|it| Problem::Denied(it.key(&cluster_id)));
+        let mut problem = (other_writer.or(is_unshared.then_some(Problem::Unshared))).or(denied);
 
         let mut permission = Permission {
             access: if is_alone {
@@ -151,24 +159,64 @@ impl Heartbeats {
             is_silent,
             writers: &listed.processes | &registered,
         };
-        permission
-            .writers
-            .retain(|it| !verdict.stopped.contains(it));
+        let (is_listed, mut is_sent) = (listed.processes.contains(own), false);
         if !is_silent && let Some(heartbeat) = self.next_heartbeat(own, &listed.processes).await {
-            let bytes = catalog::encode(&heartbeat, TimestampMs::now().0);
+            is_sent = (self.send(bucket, own.key(&cluster_id), heartbeat, is_listed)).await;
             // A store that is full must still allow deletions.
-            permission.is_silent = bucket.put(own.key(&cluster_id), bytes).await.is_err()
-                && !listed.processes.contains(own);
+            permission.is_silent = !is_sent && !is_listed;
         }
-        if listed.processes.contains(own) {
-            let keys = Vec::from_iter(verdict.stopped.iter().map(|it| it.key(&cluster_id)));
-            // The next check repeats it.
-            let _ = bucket.delete(keys).await;
-        } else {
-            permission.writers.extend(verdict.stopped);
+        let mut stopped = verdict.stopped;
+        for (writer, seen) in heartbeats.iter().filter(|_| is_sent) {
+            let key = writer.key(&cluster_id);
+            if stopped.contains(writer) && self.is_refused(bucket, writer, &key, seen).await {
+                stopped.retain(|it| it != writer);
+                permission.access = permission.access.min(Access::Overwrite);
+                problem.get_or_insert(Problem::Refused(key));
+            }
         }
+        // The next check repeats a deletion that has failed.
+        let deletion = delete_heartbeats(bucket, &cluster_id, &stopped);
+        if is_listed && deletion.await.is_ok() {
+            permission.writers.retain(|it| !stopped.contains(it));
+        }
+        self.set_problem(problem);
         bucket.guard().set(permission);
         Ok(())
+    }
+
+    /// Whether the store has accepted it.
+    async fn send(
+        &mut self,
+        bucket: &Bucket,
+        key: String,
+        heartbeat: Heartbeat,
+        is_listed: bool,
+    ) -> bool {
+        // Others find this process only by its first key.
+        if !is_listed {
+            self.rotation = None;
+        }
+        let rotation = self.rotation.get_or_insert_with(|| Rotation::new(key));
+        let saved = rotation.save(bucket, &heartbeat, TimestampMs::now().0);
+        saved.await.is_ok()
+    }
+
+    /// Whether the writer may only seem stopped, because it keeps to a key that the store refuses.
+    async fn is_refused(
+        &mut self,
+        bucket: &Bucket,
+        writer: &Writer,
+        key: &str,
+        seen: &Sighting,
+    ) -> bool {
+        if seen.rotates || self.repeated.contains(writer) {
+            return false;
+        }
+        let repeated = repeat_heartbeat(bucket, key.to_owned(), seen, TimestampMs::now().0).await;
+        if repeated.is_ok() {
+            self.repeated.insert(writer.clone());
+        }
+        repeated.is_err()
     }
 
     /// `None` until the data directory names this process. Uploads do not wait for that, since they free a full disk.

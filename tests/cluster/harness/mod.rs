@@ -2,6 +2,7 @@
 
 pub mod background;
 pub mod disk;
+pub mod mock_s3;
 pub mod names;
 pub mod network;
 pub mod node;

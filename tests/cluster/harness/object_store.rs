@@ -19,7 +19,7 @@ const MINIO_PORT: u16 = 19099;
 
 pub struct ObjectStore {
     home: TempDir,
-    /// Of MinIO.
+    /// Of MinIO, or of a mock.
     address: Option<String>,
     process: Option<Child>,
 }
@@ -31,6 +31,13 @@ impl ObjectStore {
             address: None,
             process: None,
         }
+    }
+
+    /// Only for [`Self::configure`].
+    pub(super) fn served_at(address: String) -> Self {
+        let mut store = Self::directory();
+        store.address = Some(address);
+        store
     }
 
     /// On the address that the test has in the cluster's subnet.
@@ -119,11 +126,21 @@ impl ObjectStore {
         found
     }
 
+    /// The first and later keys of all heartbeats.
+    pub fn heartbeats(&self) -> Vec<PathBuf> {
+        let below = |dirs: Vec<PathBuf>| Vec::from_iter(dirs.iter().flat_map(|it| files_in(it)));
+        let first = below(files_in(&self.root().join("writers")));
+        let later = below(below(files_in(&self.root().join("rotated/writers"))));
+        [first, later].concat()
+    }
+
     pub fn objects(&self, suffix: &str) -> Vec<PathBuf> {
         fn below(dir: &Path, suffix: &str) -> Vec<PathBuf> {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             let found = entries.map(|it| it.path()).flat_map(|path| {
                 match path.to_string_lossy().ends_with(suffix) {
+                    // An object's later keys.
+                    true if path.iter().any(|it| it == "rotated") => files_in(&path),
                     true => vec![path],
                     false => below(&path, suffix),
                 }
@@ -132,6 +149,13 @@ impl ObjectStore {
         }
         below(&self.root(), suffix)
     }
+}
+
+/// Without those of unfinished writes.
+fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let finished = entries.filter(|it| !it.file_name().to_string_lossy().contains('#'));
+    finished.map(|it| it.path()).collect()
 }
 
 fn is_healthy(address: &str) -> bool {

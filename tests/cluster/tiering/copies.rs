@@ -111,12 +111,7 @@ fn a_snapshot_of_a_running_cluster_deletes_nothing_and_does_not_disturb_it() {
 
 fn wait_heartbeat(store: &ObjectStore) {
     let latest = || {
-        let clusters = fs::read_dir(store.root().join("writers")).unwrap();
-        let files = clusters
-            .flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap())
-            .flatten();
-        let finished = files.filter(|it| !it.file_name().to_string_lossy().contains('#'));
-        finished
+        (store.heartbeats().iter())
             .filter_map(|it| it.metadata().ok()?.modified().ok())
             .max()
     };

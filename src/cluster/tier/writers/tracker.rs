@@ -6,11 +6,14 @@
 //! | A process that this node has seen registered | This cluster's |
 //! | Another process of a registered directory | Unexplained until that directory's node deletes it |
 //! | A directory that is not registered | A removed or wiped node's if it does not change, and else unexplained |
+//!
+//! A denied heartbeat hides its sequence, so its writer may have gone on from where this directory was copied. It allows
+//! overwrites once it has stopped changing, and never deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{Access, Heartbeat, Heartbeats, Writer, timeout_of};
+use super::{Access, Heartbeats, Sighting, Writer, timeout_of};
 
 /// An unexplained heartbeat is reported after this time. A node that restarts explains its own much sooner.
 const UNEXPLAINED_MAX: Duration = Duration::from_secs(60);
@@ -23,7 +26,7 @@ pub struct Tracker {
     /// Those that are or were registered.
     members: BTreeSet<Writer>,
     /// When each heartbeat was first seen, and as what.
-    first_seen: BTreeMap<Writer, (Duration, Option<Heartbeat>)>,
+    first_seen: BTreeMap<Writer, (Duration, Sighting)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub struct Verdict {
     pub other_writer: Option<Writer>,
     /// Stopped processes of this cluster, whose heartbeats are to be deleted.
     pub stopped: Vec<Writer>,
+    /// A stopped process whose heartbeat is denied. To be reported.
+    pub denied: Option<Writer>,
 }
 
 impl Tracker {
@@ -59,11 +64,11 @@ impl Tracker {
         self.members.extend(registered.iter().cloned());
         self.first_seen.retain(|it, _| heartbeats.contains_key(it));
         let (mut access, mut other_writer, mut stopped) = (Access::Delete, None, Vec::new());
-        let mut has_copy = false;
-        for (writer, &heartbeat) in heartbeats {
+        let (mut has_copy, mut denied) = (false, None);
+        for (writer, &seen) in heartbeats {
             let first_seen = self.first_seen.entry(writer.clone());
-            let (since, first) = *first_seen.or_insert((now, heartbeat));
-            let age = now.saturating_sub(since);
+            let (since, first) = *first_seen.or_insert((now, seen));
+            let (age, heartbeat) = (now.saturating_sub(since), seen.heartbeat);
             let is_own = writer.directory_id == own.directory_id;
             let is_peers =
                 !is_own && (registered.iter()).any(|it| it.directory_id == writer.directory_id);
@@ -72,18 +77,24 @@ impl Tracker {
                 Some(recorded) => *recorded >= sequence,
                 None => self.members.contains(writer),
             };
-            // One heartbeat may arrive after its process has ended.
-            let is_running = heartbeat
-                .zip(first)
-                .is_some_and(|(last, first)| last.sequence.saturating_sub(first.sequence) > 1);
+            let is_running = match heartbeat.zip(first.heartbeat) {
+                // One heartbeat may arrive after its process has ended.
+                Some((last, first)) => last.sequence.saturating_sub(first.sequence) > 1,
+                None => (seen.is_denied || first.is_denied) && seen.is_after(&first),
+            };
             if is_own && (!is_recorded || is_running) {
                 (access, other_writer, has_copy) = (Access::Add, Some(writer), true);
             } else if is_peers && self.members.contains(writer) {
                 // Its node deletes it.
-            } else if is_peers || (!is_own && heartbeat != first && !self.members.contains(writer))
+            } else if is_peers
+                || (!is_own && seen.is_after(&first) && !self.members.contains(writer))
             {
                 access = Access::Add;
                 other_writer = other_writer.or((age >= UNEXPLAINED_MAX).then_some(writer));
+            } else if seen.is_denied && age < timeout_of(heartbeat) {
+                access = Access::Read;
+            } else if seen.is_denied {
+                (access, denied) = (access.min(Access::Overwrite), Some(writer));
             } else if age >= timeout_of(heartbeat) {
                 stopped.push(writer.clone());
             } else {
@@ -98,6 +109,7 @@ impl Tracker {
             access,
             other_writer: other_writer.cloned(),
             stopped,
+            denied: denied.cloned(),
         }
     }
 }
@@ -105,6 +117,7 @@ impl Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tier::writers::Heartbeat;
     use ringmain_base::NodeId;
 
     fn writer(directory_id: &str, incarnation: u64) -> Writer {
@@ -141,7 +154,11 @@ mod tests {
                     durable_sequence: row.1[step],
                     interval_ms: u64::MAX,
                 };
-                let heartbeats = [(row.0.clone(), Some(heartbeat))].into();
+                let seen = Sighting {
+                    heartbeat: Some(heartbeat),
+                    ..Sighting::default()
+                };
+                let heartbeats = [(row.0.clone(), seen)].into();
                 let now = UNEXPLAINED_MAX * step as u32;
                 tracker.judge((&own, &sequences), &registered, &heartbeats, now)
             });
@@ -154,8 +171,43 @@ mod tests {
                 access: row.2[1],
                 other_writer: (row.2[1] == Add).then(|| row.0.clone()),
                 stopped: Vec::from_iter(row.3.then(|| row.0.clone())),
+                denied: None,
             };
             assert_eq!(later, expected, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_denied_heartbeat_allows_overwrites_only_once_it_has_stopped_changing() {
+        use Access::{Add, Delete, Overwrite, Read};
+        let (own, sequences) = (writer("own", 2), Sequences::from([(1, 7)]));
+        let registered = BTreeSet::from([own.clone(), writer("peer", 4)]);
+        // A writer, and its modification time and the access at first and a minute later.
+        for row in [
+            (writer("own", 1), [5, 5], [Read, Overwrite]),
+            (writer("own", 1), [5, 6], [Read, Add]),
+            (writer("own", 9), [5, 5], [Add, Add]),
+            (writer("peer", 3), [5, 5], [Delete, Delete]),
+            (writer("peer", 9), [5, 5], [Add, Add]),
+            (writer("gone", 9), [5, 5], [Read, Overwrite]),
+            (writer("gone", 9), [5, 6], [Read, Add]),
+        ] {
+            let mut tracker = Tracker::new([writer("own", 1), writer("peer", 3)].into());
+            for step in [0, 1] {
+                let seen = Sighting {
+                    is_denied: true,
+                    modified_ms: Some(row.1[step]),
+                    ..Sighting::default()
+                };
+                let heartbeats = [(row.0.clone(), seen)].into();
+                let now = UNEXPLAINED_MAX * step as u32;
+                let verdict = tracker.judge((&own, &sequences), &registered, &heartbeats, now);
+                assert_eq!(
+                    (verdict.access, verdict.denied.is_some(), verdict.stopped),
+                    (row.2[step], row.2[step] == Overwrite, Vec::new()),
+                    "{row:?}"
+                );
+            }
         }
     }
 }

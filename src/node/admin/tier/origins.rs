@@ -7,6 +7,7 @@ use ringmain_base::{Offset, PartitionIndex};
 use ringmain_cluster::tier::catalog::{self, RestoredRanges};
 use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
 use ringmain_cluster::tier::keys::{Origin, partition_of_key};
+use ringmain_cluster::tier::rotation::load_if_intact;
 use ringmain_cluster::tier::store::{Store, StoreError};
 use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_engine::shard::messages::PartitionKey;
@@ -19,7 +20,7 @@ pub(super) async fn unrestored_uploads(
     origin: &Origin,
 ) -> Result<Option<String>, TierError> {
     let key = catalog::restored_key(image.cluster_id(), origin.topic_id, &topic.name);
-    let saved: Option<RestoredRanges> = catalog::load_if_intact(store, key).await?;
+    let saved: Option<RestoredRanges> = load_if_intact(store, key).await?;
     let mut ranges = saved.unwrap_or_default();
     // The first offset of each partition, and the number of segments.
     let (mut lacking, mut count) = (BTreeMap::<PartitionIndex, Offset>::new(), 0);

@@ -9,10 +9,13 @@ use super::{Claimed, TierError};
 use ringmain_base::text::printable;
 use ringmain_base::{TimestampMs, TopicId};
 use ringmain_cluster::controller::tiers::TierRequest;
-use ringmain_cluster::tier::catalog;
 use ringmain_cluster::tier::inspect::Listing;
+use ringmain_cluster::tier::rotation::{Rotation, load_if_intact};
 use ringmain_cluster::tier::store::Store;
-use ringmain_cluster::tier::writers::{Writer, Writers, adoption_key, load_heartbeats, timeout_of};
+use ringmain_cluster::tier::writers::{
+    Heartbeats, Writer, Writers, adoption_key, delete_heartbeats, load_heartbeats, locked_out,
+    repeat_heartbeat, timeout_of,
+};
 use ringmain_cluster::{ControlHandle, MetadataImage};
 use ringmain_config::tier::is_tiered;
 
@@ -37,7 +40,15 @@ pub(crate) async fn adopt(
         let reason = "No topic was restored from that cluster.";
         return Err(TierError::Refused(reason.to_owned()));
     }
-    stopped_writers(store, former, BTreeSet::new).await?;
+    let silent = silent_writers(store, former, BTreeSet::new).await?;
+    if let Some(writer) = locked_out(&silent) {
+        return Err(TierError::Refused(printable(&format!(
+            "the other cluster may still run, since the heartbeat of its node {} may not be read; correct the policy or the \
+             KMS key, or delete {} from the object store if that cluster is gone for good",
+            writer.node,
+            writer.key(former)
+        ))));
+    }
     let image = image();
     let mut adopted = check_adopters(store, &image, former).await?;
     for topic in image.topics() {
@@ -52,14 +63,13 @@ pub(crate) async fn adopt(
             }
         }
     }
+    check_not_refused(store, former, &silent).await?;
     control
         .change_tiers(TierRequest::Adopt(former.to_owned()))
         .await?;
     adopted.extend(restored(&image));
-    let bytes = catalog::encode(&adopted, TimestampMs::now().0);
-    Ok(store
-        .put(adoption_key(former, image.cluster_id()), bytes)
-        .await?)
+    let mut rotation = Rotation::new(adoption_key(former, image.cluster_id()));
+    Ok(rotation.save(store, &adopted, TimestampMs::now().0).await?)
 }
 
 /// Fails if another cluster has adopted one of the same topics. Returns those that this one has adopted before.
@@ -71,7 +81,7 @@ async fn check_adopters(
     let mut own = BTreeSet::new();
     for adopter in Writers::list(store, former).await?.adopters {
         let key = adoption_key(former, &adopter);
-        let topics: Option<BTreeSet<TopicId>> = catalog::load_if_intact(store, key.clone()).await?;
+        let topics: Option<BTreeSet<TopicId>> = load_if_intact(store, key.clone()).await?;
         let topics = topics.unwrap_or_default();
         // A topic that was restored from the adopter succeeds it.
         let is_shared = image.tiers().topics.values().any(|tier| {
@@ -102,7 +112,8 @@ pub(crate) async fn claim(
             adoption_key(&cluster_id, adopter)
         ))));
     }
-    let stopped = stopped_writers(store, &cluster_id, || image().tier_writers()).await?;
+    let silent = silent_writers(store, &cluster_id, || image().tier_writers()).await?;
+    check_not_refused(store, &cluster_id, &silent).await?;
     let (before, mut partitions) = (image(), Vec::new());
     for topic in before.topics().filter(|it| is_tiered(&it.overrides)) {
         for key in topic.keys() {
@@ -111,16 +122,16 @@ pub(crate) async fn claim(
             let highest = listing.0.keys().filter_map(|it| place.stamp_of(it)).max();
             let committed = image().tier(key).and_then(|it| it.manifest);
             if let Some(stamp) = highest.filter(|_| highest > committed) {
-                store
-                    .put(place.claimed_key(stamp), Default::default())
-                    .await?;
+                let claimed = place.claimed_key(stamp);
+                if !listing.0.contains_key(&claimed) {
+                    store.put(claimed, Default::default()).await?;
+                }
                 partitions.push(format!("{}-{}", topic.name, key.partition));
             }
         }
     }
-    store
-        .delete(stopped.iter().map(|it| it.key(&cluster_id)).collect())
-        .await?;
+    let stopped = Vec::from_iter(silent.into_keys());
+    delete_heartbeats(store, &cluster_id, &stopped).await?;
     Ok(Claimed {
         writers: stopped.len(),
         partitions,
@@ -128,22 +139,22 @@ pub(crate) async fn claim(
 }
 
 /// The cluster's writers but for `own`, once none has sent a heartbeat within its timeout. This needs no common clock.
-async fn stopped_writers(
+async fn silent_writers(
     store: &impl Store,
     cluster_id: &str,
     own: impl Fn() -> BTreeSet<Writer>,
-) -> Result<Vec<Writer>, TierError> {
+) -> Result<Heartbeats, TierError> {
     let load = async || {
         let listed = Writers::list(store, cluster_id).await?;
         load_heartbeats(store, cluster_id, &listed.processes - &own()).await
     };
     let first = load().await?;
-    let timeout = first.values().map(|it| timeout_of(*it)).max();
+    let timeout = first.values().map(|it| timeout_of(it.heartbeat)).max();
     let deadline = Instant::now() + timeout.unwrap_or_default();
     while Instant::now() < deadline {
         std::thread::sleep(WATCH_INTERVAL);
-        for (writer, heartbeat) in load().await? {
-            if heartbeat.is_some() && first.get(&writer) != Some(&heartbeat) {
+        for (writer, seen) in load().await? {
+            if seen.is_after(&first.get(&writer).copied().unwrap_or_default()) {
                 return Err(TierError::Refused(format!(
                     "the other cluster still runs: its node {} writes to the object store; stop it for good first",
                     writer.node
@@ -151,5 +162,24 @@ async fn stopped_writers(
             }
         }
     }
-    Ok(first.into_keys().collect())
+    Ok(first)
+}
+
+/// Fails if one of the writers may be silent only because the store refuses its heartbeats.
+async fn check_not_refused(
+    store: &impl Store,
+    cluster_id: &str,
+    silent: &Heartbeats,
+) -> Result<(), TierError> {
+    for (writer, seen) in silent {
+        let key = writer.key(cluster_id);
+        if let Err(error) = repeat_heartbeat(store, key.clone(), seen, TimestampMs::now().0).await {
+            return Err(TierError::Refused(printable(&format!(
+                "the other cluster may still run, since the heartbeat of its node {} cannot be written ({error}); make the \
+                 store accept writes, or delete all versions of {key}, and try again",
+                writer.node
+            ))));
+        }
+    }
+    Ok(())
 }

@@ -18,6 +18,7 @@ use ringmain_cluster::tier::catalog::{self, Catalog, LastProgress, RestoredRange
 use ringmain_cluster::tier::forks;
 use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
 use ringmain_cluster::tier::keys::Origin;
+use ringmain_cluster::tier::rotation::Rotation;
 use ringmain_cluster::tier::store::Store;
 use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind, MetadataImage};
 use ringmain_config::{Entries, TopicDefaults};
@@ -148,7 +149,7 @@ impl<S: Store> Restore<'_, S> {
             group_configs: 0,
             offsets: Vec::new(),
             problems: std::mem::take(&mut progress.problems),
-            notes: Vec::new(),
+            notes: std::mem::take(&mut progress.notes),
         };
         if !request.dry_run {
             let next = catalog
@@ -174,7 +175,7 @@ impl<S: Store> Restore<'_, S> {
                 .await
             {
                 Ok(restored) => report.topics.push(restored),
-                Err(TierError::Refused(reason)) => {
+                Err(TierError::Refused(reason) | TierError::Denied(reason)) => {
                     report.problems.push(format!("topic `{name}`: {reason}"));
                     report.topics.push(TopicReport {
                         name: name.clone(),
@@ -303,10 +304,11 @@ impl<S: Store> Restore<'_, S> {
             self.create(restored).await?;
         }
         if outcome == Outcome::Restored && !self.request.dry_run {
-            let bytes = catalog::encode(&ranges, TimestampMs::now().0);
             let key = catalog::restored_key(self.image.cluster_id(), saved.id, name);
             // A trial may have read-only credentials. The store logs the failure.
-            let _ = self.store.put(key, bytes).await;
+            let _ = Rotation::new(key)
+                .save(self.store, &ranges, TimestampMs::now().0)
+                .await;
         }
         for (group, (partition, offset)) in offsets {
             if let Some(it) = partitions.get(partition as usize) {

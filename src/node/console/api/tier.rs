@@ -37,7 +37,9 @@ impl From<TierError> for ApiError {
         match error {
             TierError::NotFound(message) => Self::not_found(message),
             TierError::Refused(message) => Self::new(StatusCode::CONFLICT, "refused", message),
-            TierError::Unavailable(message) => Self::unavailable(message),
+            TierError::Unavailable(message) | TierError::Denied(message) => {
+                Self::unavailable(message)
+            }
         }
     }
 }

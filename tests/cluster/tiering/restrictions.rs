@@ -1,0 +1,105 @@
+//! Stores that limit a key's versions, deny absent keys, or have lost an encryption key.
+
+use ringmain_storage::framing::frame;
+
+use super::*;
+use crate::harness::mock_s3::MockS3;
+
+fn cluster_id(cluster: &Cluster) -> String {
+    let status: Value = serde_json::from_str(&cluster[1].get("/v1/status").1).unwrap();
+    status["cluster_id"].as_str().unwrap().to_owned()
+}
+
+fn create_and_wait_catalog(cluster: &Cluster, s3: &MockS3, topic: &str) {
+    cluster.create(topic, &[1], TIERED);
+    wait_until("the catalog", || {
+        s3.bucket().has_text("/metadata", &format!("{topic:?}"))
+    });
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_safely() {
+    const VERSIONS_MAX: usize = 3;
+    let s3 = MockS3::start();
+    s3.bucket().versions_max = Some(VERSIONS_MAX);
+    let mut former = start_on(configure(1), &s3.store);
+    let id = cluster_id(&former);
+    create_and_wait_catalog(&former, &s3, "t");
+    fill(&former, 4);
+    wait_local_start(&former, 9);
+    for offset in 1..=VERSIONS_MAX + 1 {
+        former.run(&format!("group reset-offsets g --topic t --to {offset}"));
+        create_and_wait_catalog(&former, &s3, &format!("t{offset}"));
+    }
+    wait_until("the last offset", || {
+        s3.bucket().has_text("/offsets-", "[[0,4]]")
+    });
+
+    let cluster = start_on(configure(1), &s3.store);
+    let report = cluster.json("tier restore --all");
+    assert_eq!(report["topics"].as_array().unwrap().len(), 5, "{report}");
+    assert_eq!(report["offsets"][0]["offset"], 4, "{report}");
+    assert_eq!(initials(&cluster, "t", 9), "x".repeat(9));
+    let adopt = format!("tier adopt --yes -- {id}");
+    assert!(failure_of(&cluster, &adopt).contains("still runs"));
+
+    // A node of release 0.3.0 keeps to one key, even once that is refused.
+    let key = format!("writers/{id}/9.directory.1");
+    let json =
+        r#"{"saved_at_ms":0,"contents":{"sequence":3,"durable_sequence":3,"interval_ms":100}}"#;
+    s3.bucket().versions.insert(key.clone(), VERSIONS_MAX);
+    (s3.bucket()).insert(&key, frame(b"RMTC", json.as_bytes()), None);
+    former[1].wait_log(&["this node deletes nothing", &key]);
+    former[1].kill();
+    let refusal = failure_of(&cluster, &adopt);
+    assert!(
+        refusal.contains(&format!("delete all versions of {key}")),
+        "{refusal}"
+    );
+    s3.bucket().delete_all_versions(&key);
+    cluster.run(&adopt);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_disabled_kms_key_costs_only_the_records_that_it_has_encrypted() {
+    let s3 = MockS3::start();
+    let mut former = configure(1);
+    former[1].set("ringmain.tier.s3.sse", "aws:kms");
+    former[1].set("ringmain.tier.s3.sse.kms.key.id", "first");
+    let mut former = start_on(former, &s3.store);
+    create_and_wait_catalog(&former, &s3, "old");
+    (0..4).for_each(|_| _ = former.append("old", &large_batch()));
+    wait_equal("the upload", 1, || s3.bucket().keys("manifest").len());
+    former[1].stop();
+    // As of a core that the node no longer has.
+    let ends = format!(
+        "{}-9-0",
+        s3.bucket().keys("/metadata")[0].replace("metadata", "ends")
+    );
+    s3.bucket().insert(&ends, vec![0], Some("first"));
+    s3.bucket().disabled_kms_key = Some("first".to_owned());
+    former[1].set("ringmain.tier.s3.sse.kms.key.id", "second");
+    former[1].start();
+    create_and_wait_catalog(&former, &s3, "t");
+    fill(&former, 4);
+    wait_local_start(&former, 9);
+
+    let cluster = start_on(configure(1), &s3.store);
+    let report = failure_of(&cluster, "tier restore --all");
+    assert!(
+        report.contains("topic `old`") && report.contains("KMS.DisabledException"),
+        "{report}"
+    );
+
+    assert_eq!(initials(&cluster, "t", 9), "x".repeat(9));
+    let report = cluster.run("tier restore t");
+    assert!(report.contains(&ends), "{report}");
+
+    former.run("topic delete old --yes");
+    assert!(failure_of(&former, "tier status").contains("run `ringmain tier claim`"));
+    assert_eq!(s3.bucket().keys(".log").len(), 2);
+    assert_eq!(former.json("tier claim --yes")["writers"], 1);
+    wait_equal("the objects", 1, || s3.bucket().keys(".log").len());
+}
