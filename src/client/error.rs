@@ -321,6 +321,10 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "there is no such group",
             "`ringmain group list` shows what there is",
         ),
+        73 => (
+            "topic deletion is disabled",
+            "remove delete.topic.enable=false from the controllers' and brokers' settings, and restart them",
+        ),
         86 => (
             "a member of the group is subscribed to the topic",
             "stop its consumers first",

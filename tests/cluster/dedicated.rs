@@ -318,6 +318,11 @@ fn the_controllers_file_has_the_defaults_for_new_topics() {
     }
     cluster[2].wait_log(&["`num.partitions` is 2", "value 3"]);
     assert_refused(&cluster, "topic delete t1 --yes", "TOPIC_DELETION_DISABLED");
+    assert_refused(
+        &cluster,
+        "topic delete t1 --yes",
+        "remove delete.topic.enable=false",
+    );
 
     cluster[3].stop();
     cluster[3].unset("num.partitions");
