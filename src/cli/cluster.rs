@@ -86,6 +86,7 @@ Examples:
   ringmain cluster status --cores                         # all nodes: pools, settings and CPU time
   ringmain cluster status --json | jq -e .is_healthy      # exit code 0 if healthy
   ringmain cluster status --admin 10.0.0.5:9644 --can-stop 2 && ssh node2 reboot
+  ringmain cluster status --can-stop 2 --reserve 120 && systemctl restart ringmain
 
 Core statistics and damaged partitions come from Ringmain's admin HTTP server, which is looked for
 on the broker's host, at its configured port and at 9644. If it is unreachable, is_healthy is null,
@@ -101,6 +102,13 @@ struct StatusArgs {
     /// Only check whether this node can be stopped safely now; the exit code is 0 if it can
     #[arg(long, value_name = "NODE", conflicts_with = "cores")]
     can_stop: Option<i32>,
+    /// With a yes, take the cluster's permit to stop: other nodes get a no until this one has
+    /// restarted, or for so many seconds
+    #[arg(long, value_name = "SECONDS", requires = "can_stop", value_parser = can_stop::parse_permit_seconds)]
+    reserve: Option<u32>,
+    /// Take the permit even if partitions lose their leader or min.insync.replicas
+    #[arg(long, requires = "reserve")]
+    ignore_partitions: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,

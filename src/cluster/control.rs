@@ -16,6 +16,7 @@ use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::links::{LinkCommand, LinkReply};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
+use super::controller::stop_permit::PermitRequest;
 use super::controller::tiers::TierRequest;
 use super::controller::{
     Command, ConfigChange, ConfigResult, ControllerError, ControllerErrorKind, FeatureUpdate, Reply,
@@ -152,6 +153,12 @@ impl ControlHandle {
     #[doc(hidden)]
     pub async fn unregister_broker(&self, node: NodeId) -> Answer<()> {
         self.call(|reply| Request::Unregister(node, reply)).await
+    }
+
+    /// Resolves as [`ControlHandle::submit`] does.
+    #[doc(hidden)]
+    pub async fn take_stop_permit(&self, request: PermitRequest) -> Answer<()> {
+        self.call(|reply| Request::StopPermit(request, reply)).await
     }
 
     async fn call<T>(

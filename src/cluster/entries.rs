@@ -57,7 +57,8 @@ pub enum MetadataEntry {
         id: TopicId,
         changes: Vec<PartitionChange>,
     },
-    /// The controller's static settings that elections depend on, which hold for all nodes from now on.
+    /// The controller's static settings that elections depend on, which hold for all nodes from now on. It also
+    /// carries what older releases must preserve without knowing it, such as the permit to stop.
     ElectionDefaultsSet(Overrides),
     /// An ACL, a SCRAM credential or a quota.
     Security(Box<SecurityChange>),

@@ -166,6 +166,13 @@ fn users_acls_and_quotas_are_managed_and_take_effect() {
         "Describe on the cluster",
     );
     assert_fails(secured.run(&stale, &status, ""), 1, "the log-in failed");
+    let reserve = format!("{status} --reserve 1");
+    assert_fails(secured.run(&alice, &reserve, ""), 1, "Alter on the cluster");
+    assert_fails(
+        secured.run(&secured.admin, &reserve, ""),
+        1,
+        "knows no node 99",
+    );
 
     let count = |line| secured.as_admin(line, "").json().as_array().unwrap().len();
     assert_eq!(

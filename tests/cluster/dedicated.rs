@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use serde_json::{Value, json};
 
-use crate::can_stop::can_stop;
+use crate::can_stop::{can_stop, reserve};
 use crate::harness::node::{ADMIN_PORT, CONTROLLER_PORT, Node};
 use crate::harness::security::{ADMIN, APP, Peers};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for, wait_until};
@@ -87,6 +87,7 @@ fn three_controllers_run_a_cluster_without_serving_clients() {
     cluster.revive();
 
     let leader = cluster.controller();
+    wait_for("a permit", || reserve(&cluster, leader, leader, 3600));
     cluster[leader].stop();
     assert_ne!(cluster.controller(), leader);
     wait_equal("the stopped controllers", 1.0, || {

@@ -121,12 +121,13 @@ def check_upgrades() -> None:
         "updateStrategy": None,
     }
     assert render(reused) == installed
+    assert render({"preStop": {"quorumTimeoutSeconds": 365 * 86400}}) == installed, "0.3.0's default"
     brokers = installed["StatefulSet", NAME]
     pod = brokers["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     assert {"name": "IO_BACKEND", "value": "io_uring"} in container["env"]
     hook = container["lifecycle"]["preStop"]["exec"]["command"]
-    assert pod["terminationGracePeriodSeconds"] > sum(map(int, hook[2:])) > 365 * 86400
+    assert pod["terminationGracePeriodSeconds"] == sum(map(int, hook[2:])) + 120 == 3600
     assert container["livenessProbe"]["terminationGracePeriodSeconds"] == 720
 
     ready = {"spec": deepcopy(pod), "status": {"conditions": [{"type": "Ready", "status": "True"}]}}

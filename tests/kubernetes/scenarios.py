@@ -352,6 +352,25 @@ def assert_held(controller: Controller, name: str, seconds: int) -> None:
     assert list(controller.hooks) == [name]
 
 
+def stop_together(cluster: Cluster, names: list[str], code: int) -> None:
+    step(f"{len(names)} hooks begin together, and end one at a time with exit code {code}")
+    hooks = {name: cluster.pods[name].pre_stop() for name in names}
+
+    def ended() -> list[str]:
+        return [name for name, hook in hooks.items() if hook.poll() is not None]
+
+    while hooks:
+        wait_for(ended, "a hook to end")
+        time.sleep(3)
+        (name,) = ended()
+        assert hooks.pop(name).returncode == code
+        cluster.pods[name].terminate()
+        cluster.remove(name)
+        assert not ended(), f"{ended()} would stop while {name} is down"
+        wait_probe(cluster.create(name), "readinessProbe")
+    wait_in_sync(cluster)
+
+
 def rollout(home: Path, binary: Path) -> None:
     timeout = 8
     values = {"preStop": {"timeoutSeconds": timeout}}
@@ -373,6 +392,11 @@ def rollout(home: Path, binary: Path) -> None:
             assert cluster.pods[BROKERS[0]].template == controller.wanted["spec"]["template"], "not updated"
             wait_for(controller.sync, "the update")
             wait_in_sync(cluster)
+
+        stop_together(cluster, BROKERS, code=0)
+        cluster.pods[BROKERS[0]].execute("ringmain", "topic", "create", "all", "-c", "min.insync.replicas=3")
+        stop_together(cluster, BROKERS[:2], code=1)
+        cluster.pods[BROKERS[0]].execute("ringmain", "topic", "delete", "all", "--yes")
 
         step("an operator ends the wait")
         controller.break_pod(BROKERS[0])

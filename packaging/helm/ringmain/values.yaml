@@ -107,8 +107,9 @@ updateStrategy: RollingUpdate
 preStop:
   # How long a pod waits until it can be stopped safely, before it stops anyway. 0 turns the wait off.
   timeoutSeconds: 600
-  # How much longer it waits while the quorum depends on it: a year. Both are part of the pod's grace period.
-  quorumTimeoutSeconds: 31536000
+  # How much longer it waits while the quorum depends on it, or another pod is stopping. The pod's grace period is both and
+  # 120 s: an hour. With Karpenter, keep that well below the NodePool's terminationGracePeriod.
+  quorumTimeoutSeconds: 2880
 
 disruptionBudget:
   enabled: true

@@ -4,7 +4,8 @@ use super::StatusArgs;
 use super::admin::locate;
 use crate::cluster::admin::StatusPages;
 use ringmain_base::text::printable;
-use ringmain_services::admin::can_stop::StopCheck;
+use ringmain_base::units::parse_seconds;
+use ringmain_services::admin::can_stop::{PERMIT_SECONDS, Reservation, StopCheck};
 use ringmain_tools::command::{AdminClient, Failure};
 use ringmain_tools::output::{print_json, print_line};
 
@@ -23,22 +24,44 @@ pub(super) fn run(args: &StatusArgs, node: i32) -> Result<(), Failure> {
                 .0
         }
     };
-    let status = admin.status_with_stop_checks(args.connect.timeout)?;
-    let admin = admin.address;
-    let check = status
-        .stop_checks
-        .iter()
-        .find(|it| it.node == node)
-        .ok_or_else(|| {
-            Failure::usage(format!(
-                "{admin} knows no node {node}; `ringmain cluster status` lists the nodes"
-            ))
-        })?;
-    let printed = args.json.then(|| print_json(check));
+    let check = match args.reserve {
+        Some(seconds) => {
+            let reservation = Reservation {
+                node,
+                seconds,
+                ignore_partitions: args.ignore_partitions,
+            };
+            let reserved = admin.post("/v1/stop-permit", &reservation, args.connect.timeout);
+            reserved.map_err(Failure::run)?
+        }
+        None => {
+            let status = admin.status_with_stop_checks(args.connect.timeout)?;
+            let found = status.stop_checks.into_iter().find(|it| it.node == node);
+            found.ok_or_else(|| {
+                Failure::usage(format!(
+                    "{} knows no node {node}; `ringmain cluster status` lists the nodes",
+                    admin.address
+                ))
+            })?
+        }
+    };
+    let printed = args.json.then(|| print_json(&check));
     if !check.can_stop {
-        return Err(Failure::run(line(check)));
+        return Err(Failure::run(line(&check)));
     }
-    printed.unwrap_or_else(|| print_line(&line(check)))
+    printed.unwrap_or_else(|| match args.ignore_partitions {
+        true => print_line(&format!("the quorum can do without node {node}")),
+        false => print_line(&line(&check)),
+    })
+}
+
+pub(super) fn parse_permit_seconds(text: &str) -> Result<u32, String> {
+    let (seconds, (min, max)) = (
+        parse_seconds(text)?.ceil() as u32,
+        PERMIT_SECONDS.into_inner(),
+    );
+    (PERMIT_SECONDS.contains(&seconds).then_some(seconds))
+        .ok_or_else(|| format!("give {min} to {max} seconds"))
 }
 
 pub(super) fn line(check: &StopCheck) -> String {

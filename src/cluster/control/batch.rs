@@ -9,6 +9,7 @@ use crate::controller::group_configs::{self, GroupEdits, GroupRefusals};
 use crate::controller::links::{self, LinkCommand, LinkReply};
 use crate::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::controller::security::{self, SecurityRefusals};
+use crate::controller::stop_permit::{self, PermitRequest};
 use crate::controller::tiers::{self, TierRequest};
 use crate::controller::{
     Command, ControllerContext, ControllerError, ControllerErrorKind, Decision, decide,
@@ -37,6 +38,7 @@ pub enum Request {
     Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
     Unregister(NodeId, flume::Sender<Answer<()>>),
+    StopPermit(PermitRequest, flume::Sender<Answer<()>>),
     /// The control plane passes it to the quorum's leader.
     Quorum(QuorumRequest, flume::Sender<Answer<QuorumDescription>>),
     AlterGroupConfigs {
@@ -67,6 +69,7 @@ impl Request {
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
             Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
+            Self::StopPermit(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
             Self::StoreInitialUsers(_, reply) => drop(reply.try_send(Err(error))),
@@ -161,6 +164,10 @@ impl Batch {
             }
             Request::Tiers(request, reply) => {
                 let entries = tiers::decide(&self.image, request, context);
+                respond(reply, entries.and_then(|it| self.add(it)))
+            }
+            Request::StopPermit(request, reply) => {
+                let entries = stop_permit::decide(&self.image, request);
                 respond(reply, entries.and_then(|it| self.add(it)))
             }
             Request::StoreInitialUsers(users, reply) => {

@@ -41,6 +41,7 @@ pub mod recovery;
 pub(crate) mod registration;
 pub(crate) mod security;
 pub(crate) mod sessions;
+pub mod stop_permit;
 pub mod tiers;
 pub(crate) mod unregister;
 

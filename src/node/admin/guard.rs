@@ -1,18 +1,29 @@
-//! Who gets `/metrics` and `/v1/status` of a secured admin HTTP server.
+//! Who gets `/metrics`, `/v1/status` and `/v1/stop-permit` of a secured admin HTTP server, and who counts as local.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use super::listener::Peer;
 use super::login::{Credentials, VIA, log_in};
+use super::stop_permit;
 use ringmain_security::acl::{Caller, Operation};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
+
+const PROXY_HEADERS: [&str; 6] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-real-ip",
+    "via",
+];
 
 /// What [`guard`] needs.
 #[derive(Clone)]
@@ -22,7 +33,7 @@ pub(super) struct Guard {
     pub listener: Arc<ListenerSecurity>,
 }
 
-/// Lets a request through if its caller may describe the cluster.
+/// Lets a request through if its caller may describe the cluster or, for a permit to stop, alter it.
 pub(super) async fn guard(
     State(guard): State<Guard>,
     ConnectInfo(peer): ConnectInfo<Peer>,
@@ -48,17 +59,22 @@ pub(super) async fn guard(
         principal: &principal,
         address,
     };
-    if !guard
-        .node
-        .authorize_on_cluster(caller, VIA, Operation::Describe)
-    {
-        return (
-            StatusCode::FORBIDDEN,
-            "this needs the permission Describe on the cluster\n",
-        )
-            .into_response();
+    let (operation, name) = match request.uri().path() {
+        stop_permit::PATH => (Operation::Alter, "Alter"),
+        _ => (Operation::Describe, "Describe"),
+    };
+    if !guard.node.authorize_on_cluster(caller, VIA, operation) {
+        let message = format!("this needs the permission {name} on the cluster");
+        return match operation {
+            Operation::Alter => stop_permit::refusal(StatusCode::FORBIDDEN, "forbidden", &message),
+            _ => (StatusCode::FORBIDDEN, message + "\n").into_response(),
+        };
     }
     next.run(request).await
+}
+
+pub(crate) fn is_local(address: IpAddr, headers: &HeaderMap) -> bool {
+    address.is_loopback() && !PROXY_HEADERS.iter().any(|it| headers.contains_key(*it))
 }
 
 fn unauthorized() -> Response {

@@ -7,14 +7,17 @@
 //! | `/metrics` | Prometheus text |
 //! | `/v1/status` | JSON: who this is, what it holds, what is wrong |
 //! | `/v1/status?stop_checks` | the same, and which nodes can be stopped safely now |
+//! | `POST /v1/stop-permit` | JSON: whether one node can be stopped safely, in which case no other can for a while |
 //!
-//! Deliberately absent: routes that change the broker. `console` adds its routes to this server.
+//! Deliberately absent: other routes that change the broker. `console` adds its routes to this server.
 
 mod guard;
 mod listener;
 pub(crate) mod login;
 mod server;
+mod stop_permit;
 pub mod tier;
 
+pub(crate) use guard::is_local;
 pub(crate) use listener::Peer;
 pub use server::{AdminError, serve_until, serve_with};

@@ -4,15 +4,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{RawQuery, State};
+use axum::extract::{DefaultBodyLimit, RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Router, middleware};
 use tokio::sync::{Semaphore, watch};
 
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
+use super::stop_permit;
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_services::admin::{AdminState, can_stop, disk_problems, status_json};
@@ -93,9 +94,12 @@ async fn run(
 }
 
 fn router(state: AdminState, guard: Option<Guard>) -> Router {
+    let reserve =
+        post(stop_permit::reserve).layer(DefaultBodyLimit::max(stop_permit::BODY_BYTES_MAX));
     let mut routes = Router::new()
         .route("/metrics", get(metrics))
-        .route("/v1/status", get(status));
+        .route("/v1/status", get(status))
+        .route(stop_permit::PATH, reserve);
     if let Some(guard) = guard {
         routes = routes.route_layer(middleware::from_fn_with_state(guard, guard::guard));
     }

@@ -8,8 +8,8 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 
 use super::{ApiError, Console};
-use crate::admin::Peer;
 use crate::admin::login::{Credentials, log_in};
+use crate::admin::{Peer, is_local};
 use ringmain_security::ANONYMOUS;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::{ADMIN_LISTENER, NodeSecurity};
@@ -17,15 +17,6 @@ use ringmain_security::sasl::Login;
 
 /// The page sends it with each request.
 const PAGE_HEADER: &str = "x-ringmain-page";
-
-const PROXY_HEADERS: [&str; 6] = [
-    "forwarded",
-    "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-proto",
-    "x-real-ip",
-    "via",
-];
 
 /// A caller as its connection shows it, before any log-in.
 pub(super) struct Visitor {
@@ -78,10 +69,6 @@ impl FromRequestParts<Console> for Visitor {
 fn explicit_credentials(headers: &HeaderMap) -> Option<Credentials> {
     Credentials::of_headers(headers)
         .filter(|it| matches!(it, Credentials::Token { .. }) || !headers.contains_key(PAGE_HEADER))
-}
-
-fn is_local(address: IpAddr, headers: &HeaderMap) -> bool {
-    address.is_loopback() && !PROXY_HEADERS.iter().any(|it| headers.contains_key(*it))
 }
 
 fn with_authentication(security: &NodeSecurity, certified: &Arc<str>, is_local: bool) -> Admission {

@@ -1,10 +1,12 @@
 //! Whether each node can be stopped now without losing the quorum, a leader or `min.insync.replicas`.
 //!
 //! This node's image may be stale, and even a current one shows a hung node as in sync until it is fenced. So every
-//! check probes the nodes and then has the quorum confirm the image.
+//! check probes the nodes and then has the quorum confirm the image. A check changes nothing; [`reserve`] also takes the
+//! cluster's [permit to stop](ringmain_cluster::controller::stop_permit), so that nodes that ask together stop one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,8 +20,10 @@ use super::cluster::QuorumSummary;
 use super::state::AdminState;
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::log::info;
 use ringmain_base::text::listed;
 use ringmain_cluster::MetadataImage;
+use ringmain_cluster::controller::stop_permit::{PermitRequest, StopPermit};
 use ringmain_config::Endpoint;
 use ringmain_engine::net::dialing::first_success;
 use ringmain_engine::net::duplex;
@@ -31,6 +35,19 @@ const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions that a reason names.
 const EXAMPLES_MAX: usize = 3;
+/// How long a permit may keep the other nodes from stopping.
+pub const PERMIT_SECONDS: RangeInclusive<u32> = 1..=3600;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Reservation {
+    pub node: i32,
+    /// Within [`PERMIT_SECONDS`].
+    pub seconds: u32,
+    /// Only the quorum and the permit count.
+    #[serde(default)]
+    pub ignore_partitions: bool,
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StopCheck {
@@ -51,15 +68,59 @@ impl StopCheck {
 
 /// One result for each registered node.
 pub async fn check(state: &AdminState) -> Vec<StopCheck> {
-    let refuse_all = |reason: &str| {
-        state
-            .image()
-            .nodes()
-            .map(|node| StopCheck::new(node, vec![reason.to_owned()]))
-            .collect()
+    match survey(state).await {
+        Ok(survey) => evaluate(&survey, partition_risks(&survey)),
+        Err(reason) => {
+            let refuse = |node| StopCheck::new(node, vec![reason.clone()]);
+            state.image().nodes().map(refuse).collect()
+        }
+    }
+}
+
+/// Checks one node, and gives it the permit if it can stop. `None` if it is not registered.
+pub async fn reserve(state: &AdminState, reservation: &Reservation) -> Option<StopCheck> {
+    let node = NodeId(reservation.node);
+    state.image().nodes().find(|it| *it == node)?;
+    let survey = match survey(state).await {
+        Ok(survey) => survey,
+        Err(reason) => return Some(StopCheck::new(node, vec![reason])),
     };
+    let risks = match reservation.ignore_partitions {
+        true => Risks::new(),
+        false => partition_risks(&survey),
+    };
+    let check = (evaluate(&survey, risks).into_iter()).find(|it| it.node == node.0)?;
+    if !check.can_stop {
+        return Some(check);
+    }
+    let seconds = reservation.seconds;
+    let request = PermitRequest::new(&survey.image, node, seconds)?;
+    if let Err(error) = state.control()?.take_stop_permit(request).await {
+        return Some(StopCheck::new(node, vec![error.message]));
+    }
+    info!(%node, seconds, "a node has the permit to stop");
+    Some(check)
+}
+
+/// The cluster at one moment.
+struct Survey {
+    image: Arc<MetadataImage>,
+    quorum: QuorumSummary,
+    responsive: BTreeSet<NodeId>,
+    /// The node that has the permit to stop.
+    permitted: Option<NodeId>,
+}
+
+impl Survey {
+    fn is_up(&self, node: NodeId) -> bool {
+        self.responsive.contains(&node) && self.image.is_in_service(node)
+    }
+}
+
+/// The error is why no node can stop.
+async fn survey(state: &AdminState) -> Result<Survey, String> {
     if state.quorum().is_none() {
-        return refuse_all("it is the only node");
+        return Err("it is the only node".to_owned());
     }
     // In this order, a node that restarts in between has left its ISRs in the image.
     let security = state.security().cloned().unwrap_or_default();
@@ -74,13 +135,20 @@ pub async fn check(state: &AdminState) -> Vec<StopCheck> {
         responsive_members(state, others)
     );
     responsive.extend(members);
-    match timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await {
-        Ok(Some(quorum)) => evaluate(&state.image(), &quorum, &responsive),
-        _ => refuse_all(&format!(
+    let Ok(Some(quorum)) = timeout(CONFIRMATION_TIMEOUT, state.confirmed_quorum()).await else {
+        return Err(format!(
             "node {} cannot confirm its metadata with a majority of the voters",
             state.node_id()
-        )),
-    }
+        ));
+    };
+    let image = state.image();
+    let permit = StopPermit::last_in(&image).filter(|it| it.holds(&image, state.age_of(*it)));
+    Ok(Survey {
+        image,
+        quorum,
+        responsive,
+        permitted: permit.map(|it| it.node),
+    })
 }
 
 /// Those of `nodes` that respond to the quorum's leader after this call.
@@ -158,13 +226,11 @@ async fn probe_at(
     Ok(())
 }
 
-fn evaluate(
-    image: &MetadataImage,
-    quorum: &QuorumSummary,
-    responsive: &BTreeSet<NodeId>,
-) -> Vec<StopCheck> {
-    let is_up = |node: NodeId| responsive.contains(&node) && image.is_in_service(node);
-    let mut risks: BTreeMap<NodeId, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
+/// For each node, the partitions that its stop would harm, by the words for that harm.
+type Risks<'a> = BTreeMap<NodeId, BTreeMap<&'static str, Vec<(&'a str, i32)>>>;
+
+fn partition_risks(survey: &Survey) -> Risks<'_> {
+    let (image, mut risks) = (&survey.image, Risks::new());
     for topic in image.topics() {
         for (index, partition) in (0..).zip(&topic.partitions) {
             let required = image.min_in_sync(topic.key(index));
@@ -172,7 +238,7 @@ fn evaluate(
                 let risk = match partition
                     .isr
                     .iter()
-                    .filter(|it| **it != node && is_up(**it))
+                    .filter(|it| **it != node && survey.is_up(**it))
                     .count()
                 {
                     0 if partition.replicas.len() == 1 => "it has the only copy of",
@@ -191,8 +257,13 @@ fn evaluate(
             }
         }
     }
+    risks
+}
+
+fn evaluate(survey: &Survey, risks: Risks<'_>) -> Vec<StopCheck> {
+    let quorum = &survey.quorum;
     // A voter that is also a learner has a new disk, and has not replaced its old vote yet.
-    let votes = |id: &&i32| is_up(NodeId(**id)) && !quorum.learners.contains(id);
+    let votes = |id: &&i32| survey.is_up(NodeId(**id)) && !quorum.learners.contains(id);
     let check = |node: NodeId| {
         let (voters, mut reasons) = (quorum.voters.len(), Vec::new());
         let left = quorum
@@ -208,9 +279,11 @@ fn evaluate(
         }
         let risks = risks.get(&node).into_iter().flatten();
         reasons.extend(risks.map(|(risk, partitions)| format!("{risk} {}", examples(partitions))));
+        let other = survey.permitted.filter(|it| *it != node);
+        reasons.extend(other.map(|it| format!("node {it} has the permit to stop")));
         StopCheck::new(node, reasons)
     };
-    image.nodes().map(check).collect()
+    survey.image.nodes().map(check).collect()
 }
 
 fn examples(partitions: &[(&str, i32)]) -> String {

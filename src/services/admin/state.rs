@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
@@ -13,6 +13,7 @@ use super::placement::CoresInUse;
 use super::stats::History;
 use ringmain_base::sync::lock;
 use ringmain_base::{NodeId, ShardId, TimestampMs};
+use ringmain_cluster::controller::stop_permit::StopPermit;
 use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::quorum::{QuorumDescription, QuorumRequest};
 use ringmain_cluster::tier::bucket::Bucket;
@@ -40,6 +41,8 @@ struct Inner {
     metrics: Arc<MetricsRegistry>,
     health: Health,
     image: Mutex<Arc<MetadataImage>>,
+    /// The image's, and when this node first saw it.
+    stop_permit: Mutex<Option<(StopPermit, Instant)>>,
     /// Rings when there is another image, or when clients are served.
     changed: Notify,
     moves: Mutex<Moves>,
@@ -120,6 +123,7 @@ impl AdminState {
             metrics,
             health: Health::starting(),
             image: Mutex::new(Arc::new(MetadataImage::empty(cluster_id))),
+            stop_permit: Mutex::default(),
             changed: Notify::new(),
             moves: Mutex::default(),
             quorum: Mutex::default(),
@@ -168,9 +172,24 @@ impl AdminState {
                 .owners
                 .retain(|key, _| image.topic_by_id(key.topic_id).is_some());
         }
+        if let Some(permit) = StopPermit::last_in(&image) {
+            let mut seen = lock(&self.0.stop_permit);
+            seen.take_if(|it| it.0 != permit);
+            seen.get_or_insert_with(|| (permit, Instant::now()));
+        }
         // One assignment: a panic elsewhere cannot have left half of it.
         *lock(&self.0.image) = image;
         self.0.changed.notify_waiters();
+    }
+
+    /// The time since this node first saw it, or zero once another has replaced it.
+    pub(super) fn age_of(&self, permit: StopPermit) -> Duration {
+        let seen = lock(&self.0.stop_permit).filter(|it| it.0 == permit);
+        seen.map(|it| it.1.elapsed()).unwrap_or_default()
+    }
+
+    pub(super) fn control(&self) -> Option<&ControlHandle> {
+        self.0.control.get()
     }
 
     pub(crate) fn set_quorum(&self, quorum: QuorumSummary) {

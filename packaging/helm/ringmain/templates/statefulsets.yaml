@@ -5,9 +5,10 @@
 {{- $isExternal := and $isBroker $.Values.external.enabled }}
 {{- /* It is never safe to stop the only broker, or the only controller. */}}
 {{- $wait := ternary (int $.Values.preStop.timeoutSeconds) 0 (gt (int $own.replicas) 1) }}
-{{- $hasVoters := eq $component (include "ringmain.voterComponent" $) }}
-{{- /* `helm upgrade --reuse-values` does not add the defaults of values that an older chart lacked. */}}
-{{- $quorumWait := ternary (dig "quorumTimeoutSeconds" 31536000 $.Values.preStop | int) 0 (and $hasVoters (gt $wait 0)) }}
+{{- /* `helm upgrade --reuse-values` lacks this value after chart 0.2.0, and keeps the default of chart 0.3.0, a year. */}}
+{{- $quorumWait := dig "quorumTimeoutSeconds" 31536000 $.Values.preStop | int }}
+{{- $quorumWait = ternary 2880 $quorumWait (eq $quorumWait 31536000) }}
+{{- $quorumWait = ternary $quorumWait 0 (gt $wait 0) }}
 {{- $extraDisks := $own.storage.extraDisks | default list }}
 ---
 apiVersion: apps/v1

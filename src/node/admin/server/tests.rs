@@ -46,8 +46,12 @@ fn start() -> Served {
 
 /// The whole answer, head and body.
 async fn ask(served: &Served, path: &str) -> String {
-    let address = served.address;
     let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
+    send(served, request).await
+}
+
+async fn send(served: &Served, request: String) -> String {
+    let address = served.address;
     let answer = tokio::task::spawn_blocking(move || {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
@@ -146,4 +150,28 @@ async fn an_idle_connection_does_not_hold_up_the_end() {
     let ended = tokio::time::timeout(Duration::from_secs(20), served.server).await;
     ended.expect("must end").unwrap().unwrap();
     assert!(TcpStream::connect(served.address).is_err());
+}
+
+#[tokio::test]
+async fn a_permit_to_stop_is_refused_to_proxies_web_pages_and_wrong_bodies() {
+    let served = start();
+    let valid = r#"{"node":7,"seconds":1}"#;
+    for (header, body, status, words) in [
+        ("via: proxy", valid, 403, "own host"),
+        ("origin: http://test", valid, 403, "a web page"),
+        ("accept: */*", "[7,1]", 400, "named fields"),
+        ("accept: */*", r#"{"node":7,"seconds":0}"#, 400, "1 to 3600"),
+        ("accept: */*", valid, 404, "knows no node 7"),
+    ] {
+        let request = format!(
+            "POST /v1/stop-permit HTTP/1.1\r\nhost: test\r\nconnection: close\r\n{header}\r\n\
+             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let answer = send(&served, request).await;
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(words),
+            "{answer}"
+        );
+    }
 }
