@@ -40,6 +40,8 @@ pub struct Rebuild {
     dirs: Vec<Dir>,
     map: Option<StoredDirs>,
     metadata: Option<(MetadataImage, Vec<FoundTopic>)>,
+    /// A member of a cluster gets an empty `quorum.log`, which it then repairs from the controller's.
+    needs_empty_log: bool,
     _locks: Vec<File>,
 }
 
@@ -54,11 +56,12 @@ struct Dir {
 type Found = (PathBuf, Option<(Identity, u32)>);
 
 impl Rebuild {
-    /// Changes no file but the locks. `paths` are all directories of the node, at least one.
+    /// Changes no file but the locks. `paths` are all directories of the node, at least one. `is_member` says that it
+    /// belongs to a cluster of several nodes.
     ///
     /// # Errors
     /// One line that says what to do.
-    pub fn plan(paths: &[PathBuf]) -> Result<Self, String> {
+    pub fn plan(paths: &[PathBuf], is_member: bool) -> Result<Self, String> {
         let found = paths.iter().map(|it| look(it));
         let mut found = found.collect::<Result<Vec<_>, _>>()?;
         put_metadata_first(&mut found)?;
@@ -75,15 +78,20 @@ impl Rebuild {
             dirs,
             map: None,
             metadata: None,
+            needs_empty_log: is_member && !quorum_file::path_in(&home).exists(),
             _locks: locks,
         };
+        if let Some(stored) = &stored {
+            this.check_all_known(stored)?;
+        }
         let lacks_map = has_map && stored.is_none();
-        if image.is_some() && !lacks_map {
+        if (image.is_some() || is_member) && !lacks_map {
             return Ok(this);
         }
         let folders = Folders::find(this.dirs.iter().map(|it| &*it.path), image.as_ref())?;
         match &image {
             Some(image) => folders.check_complete(image, node)?,
+            None if is_member => {}
             None => this.metadata = Some(this.rebuilt_metadata(&folders, stored.as_ref())?),
         }
         if lacks_map {
@@ -106,7 +114,10 @@ impl Rebuild {
         changed
             .map(|it| it.path.join(IDENTITY_FILE_NAME))
             .chain(self.map.as_ref().map(|_| map_file::path_in(home)))
-            .chain(self.metadata.as_ref().map(|_| quorum_file::path_in(home)))
+            .chain(
+                (self.metadata.is_some() || self.needs_empty_log)
+                    .then(|| quorum_file::path_in(home)),
+            )
             .collect()
     }
 
@@ -147,6 +158,11 @@ impl Rebuild {
             map_file::write(&RealFiles, home, &MapWrite::Whole(text))
                 .map_err(|error| failed(&map_file::path_in(home), error))?;
         }
+        if self.needs_empty_log {
+            let path = quorum_file::path_in(home);
+            (File::create_new(&path).and_then(|_| RealFiles.sync_dir(&metadata)))
+                .map_err(|error| failed(&path, error))?;
+        }
         if let Some((image, _)) = self.metadata {
             put_aside(quorum_file::path_in(home))?;
             directory::create_rebuilt(home, own.node_id, image, random)
@@ -172,7 +188,7 @@ impl Rebuild {
             self.check_all_given(stored)?;
         }
         let own = self.identity();
-        let topics = folders.topics(stored.map(|it| &it.replicas))?;
+        let topics = folders.topics(stored.map(|it| &it.replicas));
         let records = topics
             .iter()
             .map(|it| rebuilt_topic(it.id, &it.name, &it.last_epochs, own.node_id));
@@ -190,6 +206,19 @@ impl Rebuild {
             format!("{error}; move copies of partition folders out of the data directories")
         })?;
         Ok((image, topics))
+    }
+
+    fn check_all_known(&self, stored: &StoredDirs) -> Result<(), String> {
+        let is_known =
+            |dir: &&Dir| (stored.directories.iter()).any(|it| it.id == dir.identity.directory_id);
+        match self.dirs[1..].iter().find(|it| !is_known(it)) {
+            Some(unknown) => Err(format!(
+                "metadata/replica-dirs does not list {}. If an earlier rebuild left it out, move the files that \
+                 that run wrote in metadata/ away, and run this again. If the node has given it up, leave it out",
+                unknown.path.display()
+            )),
+            None => Ok(()),
+        }
     }
 
     fn check_all_given(&self, stored: &StoredDirs) -> Result<(), String> {

@@ -48,7 +48,7 @@ fn remove(cluster: &Cluster, file: &str) {
 
 fn rebuild(cluster: &mut Cluster) {
     let [a, b] = dirs_of(&cluster[3]).map(|it| it.display().to_string());
-    cluster.run(&format!("cluster rebuild-metadata --yes {a} {b}"));
+    cluster.run(&format!("cluster rebuild-metadata --yes --member {a} {b}"));
 }
 
 /// Node 3 is refused with each message in turn. Each remedy keeps the records of `t`.
@@ -71,7 +71,15 @@ fn follow(cluster: &mut Cluster, rows: &[(Step, &[&str], Step)]) {
 #[test]
 #[ignore = "gate, release"]
 fn a_member_returns_with_the_partitions_that_only_it_has() {
-    let rows: [(Step, &[&str], Step); 6] = [
+    let rows: [(Step, &[&str], Step); 7] = [
+        (
+            |it| fs::remove_dir_all(it[3].data_dir.join("metadata")).unwrap(),
+            &["--member"],
+            |it| {
+                fs::create_dir(it[3].data_dir.join("metadata")).unwrap();
+                rebuild(it);
+            },
+        ),
         (
             |it| it[3].unset(VOTERS),
             &["a cluster of several nodes", VOTERS],

@@ -675,3 +675,33 @@ fn metadata_is_rebuilt_from_all_directories_or_from_those_that_are_left() {
         assert_eq!(batches[0].values(), ["0"]);
     }
 }
+
+#[test]
+#[ignore = "gate, release"]
+fn a_rebuild_leaves_no_folder_out_without_a_word() {
+    let Some(mut node) = Node::new(&["a", "b"]) else {
+        return;
+    };
+    node.serve().stop();
+    let lose_metadata = |node: &Node| [QUORUM_LOG, REPLICA_DIRS].map(|it| node.remove(it));
+    lose_metadata(&node);
+    assert_eq!(node.run_rebuild("--yes", &["a"]).code, Some(0));
+    assert_failed(
+        &node.run_rebuild("--yes", node.disks),
+        &["an earlier rebuild left it out"],
+    );
+    lose_metadata(&node);
+    node.create("b/nameless-0/00000000000000000000.log");
+    assert_failed(
+        &node.run_rebuild("--yes", node.disks),
+        &["nameless-0 has records", "move the folder away"],
+    );
+    node.remove("b/nameless-0");
+    node.rebuild();
+    node.serve().stop();
+
+    node.remove(REPLICA_DIRS);
+    node.create("a/t-2027010402/00000000000000000000.log");
+    node.rebuild();
+    node.serve();
+}

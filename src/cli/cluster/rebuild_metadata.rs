@@ -15,7 +15,7 @@ These topics keep their records, and groups keep their offsets. All configs that
 users, ACLs, quotas and links are lost, so keep clients away until they are set again. The topics get
 unlimited retention and no compaction; set those again with `ringmain topic alter`.
 
-This is only for a single node. A node of a cluster copies its metadata from the controller.";
+This is only for a single node. For a node of a cluster, give --member instead.";
 
 /// Rewrite the missing or damaged metadata files of a stopped node, without a backup.
 ///
@@ -31,6 +31,9 @@ pub(super) struct RebuildMetadataArgs {
     /// All data directories of the node, including `metadata.log.dir`
     #[arg(value_name = "DIR", required = true)]
     dirs: Vec<PathBuf>,
+    /// The node belongs to a cluster of several, and copies quorum.log from the controller
+    #[arg(long)]
+    member: bool,
     /// Only show what would be written
     #[arg(long)]
     dry_run: bool,
@@ -63,7 +66,7 @@ pub(super) fn run(args: &RebuildMetadataArgs) -> Result<(), Failure> {
     for dir in &args.dirs {
         require_owner(dir)?;
     }
-    let rebuild = Rebuild::plan(&args.dirs).map_err(Failure::run)?;
+    let rebuild = Rebuild::plan(&args.dirs, args.member).map_err(Failure::run)?;
     let mut report = Report::new(&rebuild);
     if !args.json {
         print_lines(&report.text())?;

@@ -54,7 +54,7 @@ pub fn read(files: &impl MetadataFiles, metadata_dir: &Path) -> Result<StoredDir
     bytes.and_then(|it| decode(&it)).map_err(|reason| {
         format!(
             "{} cannot be read: {reason}. It says which directory has each replica; run `ringmain cluster \
-             rebuild-metadata` on all of them, or restore a copy made since the last change of `log.dirs` and the last move",
+             rebuild-metadata` on all of them (in a cluster with `--member`), or restore a copy made since the last change of `log.dirs` and the last move",
             path.display()
         )
     })

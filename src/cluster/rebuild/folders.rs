@@ -66,6 +66,12 @@ impl Folders {
                 ));
             }
             let known = ids.get(&folder.topic).copied();
+            if known.is_none() && image.is_none() && folder.has_records() {
+                return Err(format!(
+                    "{} has records, but no readable {PARTITION_METADATA}; put that file back, or move the folder away",
+                    folder.path.display()
+                ));
+            }
             let Some(topic_id) = known.filter(|id| folder.id.is_none_or(|it| it == *id)) else {
                 continue;
             };
@@ -73,6 +79,14 @@ impl Folders {
                 topic_id,
                 partition: folder.partition,
             };
+            match image {
+                Some(image) if image.partition(key).is_none() => continue,
+                None if key.partition > PARTITION_INDEX_MAX => {
+                    let path = folder.path.display();
+                    return Err(format!("{path} has too high a number; move it away"));
+                }
+                _ => {}
+            }
             if let Some(other) = by_key.get(&key) {
                 if folder.id.is_none() {
                     continue;
@@ -112,16 +126,10 @@ impl Folders {
     }
 
     /// By name. `stored` may know of partitions after a topic's last folder.
-    pub fn topics(&self, stored: Option<&ReplicaDirs>) -> Result<Vec<FoundTopic>, String> {
+    pub fn topics(&self, stored: Option<&ReplicaDirs>) -> Vec<FoundTopic> {
         let mut counts = BTreeMap::<TopicId, PartitionIndex>::new();
         let stored = stored.iter().flat_map(|it| it.iter()).map(|(key, _)| key);
         for key in self.by_key.keys().copied().chain(stored) {
-            if let Some(folder) = self.by_key.get(&key)
-                && key.partition > PARTITION_INDEX_MAX
-            {
-                let path = folder.path.display();
-                return Err(format!("{path} has too high a number; move it away"));
-            }
             let count = counts.entry(key.topic_id).or_default();
             *count = (*count).max(key.partition + 1);
         }
@@ -139,7 +147,7 @@ impl Folders {
                 last_epochs: (0..counts[&topic_id]).map(last_epoch).collect(),
             }
         });
-        Ok(topics.collect())
+        topics.collect()
     }
 }
 
@@ -155,6 +163,12 @@ impl Folder {
             partition,
             id: decode_partition_metadata(&text).ok(),
         })
+    }
+
+    /// Also true if that cannot be seen.
+    fn has_records(&self) -> bool {
+        let names = RealFiles.list_dir(&self.path).ok();
+        names.is_none_or(|all| all.iter().any(|it| it.ends_with(".log")))
     }
 
     fn last_epoch(&self) -> LeaderEpoch {

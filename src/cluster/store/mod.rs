@@ -41,8 +41,8 @@ use files::{UntouchedFiles, publish_file};
 use frame::{FILE_HEADER_BYTES, FileHeader, FileKind, FrameTooLarge};
 
 /// The remedy for metadata that is damaged or missing, where no other node has it.
-pub(crate) const SINGLE_NODE_REMEDY: &str = "On a single node, restore metadata/ from a backup, which undoes later \
-    changes and puts later topics aside, or run `ringmain cluster rebuild-metadata`, which keeps all records but no \
+pub(crate) const SINGLE_NODE_REMEDY: &str = "On a single node, restore metadata/ from a backup, which puts later \
+    topics aside and undoes later changes, so that an earlier retention can delete records, or run `ringmain cluster rebuild-metadata`, which keeps all records but no \
     configs, users or ACLs";
 /// It is then repaired like a damaged file.
 pub(crate) const MEMBER_REMEDY: &str =

@@ -275,8 +275,8 @@ fn find_metadata(paths: &[PathBuf], seen: &[Seen], wanted: Option<usize>) -> Res
                 "{} is one of several directories of this node, and none that is configured has the metadata{}; mount \
                  that disk, and list it in `log.dirs` or as `metadata.log.dir`. If it is lost for good: on a single \
                  node, restore its metadata/ from a backup, or run `ringmain cluster rebuild-metadata` on the remaining \
-                 directories. In a cluster, move their contents aside: the node then copies from the others, and loses \
-                 the partitions that only it held",
+                 directories. In a cluster, run that with `--member` if only metadata/ is lost. Otherwise move their \
+                 contents aside: the node then copies from the others, and loses the partitions that only it held",
                 paths[at].display(),
                 unreadable.unwrap_or_default()
             ));
