@@ -300,10 +300,10 @@ fn write_back_names_a_damaged_file_and_keeps_it_until_it_is_restored() {
 
 #[test]
 #[ignore = "gate, release"]
-fn salvage_ends_the_warnings_of_write_back_and_corrects_a_flipped_bit() {
+fn salvage_gives_up_the_batch_that_stops_write_back() {
     let Some(mut broker) = start("") else { return };
     let data = &broker.data_dir().to_owned();
-    let mut model = defer_known(&broker, &mut Load::create(&broker));
+    defer_known(&broker, &mut Load::create(&broker));
     broker.stop();
     let (file, record_at) = &files_with_known(data).remove(0);
     let opened = fs::OpenOptions::new().write(true).open(file).unwrap();
@@ -311,10 +311,16 @@ fn salvage_ends_the_warnings_of_write_back_and_corrects_a_flipped_bit() {
     broker.start_again();
     wait_until("the warning", || broker.stderr().contains("log salvage"));
     broker.stop();
-    json("salvage --yes", data);
+    let report = json("salvage --yes", data);
+    let lost = report["partitions"][0]["lost"].as_array().unwrap();
+    assert_eq!(lost.len(), 1, "{report}");
+    let lost = lost[0]["first"].as_i64().unwrap()..=lost[0]["last"].as_i64().unwrap();
     broker.start_again();
-    wait_until("write-back", || !is_marked(&data.join("known-0")));
-    model.check(broker.address(), 0);
-    let end = list_offsets(&mut broker.wire(), "known", 0, LATEST).offset;
-    crate::missing::assert_librdkafka_reads(&broker, end);
+    wait_until("the file's removal", || !file.exists());
+    let batch = Batch::of(&["new"]).build();
+    let last = calls::produce_ok(&mut broker.wire(), "known", 0, batch);
+    let (reader, mut found) = (consumer(&broker.bootstrap(), "known", 1), Vec::new());
+    let kept = Vec::from_iter((0..=last).filter(|it| !lost.contains(it)));
+    consume(&reader, kept.len(), PATIENCE, |it| found.push(it.offset()));
+    assert_eq!(found, kept);
 }

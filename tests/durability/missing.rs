@@ -24,7 +24,7 @@ fn append_last(broker: &Broker) -> i64 {
     list_offsets(&mut wire, "known", 0, LATEST).offset
 }
 
-pub fn assert_librdkafka_reads(broker: &Broker, end: i64) {
+fn assert_librdkafka_reads(broker: &Broker, end: i64) {
     let (reader, mut offsets) = (consumer(&broker.bootstrap(), "known", 1), 0..end);
     consume(&reader, end as usize, PATIENCE, |message| {
         assert_eq!(Some(message.offset()), offsets.next());
