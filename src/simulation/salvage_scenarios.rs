@@ -22,7 +22,7 @@ use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs};
 use ringmain_cluster::shard_of;
 use ringmain_engine::partition::producers::snapshot_transactions;
 use ringmain_engine::partition::state::Isolation;
-use ringmain_io::disk::Disk;
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::sim_disk::SimFile;
 use ringmain_io::sim_executor::SimExecutor;
 use ringmain_storage::names::{FileKind, file_name};
@@ -34,9 +34,26 @@ struct Shown {
     lost: Vec<Range<Offset>>,
     is_end_uncertain: bool,
     has_guessed: bool,
+    /// Known to the test only.
+    may_be_torn: bool,
 }
 
 impl World {
+    /// As the command's `syncfs` does.
+    fn sync_replicas(&self, node: NodeId) {
+        let disk = self.disk(node, FIRST);
+        block_on(disk.sync_dir(Path::new(DATA_DIR))).unwrap();
+        for key in self.keys() {
+            let folder = Path::new(DATA_DIR).join(self.folder(key));
+            for (name, _) in block_on(disk.list_files(&folder)).unwrap_or_default() {
+                let file = block_on(disk.open(&folder.join(name), OpenMode::Existing));
+                block_on(file.unwrap().sync_data()).unwrap();
+            }
+            // It may be the one that was removed.
+            let _ = block_on(disk.sync_dir(&folder));
+        }
+    }
+
     /// Returns whether it ran to its end.
     fn salvage(&self, node: NodeId, shown: &mut BTreeMap<PartitionKey, Shown>) -> bool {
         let replica = |key| Replica {
@@ -94,6 +111,10 @@ impl World {
         let is_lost = |offset: Offset| shown.lost.iter().any(|it| it.contains(&offset));
         let history = self.history(key);
         let committed_end = history.committed_end();
+        if shown.may_be_torn && !shown.is_end_uncertain && end < committed_end {
+            self.trace.count(node, "damage taken for a torn write");
+            return;
+        }
         assert!(
             shown.is_end_uncertain || end >= committed_end,
             "an acknowledged offset is used again"
@@ -129,7 +150,8 @@ fn salvage_a_node(seed: u64) -> Cluster {
     cluster.run_for(2_000 + cluster.below(3_000));
     load.finish();
     cluster.check_convergence();
-    match cluster.percent(30) {
+    let is_clean = cluster.percent(30);
+    match is_clean {
         true => cluster.stop_cleanly(node),
         false => cluster.stop_node(node, Stop::Kill),
     }
@@ -140,7 +162,14 @@ fn salvage_a_node(seed: u64) -> Cluster {
     cluster
         .trace
         .log(node, format_args!("harming {}", path.display()));
+    let mut shown = BTreeMap::<PartitionKey, Shown>::new();
     if size_bytes > 4 && cluster.percent(50) {
+        if !is_clean && path.to_string_lossy().contains("/commit-") {
+            // Damage in the last groups cannot be told from a torn write.
+            for key in cluster.keys() {
+                shown.entry(key).or_default().may_be_torn = true;
+            }
+        }
         let position = cluster.below(size_bytes - 4) as usize;
         disk.damage(path, position, b"junk").unwrap();
     } else {
@@ -150,10 +179,11 @@ fn salvage_a_node(seed: u64) -> Cluster {
             .unwrap();
     }
     block_on(disk.sync_dir(path.parent().unwrap())).unwrap();
-    let mut shown = BTreeMap::new();
+    cluster.sync_replicas(node);
     disk.crash_at(disk.operations() + 1 + cluster.below(60));
     let is_finished = cluster.salvage(node, &mut shown);
     cluster.stop_node(node, cluster.pick(&[Stop::Kill, Stop::PowerLoss]));
+    cluster.sync_replicas(node);
     assert!(is_finished || cluster.salvage(node, &mut shown));
     cluster.trace.count(
         node,
@@ -179,6 +209,11 @@ fn salvage_a_node(seed: u64) -> Cluster {
 #[test]
 fn salvage_seeds_lose_only_what_was_shown() {
     run_seeds("salvage_seeds", sized(2, 100), salvage_a_node);
+}
+
+#[test]
+fn salvage_finds_damage_in_a_compacted_segment_whose_successor_has_no_file_yet() {
+    salvage_a_node(476);
 }
 
 impl Script {

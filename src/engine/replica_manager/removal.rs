@@ -84,10 +84,10 @@ async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<S
             wait_ms = interval_ms;
         }
         // A tiered replica deletes up to its gap, and then reads that from the object store.
-        if store.storage.has_new_gap.take() || is_due {
-            if let Err(error) = partitions.apply_retention(&store, R::timestamp()).await {
-                warn!(target: LOGGER, %error, "cannot write the checkpoint; old segments stay for now");
-            }
+        if (store.storage.has_new_gap.take() || is_due)
+            && let Err(error) = partitions.apply_retention(&store, R::timestamp()).await
+        {
+            warn!(target: LOGGER, %error, "cannot write the checkpoint; old segments stay for now");
         }
         let now = match is_urgent {
             true => Duration::MAX,

@@ -129,10 +129,16 @@ impl Survey {
                 .is_some_and(|it| *it.0 <= self.log_start);
             *base >= self.compaction.gaps_below && !is_deleted
         });
+        // A startup trusts the last file too if the next segment is only in the commit log.
+        let closed_below = self.checkpoint.as_ref().map(|it| it.segment_base);
+        let closed_below = (closed_below.unwrap_or_default())
+            .max(self.compaction.gaps_below)
+            .min(self.acknowledged);
         let mut causes = Vec::new();
         for file in &self.segments {
             let (found, name) = (&file.scanned, file_name(file.base, FileKind::Log));
             let is_short = file.next_base.is_some_and(|next| next != found.clean_end)
+                || (file.next_base.is_none() && found.clean_end.max(self.log_start) < closed_below)
                 || (mark == Some(file.base) && !found.has_mark)
                 || found.clean_bytes < file.runs_end;
             if found.has_rest && (is_short || file.next_base.is_some()) {
