@@ -203,7 +203,12 @@ async fn save_catalog(
     }
     let found = rotation.load::<Catalog>(bucket).await?;
     match found.map(|it| it.saved.map(|it| it.contents)) {
-        Some(Ok(stored)) if stored == *current => return Ok(true),
+        Some(Ok(stored)) if stored == *current => {
+            if !is_fork {
+                rotation.discard_stale(bucket).await;
+            }
+            return Ok(true);
+        }
         Some(stored @ (Ok(_) | Err(StoreError::Denied { .. }))) if is_fork => {
             let main = stored.map(|it| it.topics).unwrap_or_default();
             forks::save(bucket, cluster_id, current.clone(), &main, now_ms).await?;

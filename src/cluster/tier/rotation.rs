@@ -196,6 +196,8 @@ pub struct Rotation {
     first_key: String,
     /// `None` until the store was asked.
     position: Option<Position>,
+    /// The serials of the keys that had contents at the last load.
+    listed: Vec<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -209,6 +211,7 @@ impl Rotation {
         Self {
             first_key,
             position: None,
+            listed: Vec::new(),
         }
     }
 
@@ -227,11 +230,45 @@ impl Rotation {
             _ => self.writes_at(serial),
         };
         self.position = Some(Position { serial, writes });
+        let later = folder.later_of(&self.first_key);
+        self.listed = later.iter().map(|it| it.0).collect();
+        if folder
+            .first_of(&self.first_key)
+            .is_some_and(|it| it.bytes > 0)
+        {
+            self.listed.push(0);
+        }
         Ok(found)
     }
 
     /// Replaces the contents. Most calls take one request.
     pub async fn save(
+        &mut self,
+        store: &impl Store,
+        contents: &impl Serialize,
+        now_ms: i64,
+    ) -> Result<(), StoreError> {
+        self.write(store, contents, now_ms).await?;
+        self.discard_stale(store).await;
+        Ok(())
+    }
+
+    /// Removes the contents that the last load has seen beside the current key. A copy of the store has other modification
+    /// times, by which they could count as current. The next load finds what this fails to remove.
+    pub async fn discard_stale(&mut self, store: &impl Store) {
+        let current = self.position.unwrap_or_default().serial;
+        let mut stale = std::mem::take(&mut self.listed);
+        stale.retain(|it| *it != current);
+        for serial in stale {
+            let key = key_at(&self.first_key, serial);
+            let _ = match serial {
+                0 => store.put(key, Bytes::new()).await,
+                _ => store.delete(vec![key]).await,
+            };
+        }
+    }
+
+    async fn write(
         &mut self,
         store: &impl Store,
         contents: &impl Serialize,
@@ -260,6 +297,7 @@ impl Rotation {
             self.position = before;
             return Err(error);
         }
+        self.listed.clear();
         // Readers do not depend on these two, and the next move repeats them.
         if first.bytes > 0 {
             let _ = store.put(self.first_key.clone(), Bytes::new()).await;

@@ -71,6 +71,8 @@ pub struct Heartbeats {
     rotation: Option<Rotation>,
     /// The writers whose last heartbeat this process has repeated.
     repeated: BTreeSet<Writer>,
+    /// Those for which the store has refused that, until it succeeds.
+    refused: BTreeSet<Writer>,
     /// Since when no other broker is seen in a directory that this node has created.
     alone_since: Option<Duration>,
     problem: Option<Problem>,
@@ -87,6 +89,7 @@ impl Heartbeats {
             last: None,
             rotation: None,
             repeated: BTreeSet::new(),
+            refused: BTreeSet::new(),
             alone_since: None,
             problem: None,
         }
@@ -166,9 +169,13 @@ impl Heartbeats {
             permission.is_silent = !is_sent && !is_listed;
         }
         let mut stopped = verdict.stopped;
-        for (writer, seen) in heartbeats.iter().filter(|_| is_sent) {
+        for (writer, seen) in &heartbeats {
             let key = writer.key(&cluster_id);
-            if stopped.contains(writer) && self.is_refused(bucket, writer, &key, seen).await {
+            // A refusal says something about the key only while the store accepts other writes.
+            if is_sent && stopped.contains(writer) {
+                self.probe(bucket, writer, &key, seen).await;
+            }
+            if stopped.contains(writer) && self.refused.contains(writer) {
                 stopped.retain(|it| it != writer);
                 permission.access = permission.access.min(Access::Overwrite);
                 problem.get_or_insert(Problem::Refused(key));
@@ -201,22 +208,18 @@ impl Heartbeats {
         saved.await.is_ok()
     }
 
-    /// Whether the writer may only seem stopped, because it keeps to a key that the store refuses.
-    async fn is_refused(
-        &mut self,
-        bucket: &Bucket,
-        writer: &Writer,
-        key: &str,
-        seen: &Sighting,
-    ) -> bool {
-        if seen.rotates || self.repeated.contains(writer) {
-            return false;
+    /// Finds out whether the writer may only seem stopped, because it keeps to a key that the store refuses.
+    async fn probe(&mut self, bucket: &Bucket, writer: &Writer, key: &str, seen: &Sighting) {
+        if !self.refused.contains(writer) && (seen.rotates || self.repeated.contains(writer)) {
+            return;
         }
         let repeated = repeat_heartbeat(bucket, key.to_owned(), seen, TimestampMs::now().0).await;
         if repeated.is_ok() {
             self.repeated.insert(writer.clone());
+            self.refused.remove(writer);
+        } else {
+            self.refused.insert(writer.clone());
         }
-        repeated.is_err()
     }
 
     /// `None` until the data directory names this process. Uploads do not wait for that, since they free a full disk.

@@ -20,6 +20,7 @@ pub struct Bucket {
     /// With delete markers.
     pub versions: BTreeMap<String, usize>,
     pub versions_max: Option<usize>,
+    pub refused_writes: usize,
     pub disabled_kms_key: Option<String>,
 }
 
@@ -31,7 +32,7 @@ struct Object {
 
 pub struct MockS3 {
     pub store: ObjectStore,
-    bucket: Arc<Mutex<Bucket>>,
+    pub bucket: Arc<Mutex<Bucket>>,
 }
 
 impl MockS3 {
@@ -106,6 +107,10 @@ impl Bucket {
         self.objects.insert(key.to_owned(), object);
     }
 
+    pub fn encrypt(&mut self, key: &str, kms_key: &str) {
+        self.objects.get_mut(key).unwrap().kms_key = Some(kms_key.to_owned());
+    }
+
     pub fn delete_all_versions(&mut self, key: &str) {
         self.objects.remove(key);
         self.versions.remove(key);
@@ -138,6 +143,7 @@ impl Bucket {
         let count = self.versions.entry(key.to_owned()).or_default();
         let has_room = self.versions_max.is_none_or(|max| *count < max);
         *count += usize::from(has_room);
+        self.refused_writes += usize::from(!has_room);
         has_room
     }
 

@@ -44,6 +44,22 @@ fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_s
     let adopt = format!("tier adopt --yes -- {id}");
     assert!(failure_of(&cluster, &adopt).contains("still runs"));
 
+    // No writer is listed when the command begins.
+    s3.bucket().versions_max = Some(0);
+    let heartbeats = s3.bucket().keys(&format!("writers/{id}/"));
+    for key in heartbeats {
+        s3.bucket().delete_all_versions(&key);
+    }
+    std::thread::scope(|scope| {
+        let mock = &s3.bucket;
+        scope.spawn(move || {
+            std::thread::sleep(std::time::Duration::from_secs(2));
+            mock.lock().unwrap().versions_max = Some(VERSIONS_MAX);
+        });
+        let refusal = failure_of(&cluster, &adopt);
+        assert!(refusal.contains("still runs"), "{refusal}");
+    });
+
     // A node of release 0.3.0 keeps to one key, even once that is refused.
     let key = format!("writers/{id}/9.directory.1");
     let json =
@@ -51,6 +67,14 @@ fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_s
     s3.bucket().versions.insert(key.clone(), VERSIONS_MAX);
     (s3.bucket()).insert(&key, frame(b"RMTC", json.as_bytes()), None);
     former[1].wait_log(&["this node deletes nothing", &key]);
+    let recoveries = || former[1].log().matches("in full again").count();
+    let (before, refused) = (recoveries(), s3.bucket().refused_writes);
+    s3.bucket().versions_max = Some(0);
+    wait_until("failed heartbeats", || {
+        s3.bucket().refused_writes > refused + 20
+    });
+    assert_eq!(recoveries(), before);
+    s3.bucket().versions_max = Some(VERSIONS_MAX);
     former[1].kill();
     let refusal = failure_of(&cluster, &adopt);
     assert!(
@@ -59,6 +83,21 @@ fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_s
     );
     s3.bucket().delete_all_versions(&key);
     cluster.run(&adopt);
+
+    let ranges = s3.bucket().keys("restores/");
+    for key in &ranges {
+        s3.bucket().encrypt(key, "first");
+    }
+    s3.bucket().disabled_kms_key = Some("first".to_owned());
+    let refusal = failure_of(&cluster, "tier restore t");
+    assert!(refusal.contains("or delete that object"), "{refusal}");
+    let adopted = s3.bucket().keys(".log");
+    fill(&cluster, 4);
+    wait_local_start(&cluster, 18);
+    cluster.run("topic delete-records t --before 18 --yes");
+    wait_equal("only the adopted objects", adopted, || {
+        s3.bucket().keys(".log")
+    });
 }
 
 #[test]

@@ -176,6 +176,31 @@ fn the_last_write_counts_whichever_node_and_release_made_it() {
 }
 
 #[test]
+fn a_writer_removes_the_stale_contents_that_a_downgrade_has_left() {
+    let (store, mut writer) = (Versioned::default(), rotation());
+    for has_change in [false, true] {
+        (0..150).for_each(|it| store.save(&mut writer, it));
+        store.save_as_release_0_3(150);
+        assert_eq!((store.value(), store.keys().len()), (Some(150), 2));
+        writer = rotation();
+        if has_change {
+            store.save(&mut writer, 150);
+        } else {
+            block_on(writer.load::<u32>(&store)).unwrap();
+            block_on(writer.discard_stale(&store));
+        }
+        assert_eq!((store.keys(), store.value()), (vec![KEY.into()], Some(150)));
+    }
+
+    (0..150).for_each(|it| store.save(&mut writer, it));
+    store.save_as_release_0_3(150);
+    store.save(&mut writer, 151);
+    store.save(&mut rotation(), 152);
+    assert_eq!(store.objects.borrow()[KEY].0, Bytes::new());
+    assert_eq!(store.value(), Some(152));
+}
+
+#[test]
 fn a_reader_follows_an_object_that_has_moved_since_its_listing() {
     let (store, mut writer) = (Versioned::default(), rotation());
     for _ in 0..2 {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::TierError;
+use ringmain_base::text::printable;
 use ringmain_base::{Offset, PartitionIndex};
 use ringmain_cluster::tier::catalog::{self, RestoredRanges};
 use ringmain_cluster::tier::inspect::{Listing, newest_manifest};
@@ -20,7 +21,17 @@ pub(super) async fn unrestored_uploads(
     origin: &Origin,
 ) -> Result<Option<String>, TierError> {
     let key = catalog::restored_key(image.cluster_id(), origin.topic_id, &topic.name);
-    let saved: Option<RestoredRanges> = load_if_intact(store, key).await?;
+    let saved: Option<RestoredRanges> = match load_if_intact(store, key).await {
+        Ok(saved) => saved,
+        Err(error @ StoreError::Denied { .. }) => {
+            return Err(TierError::Refused(printable(&format!(
+                "the offsets that topic `{}` was restored with are unknown, since {error}; correct the policy or the KMS key, \
+                 or delete that object from the store, and try again",
+                topic.name
+            ))));
+        }
+        Err(error) => return Err(error.into()),
+    };
     let mut ranges = saved.unwrap_or_default();
     // The first offset of each partition, and the number of segments.
     let (mut lacking, mut count) = (BTreeMap::<PartitionIndex, Offset>::new(), 0);

@@ -150,7 +150,8 @@ async fn silent_writers(
     };
     let first = load().await?;
     let timeout = first.values().map(|it| timeout_of(it.heartbeat)).max();
-    let deadline = Instant::now() + timeout.unwrap_or_default();
+    // A running writer whose heartbeat was deleted is listed again with its next one.
+    let deadline = Instant::now() + timeout.unwrap_or(timeout_of(None));
     while Instant::now() < deadline {
         std::thread::sleep(WATCH_INTERVAL);
         for (writer, seen) in load().await? {

@@ -83,7 +83,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
     }
 
     /// Takes out what an origin has written behind the restored end. If it has finished an upload there, takes out all its
-    /// keys and returns its cluster id.
+    /// keys and returns its cluster id. All its keys also stay while the restored end may not be read.
     async fn spare_later_uploads(
         &self,
         deletable: &mut Vec<String>,
@@ -94,13 +94,20 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             if !deletable.iter().any(|it| it.starts_with(&prefix)) {
                 continue;
             }
-            let end = load_restored_end(
+            let loaded = load_restored_end(
                 store,
                 &place.cluster_id,
                 origin.topic_id,
                 place.key.partition,
-            )
-            .await?;
+            );
+            let end = match loaded.await {
+                Ok(end) => end,
+                Err(StoreError::Denied { .. }) => {
+                    deletable.retain(|it| !it.starts_with(&prefix));
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
             let is_later =
                 |key: &str| key.starts_with(&prefix) && end.is_some() && base_of_key(key) >= end;
             if deletable
