@@ -117,7 +117,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [0, 2, 4, 9, 19, 20, 30, 34, 36, 42, 45, 53, 72];
+    let pinned = [0, 2, 4, 5, 9, 19, 20, 30, 34, 36, 42, 45, 72];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
