@@ -144,7 +144,8 @@ fn a_member_whose_metadata_does_not_fit_starts_empty() {
     // Metadata that was rebuilt by mistake does not disturb the others.
     cluster[3].stop();
     cluster[3].damage_metadata();
-    rebuild(&mut cluster);
+    let [a, b] = dirs_of(&cluster[3]).map(|it| it.display().to_string());
+    cluster.run(&format!("cluster rebuild-metadata --yes {a} {b}"));
     cluster[3].spawn();
     cluster[3].wait_log(&["differs from that of", "start this node empty"]);
     cluster[3].kill();
