@@ -216,6 +216,11 @@ fn salvage_finds_damage_in_a_compacted_segment_whose_successor_has_no_file_yet()
     salvage_a_node(476);
 }
 
+#[test]
+fn salvage_opens_a_log_whose_deleted_records_were_only_in_a_lost_commit_file() {
+    salvage_a_node(558);
+}
+
 impl Script {
     /// Three replicas with at least four segments.
     fn with_segments() -> Self {

@@ -162,6 +162,10 @@ impl Survey {
         } else if causes.is_empty() && !holes.is_empty() {
             causes.push("acknowledged records are in no file".into());
         }
+        let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
+        if self.is_end_uncertain && flushed.is_some_and(|it| it < self.log_start) {
+            causes.push("a startup needs deleted records that may be lost".into());
+        }
         let has_copied = parts.iter().any(|it| it.source >= self.first_copied_source);
         if has_copied && self.folder.has_dropped_below {
             causes.push(
