@@ -60,6 +60,7 @@ impl World {
             key,
             folder: self.folder(key),
             has_peers: false,
+            marks_uncertain_end: false,
             uploaded_below: Offset::ZERO,
             copies: Vec::new(),
         };

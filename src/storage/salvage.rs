@@ -26,7 +26,7 @@ use crate::log::recovery::folder::Folder;
 use crate::log_manager::Placement;
 use crate::log_manager::salvage::{AFTER_DAMAGE, INCOMPLETE};
 use crate::partition_files::replace_file;
-use crate::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, Truncation, finish_pending};
+use crate::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, Truncation};
 use evidence::Evidence;
 use rewrite::Layout;
 use ringmain_base::{Offset, PartitionKey};
@@ -43,6 +43,8 @@ pub struct Replica {
     pub folder: String,
     /// Another replica may have what this one has lost, so it must not look whole.
     pub has_peers: bool,
+    /// If its last records may be lost without a trace, an empty batch at the end tells its reader.
+    pub marks_uncertain_end: bool,
     /// The object store has the records below it.
     pub uploaded_below: Offset,
     /// Other folders of the partition, from which lost records are taken.
@@ -127,11 +129,7 @@ impl<D: Disk> Salvage<D> {
             if finding.is_interrupted {
                 let dir = self.dir_of(&finding.replica);
                 self.abandon_damaged_truncation(&dir).await?;
-                let mut folder = Folder::list(&self.disk, &dir).await?;
-                if folder.has_pending_truncation {
-                    finish_pending(&self.disk, &dir).await?;
-                    folder = Folder::list(&self.disk, &dir).await?;
-                }
+                let mut folder = Folder::settle(&self.disk, &dir).await?;
                 folder.finish_compaction(&self.disk, &dir).await?;
                 match self.examine(&finding.replica).await? {
                     Some(again) => finding = again,

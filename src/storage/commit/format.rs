@@ -34,7 +34,7 @@ pub const VERSION: u32 = 2;
 /// A log's id was its generation, and not in the header; readable still.
 const VERSION_WITHOUT_ID: u32 = 1;
 const FILE_MAGIC: &[u8; 4] = b"RMCL";
-const GROUP_MAGIC: &[u8; 4] = b"RMCG";
+pub(crate) const GROUP_MAGIC: &[u8; 4] = b"RMCG";
 const FILE_HEADER_BYTES: usize = 32;
 const FILE_HEADER_BYTES_WITHOUT_ID: usize = 24;
 pub const GROUP_HEADER_BYTES: usize = 40;

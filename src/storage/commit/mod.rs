@@ -19,6 +19,7 @@
 //! - A file is used again when all its entries are in flushed segments, or logged once more, and a
 //!   checkpoint says so. Until then appends wait: they neither fail nor make the log grow.
 
+pub(crate) mod correction;
 pub mod files;
 pub mod format;
 #[cfg(fuzzing)]

@@ -6,6 +6,7 @@
 //! a former run than the core's checkpoint: a run writes none before all partitions are open. All
 //! files of a log together must be without a gap; where a group is missing that a later one calls
 //! flushed, acknowledged appends are gone, and only other replicas or a backup can bring them back.
+//! No later group vouches for the last ones, so one with a flipped bit is corrected rather than taken for torn.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::correction::corrected;
 use super::files::file_paths;
 use super::format::{Entry, EntryKind, FileHeader, GroupHeader, HeaderFault, decode_entries};
 use crate::checkpoint::MergedCheckpoint;
@@ -162,6 +164,8 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
 pub struct OneLog {
     pub entries: Vec<Entry>,
     pub torn_groups: usize,
+    /// The sequence after which a torn tail would begin; `None` for a log that does not count.
+    pub(crate) last: Option<u64>,
     /// All files were made before the first group was written.
     has_groups: bool,
 }
@@ -180,6 +184,8 @@ struct Chain {
     flushed: u64,
     /// The sequences and flushed sequences of whole groups of this run behind the chain.
     beyond: Vec<(u64, u64)>,
+    /// The sequences and positions of the chain's groups that had a flipped bit.
+    corrected: Vec<(u64, u64)>,
 }
 
 async fn read_log<D: Disk>(
@@ -213,19 +219,20 @@ async fn read_log<D: Disk>(
         .flat_map(|chain| std::mem::take(&mut chain.beyond))
         .collect();
     let mut log = OneLog {
-        entries: Vec::new(),
-        torn_groups: 0,
         has_groups,
+        ..OneLog::default()
     };
     let mut last = released;
     let mut end: Option<(PathBuf, u64)> = None;
-    let mut flushed = 0;
+    let (mut flushed, mut flipped) = (0, Vec::new());
     for chain in chains {
         flushed = flushed.max(chain.flushed);
         if chain.first == 0 {
             end = end.or(Some((chain.file, BLOCK)));
         } else if chain.first <= last.saturating_add(1) {
             last = chain.last;
+            let own = chain.corrected.iter().filter(|it| it.0 > released);
+            flipped.extend(own.map(|(sequence, at)| (*sequence, chain.file.clone(), *at)));
             end = Some((chain.file, chain.end));
             log.entries.extend(chain.entries);
         } else {
@@ -239,6 +246,9 @@ async fn read_log<D: Disk>(
             flushed = flushed.max(flushed_then);
         }
     }
+    if let Some((sequence, file, position)) = flipped.iter().find(|it| it.0 <= flushed) {
+        (last, end) = (sequence.saturating_sub(1), Some((file.clone(), *position)));
+    }
     if flushed > last {
         let (file, position) = end.unwrap_or_default();
         return Err(ReplayError::Damaged {
@@ -250,6 +260,10 @@ async fn read_log<D: Disk>(
             ),
         });
     }
+    for (_, file, position) in flipped {
+        ringmain_base::log::warn!(file = %file.display(), position, "corrected a flipped bit in the commit log; check the disk");
+    }
+    log.last = Some(last);
     Ok(log)
 }
 
@@ -270,11 +284,10 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
     let mut position = BLOCK;
     while position < size_bytes {
         let group = window.group_at(position).await.map_err(failed)?;
-        let found = group
-            .as_ref()
-            .and_then(|bytes| GroupHeader::decode_whole(bytes))
-            .filter(|header| header.log_id == log_id);
-        let (Some(header), Some(bytes)) = (found, group) else {
+        let whole = (group.clone()).and_then(|it| Some((GroupHeader::decode_whole(&it)?, it)));
+        let (is_intact, start) = (whole.is_some(), position);
+        let found = whole.or_else(|| corrected(&group.filter(|_| is_in_chain)?));
+        let Some((header, bytes)) = found.filter(|it| it.0.log_id == log_id) else {
             is_in_chain = false;
             position += BLOCK;
             continue;
@@ -289,6 +302,7 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
             chain.first = header.sequence;
         }
         chain.last = header.sequence;
+        (chain.corrected).extend((!is_intact).then_some((header.sequence, start)));
         chain.end = position;
         chain.flushed = chain.flushed.max(header.flushed);
         let entries = decode_entries(&bytes, &header).map_err(|fault| ReplayError::Unknown {

@@ -38,6 +38,8 @@ pub(super) struct Evidence<D: Disk> {
     pub logged: LoggedEntries,
     /// What is readable of the bad commit logs.
     pub rescued: LoggedEntries,
+    /// What is readable of the groups that a startup discards as a torn tail.
+    pub torn: LoggedEntries,
     /// The runs in damaged groups of the backlog.
     pub rescued_runs: LoggedEntries,
     pub backlog: Rc<CoreBacklog<D>>,
@@ -54,6 +56,14 @@ pub(super) struct Evidence<D: Disk> {
     /// The files to rename, and then the inventory's entries to remove.
     pub replaced: Vec<PathBuf>,
     pub delisted: Vec<InventoryEntry>,
+}
+
+/// What is readable of a core's commit files.
+struct FoundLog {
+    newest: FileHeader,
+    has_all_files: bool,
+    /// By sequence.
+    groups: BTreeMap<u64, Group>,
 }
 
 impl<D: Disk> Evidence<D> {
@@ -75,6 +85,7 @@ impl<D: Disk> Evidence<D> {
             high_watermarks: high_watermarks::read_all(disk, data_dir, HIGH_WATERMARKS).await,
             logged: LoggedEntries::default(),
             rescued: LoggedEntries::default(),
+            torn: LoggedEntries::default(),
             rescued_runs: LoggedEntries::default(),
             backlog: CoreBacklog::new(disk.clone()),
             node: reader.backlog(),
@@ -171,11 +182,23 @@ impl<D: Disk> Evidence<D> {
             return Ok(Vec::new());
         };
         self.shard_count = self.shard_count.or(log.shard_count());
-        Ok(log.read(&self.disk).await?.entries)
+        let read = log.read(&self.disk).await?;
+        if self.has_crashed {
+            let failed = |source| ReplayError::Io {
+                dir: dir.to_owned(),
+                source,
+            };
+            let found = self.read_groups(dir).await.map_err(failed)?;
+            let groups = found.into_iter().flat_map(|it| it.groups);
+            for (_, group) in groups.filter(|it| read.last.is_some_and(|last| it.0 > last)) {
+                self.torn.add(group.entries);
+            }
+        }
+        Ok(read.entries)
     }
 
-    /// Returns whether it has all entries.
-    async fn rescue_commit_log(&mut self, dir: &Path) -> io::Result<bool> {
+    /// `None` if no commit file in `dir` has a header.
+    async fn read_groups(&self, dir: &Path) -> io::Result<Option<FoundLog>> {
         let mut files = Vec::new();
         for path in file_paths(dir) {
             files.extend(self.read_whole(&path).await?);
@@ -183,16 +206,32 @@ impl<D: Disk> Evidence<D> {
         let headers = files.iter().filter_map(|it| FileHeader::decode(it).ok());
         let headers = headers.filter(|it| Some(it.shard) == core_folders::shard_of(dir));
         let headers: Vec<_> = headers.collect();
-        let Some(newest) = headers.iter().max_by_key(|it| it.generation) else {
-            return Ok(false);
+        let Some(&newest) = headers.iter().max_by_key(|it| it.generation) else {
+            return Ok(None);
         };
-        self.shard_count = self.shard_count.or(Some(newest.shard_count));
         let mut groups = BTreeMap::<u64, Group>::new();
         for group in files.iter().flat_map(|it| groups_in(it, newest.log_id)) {
             if groups.get(&group.sequence).is_none_or(|it| !it.is_intact) {
                 groups.insert(group.sequence, group);
             }
         }
+        let has_all_files = headers.len() == FILE_COUNT
+            && headers.iter().all(|it| *it == newest)
+            && files.iter().all(|it| it.len() == files[0].len());
+        Ok(Some(FoundLog {
+            newest,
+            has_all_files,
+            groups,
+        }))
+    }
+
+    /// Returns whether it has all entries.
+    async fn rescue_commit_log(&mut self, dir: &Path) -> io::Result<bool> {
+        let Some(found) = self.read_groups(dir).await? else {
+            return Ok(false);
+        };
+        let (newest, mut groups) = (found.newest, found.groups);
+        self.shard_count = self.shard_count.or(Some(newest.shard_count));
         let first = match self.checkpoints.released_groups.get(dir) {
             Some((generation, _)) if *generation > newest.generation => return Ok(true),
             Some((generation, group)) if *generation == newest.generation => {
@@ -200,9 +239,7 @@ impl<D: Disk> Evidence<D> {
             }
             _ => groups.keys().next().copied().unwrap_or(1),
         };
-        let mut is_complete = headers.len() == FILE_COUNT
-            && headers.iter().all(|it| it == newest)
-            && files.iter().all(|it| it.len() == files[0].len());
+        let mut is_complete = found.has_all_files;
         for (nth, (sequence, group)) in groups.split_off(&first).into_iter().enumerate() {
             is_complete &= group.is_complete && sequence - first == nth as u64;
             self.rescued.add(group.entries);

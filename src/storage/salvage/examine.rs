@@ -50,6 +50,14 @@ impl<D: Disk> Salvage<D> {
         if survey.has_transactions && may_lack_markers && !is_deferred {
             aborted_transactions = self.restore_markers(&survey, &mut layout).await?;
         }
+        if let Some(last) = layout.holes.last_mut()
+            && replica.marks_uncertain_end
+            && last.can_grow
+            && last.offsets.is_empty()
+            && end > survey.log_start
+        {
+            last.offsets.end = end.next();
+        }
         layout.holes.retain(|it| !it.offsets.is_empty());
         let end = layout
             .holes

@@ -2,15 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::BatchView;
-use crate::commit::format::{Entry, EntryKind, GroupHeader, decode_some_entries};
-use ringmain_base::crc::crc32c;
+use crate::commit::correction::{corrected, has_damaged_batch};
+use crate::commit::format::{
+    Entry, EntryKind, GROUP_HEADER_BYTES, GROUP_MAGIC, GroupHeader, decode_some_entries,
+};
 use ringmain_base::limits::DISK_BLOCK_BYTES;
-
-/// Where a group has its checksum, which covers all that follows.
-const CHECKSUM: std::ops::Range<usize> = 4..8;
-/// Of CRC-32C, reflected.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 #[derive(Default)]
 pub(super) struct Group {
@@ -28,15 +24,17 @@ pub(super) fn groups_in(file: &Bytes, log_id: u64) -> Vec<Group> {
         let rest = file.slice(position..);
         let header = GroupHeader::decode(&rest).filter(|it| (it.log_id ^ log_id).count_ones() <= 1);
         position += DISK_BLOCK_BYTES;
-        let Some(header) = header else { continue };
-        let bytes = rest.slice(..header.len.min(rest.len()));
-        let is_intact = GroupHeader::decode_whole(&bytes).is_some();
-        let whole = match is_intact {
-            true => Some(bytes.clone()),
-            false => correct_one_bit(&bytes),
+        let found = header.map(|it| (it, rest.slice(..it.len.min(rest.len()))));
+        let is_intact =
+            (found.as_ref()).is_some_and(|it| GroupHeader::decode_whole(&it.1).is_some());
+        let whole = match &found {
+            Some(_) if is_intact => found.clone(),
+            Some((_, bytes)) => corrected(bytes),
+            None => with_magic(&rest, log_id),
         };
-        let whole = whole.and_then(|it| Some((GroupHeader::decode_whole(&it)?, it)));
-        let (known, bytes) = whole.clone().unwrap_or((header, bytes));
+        let Some((known, bytes)) = whole.clone().or(found) else {
+            continue;
+        };
         if known.log_id != log_id {
             continue;
         }
@@ -63,36 +61,12 @@ pub(super) fn groups_in(file: &Bytes, log_id: u64) -> Vec<Group> {
     groups
 }
 
-fn has_damaged_batch(entry: &Entry) -> bool {
-    let EntryKind::Inline(batches) = &entry.kind else {
-        return false;
-    };
-    let mut rest = &batches[..];
-    while let Ok(batch) = BatchView::whole(rest) {
-        rest = &rest[batch.len()..];
-    }
-    !rest.is_empty()
-}
-
-/// A CRC is linear, so the difference to the stored one says which single bit would explain it. Up to 256 MiB, two wrong
-/// bits never look like one.
-fn correct_one_bit(group: &[u8]) -> Option<Bytes> {
-    let stored = u32::from_be_bytes(group.get(CHECKSUM)?.try_into().ok()?);
-    let computed = crc32c(&group[CHECKSUM.end..]);
-    let (difference, mut corrected) = (stored ^ computed, group.to_vec());
-    if difference.count_ones() == 1 {
-        corrected[CHECKSUM].copy_from_slice(&computed.to_be_bytes());
-        return Some(corrected.into());
-    }
-    let mut effect = POLYNOMIAL;
-    for bit in (8 * CHECKSUM.end..8 * group.len()).rev() {
-        if effect == difference {
-            corrected[bit / 8] ^= 1 << (bit % 8);
-            return Some(corrected.into());
-        }
-        effect = (effect >> 1) ^ (POLYNOMIAL * (effect & 1));
-    }
-    None
+/// The checksum does not cover the magic, so it confirms a group that has lost only that.
+fn with_magic(rest: &[u8], log_id: u64) -> Option<(GroupHeader, Bytes)> {
+    let restored = |len| Some([&GROUP_MAGIC[..], rest.get(GROUP_MAGIC.len()..len)?].concat());
+    let header = GroupHeader::decode(&restored(GROUP_HEADER_BYTES)?);
+    let bytes = restored(header.filter(|it| it.log_id == log_id)?.len)?;
+    Some((GroupHeader::decode_whole(&bytes)?, bytes.into()))
 }
 
 #[cfg(test)]
@@ -125,8 +99,8 @@ mod tests {
     fn one_flipped_bit_is_corrected_unless_it_hides_the_group() {
         let intact = encode_group(9, 1, 0, &entries()).to_vec();
         let len = GroupHeader::decode(&intact).unwrap().len;
-        // Without its magic and its length, a group has no checksum.
-        for bit in (32..8 * 32).chain(8 * 36..8 * len) {
+        // Without its length, a group has no checksum.
+        for bit in (0..8 * 32).chain(8 * 36..8 * len) {
             let mut bytes = intact.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             let groups = groups_in(&bytes.into(), 9);

@@ -132,6 +132,7 @@ impl<D: Disk> Salvage<D> {
         survey.own_piece_count = survey.pieces.len();
         self.scan_entries(&mut survey, &rescued).await?;
         self.scan_loose_runs(&mut survey, key).await?;
+        self.scan_torn_entries(&mut survey, key).await?;
         let after_damage = survey.dir.join(AFTER_DAMAGE);
         if survey.has(INCOMPLETE) && survey.has(AFTER_DAMAGE) {
             survey.replaced.push(AFTER_DAMAGE.to_owned());
@@ -374,6 +375,24 @@ impl<D: Disk> Salvage<D> {
             };
             survey.acknowledged = survey.acknowledged.max(end);
         }
+        Ok(())
+    }
+
+    /// They count as far as another file says that they were acknowledged.
+    async fn scan_torn_entries(&self, survey: &mut Survey, key: PartitionKey) -> io::Result<()> {
+        let torn = (self.evidence.torn.partitions).get(&(key.topic_id, key.partition));
+        let first = survey.pieces.len();
+        for entry in torn.into_iter().flatten() {
+            if let EntryKind::Inline(batches) = &entry.kind
+                && count_of(entry.place.ownership) >= survey.truncations
+            {
+                let expected = within(entry.place.segment_base, 0..batches.len() as u64);
+                let source = Source::Memory(batches.clone());
+                self.scan_source(survey, source, &expected).await?;
+            }
+        }
+        let pieces = survey.pieces[first..].iter_mut();
+        pieces.for_each(|it| it.offsets.end = it.offsets.end.min(survey.acknowledged));
         Ok(())
     }
 

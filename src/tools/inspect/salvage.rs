@@ -10,6 +10,7 @@ use ringmain_cluster::identity::{Identity, is_one_of_several, lock_checked, read
 use ringmain_cluster::log_dirs::file;
 use ringmain_cluster::store::{RealFiles, read_image};
 use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_engine::shard::coordinators::TRANSACTIONS_TOPIC;
 use ringmain_storage::log_manager::damaged::key_of_copy;
 use ringmain_storage::names::parse_partition_folder;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
@@ -81,6 +82,7 @@ pub(crate) fn find_replicas(
         nodes.contains(&own.node_id).then(|| Replica {
             key,
             has_peers: nodes.len() > 1 && !last_copies.iter().any(|it| *it == folder || it == ALL),
+            marks_uncertain_end: &*topic.name == TRANSACTIONS_TOPIC,
             uploaded_below: image.tier(key).map(|it| it.end.offset).unwrap_or_default(),
             copies: own_copies.map(|it| it.1.clone()).collect(),
             folder,

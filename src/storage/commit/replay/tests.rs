@@ -370,6 +370,27 @@ fn a_torn_tail_is_no_damage_and_what_lies_behind_it_is_counted() {
 }
 
 #[test]
+fn a_flipped_bit_is_corrected_where_it_would_pass_for_a_torn_tail() {
+    let of = |sequence: u64| {
+        let batch =
+            crate::batch_view::testing::batch(Offset(0), 1, 20, ringmain_base::TimestampMs(0), 1);
+        let entry = of_kind(TOPIC, 1, sequence as u32, EntryKind::Inline(batch.into()));
+        group_of(sequence, sequence.min(2) - 1, vec![entry])
+    };
+    for (block, at) in [(1, 150), (2, 150), (3, 150), (3, 5), (3, 20), (3, 50)] {
+        let (dir, file) = (Dir::new(), Dir::file(0, 1));
+        dir.log(0, 1, 1).write(0, 1, 1, &[1, 2, 3].map(of));
+        let position = block * DISK_BLOCK_BYTES + at;
+        let flipped = run(dir.disk.read_file(&file)).unwrap()[position] ^ 4;
+        dir.disk.damage(&file, position, &[flipped]).unwrap();
+        match block {
+            1 => expect_damage(dir.read(), &file, BLOCK),
+            _ => assert_eq!(numbers(&dir.read().unwrap(), TOPIC), [1, 2, 3]),
+        }
+    }
+}
+
+#[test]
 fn a_torn_tail_at_the_end_of_a_file_makes_the_next_file_count_no_more() {
     let dir = Dir::new();
     dir.log(0, 1, 1)

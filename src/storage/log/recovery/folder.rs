@@ -95,16 +95,22 @@ impl Folder {
 
     /// The folder with no truncation pending, and its last truncation.
     pub async fn open<D: Disk>(disk: &D, dir: &Path) -> io::Result<(Self, Option<Truncation>)> {
-        let mut folder = Self::list(disk, dir).await?;
-        if folder.has_pending_truncation {
-            finish_pending(disk, dir).await?;
-            folder = Self::list(disk, dir).await?;
-        }
+        let folder = Self::settle(disk, dir).await?;
         let truncation = match folder.has_truncation {
             true => Some(Truncation::read(disk, dir, TRUNCATION).await?),
             false => None,
         };
         Ok((folder, truncation))
+    }
+
+    /// Finishes a pending truncation, and lists the result.
+    pub async fn settle<D: Disk>(disk: &D, dir: &Path) -> io::Result<Self> {
+        let folder = Self::list(disk, dir).await?;
+        if !folder.has_pending_truncation {
+            return Ok(folder);
+        }
+        finish_pending(disk, dir).await?;
+        Self::list(disk, dir).await
     }
 
     pub fn files(&self, compaction: CompactionMark) -> SegmentFiles<'_, u64> {

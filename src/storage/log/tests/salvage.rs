@@ -43,6 +43,7 @@ fn replicas() -> Vec<Replica> {
         key: key(partition),
         folder: folder(partition),
         has_peers: false,
+        marks_uncertain_end: false,
         uploaded_below: Offset::ZERO,
         copies: Vec::new(),
     };
