@@ -113,9 +113,18 @@ impl TransactionCoordinator {
             known.started_at_age = self.age;
         }
         known.changed_at_age = self.age;
+        known.live.is_epoch_uncertain &= known.stored.producer.id == stored.producer.id;
         known.stored = Rc::clone(stored);
         let partitions_bytes = PARTITION_BYTES * stored.partitions.len();
         known.charge.set(id_bytes(id) + partitions_bytes);
+    }
+
+    /// For a place in the log where records are missing.
+    #[doc(hidden)]
+    pub fn replay_loss(&mut self) {
+        for known in self.ids.values_mut() {
+            known.live.is_epoch_uncertain = true;
+        }
     }
 
     /// Decides what an event leads to. The decision's records have to be replayed before the next

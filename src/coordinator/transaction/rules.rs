@@ -42,6 +42,8 @@ pub(super) struct Live {
     marked: BTreeSet<TopicPartition>,
     /// Whether the last producer was reported as fenced, and none has been served since.
     is_fenced: bool,
+    /// Lost records may have had higher epochs, which partitions know. So the next producer gets another id.
+    pub is_epoch_uncertain: bool,
     /// Those who wait for its end.
     pub waiting: Vec<(Caller, Request)>,
 }
@@ -109,6 +111,9 @@ impl Turn<'_> {
         let current = stored.producer;
         let session = if is_repeated && current.epoch.0 <= EPOCH_MAX {
             current
+        } else if self.live.is_epoch_uncertain && request.expected.is_none() {
+            self.live.last_epoch = None;
+            ProducerSession::first(request.new_id.ok_or(Error::NeedsProducerId)?)
         } else {
             self.live.last_epoch = request.expected.map(|_| current.epoch);
             next_session(current, request.new_id)?

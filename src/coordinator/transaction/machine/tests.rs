@@ -399,6 +399,15 @@ fn who_was_fenced_does_not_get_the_session_of_an_older_client() {
 }
 
 #[test]
+fn the_first_new_producer_after_lost_records_gets_another_id() {
+    let mut scene = Scene::new();
+    scene.ask(init(None, 1));
+    scene.machine.replay_loss();
+    assert_eq!(scene.ask(init(None, 7)), initialized(session(7, 0)));
+    assert_eq!(scene.ask(init(None, 8)), initialized(session(7, 1)));
+}
+
+#[test]
 fn a_producer_whose_epochs_ran_out_gets_another_id() {
     const LAST: i16 = i16::MAX - 1;
     // By its own transactions, and by a new producer.

@@ -216,6 +216,9 @@ fn replay_batches<K: Kind>(
             }
             continue;
         }
+        if header.record_count == 0 {
+            K::replay_loss(machine);
+        }
         let producer = header.producer();
         let transaction = header.attributes.is_transactional().then_some(producer);
         for record in batch.records() {

@@ -102,6 +102,10 @@ impl Kind for Transactions {
         Ok(())
     }
 
+    fn replay_loss(machine: &mut TransactionCoordinator) {
+        machine.replay_loss();
+    }
+
     fn records_after(
         machine: &TransactionCoordinator,
         id: Option<&Text>,
