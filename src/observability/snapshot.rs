@@ -31,14 +31,17 @@ pub struct ShardSnapshot {
 
 impl ShardSnapshot {
     pub fn missing_offsets(&self) -> u64 {
-        let gaps = (&self.partitions).into_iter().flat_map(|it| &it.gaps);
+        let gaps = self.partitions.with_losses().flat_map(|it| &it.gaps);
         gaps.map(|it| it.end.abs_diff(it.start)).sum()
     }
 }
 
 /// Consecutive snapshots of a core share the entries of idle replicas.
 #[derive(Debug, Clone, Default)]
-pub struct PartitionSnapshots(SharedMap<PartitionKey, PartitionSnapshot>);
+pub struct PartitionSnapshots {
+    all: SharedMap<PartitionKey, PartitionSnapshot>,
+    with_losses_count: usize,
+}
 
 impl PartitionSnapshots {
     pub fn put(&mut self, snapshot: PartitionSnapshot) {
@@ -46,11 +49,20 @@ impl PartitionSnapshots {
             topic_id: snapshot.topic_id,
             partition: snapshot.partition,
         };
-        self.0.insert(key, snapshot);
+        self.with_losses_count += usize::from(snapshot.has_losses());
+        let former = self.all.insert(key, snapshot);
+        self.with_losses_count -= usize::from(former.is_some_and(|it| it.has_losses()));
     }
 
     pub fn remove(&mut self, key: PartitionKey) {
-        self.0.remove(&key);
+        let former = self.all.remove(&key);
+        self.with_losses_count -= usize::from(former.is_some_and(|it| it.has_losses()));
+    }
+
+    /// Those with a missing or damaged segment. Without any, nothing is walked.
+    pub fn with_losses(&self) -> impl Iterator<Item = &PartitionSnapshot> {
+        let all = self.all.values().filter(|it| it.has_losses());
+        all.take(self.with_losses_count)
     }
 }
 
@@ -59,7 +71,7 @@ impl<'a> IntoIterator for &'a PartitionSnapshots {
     type IntoIter = Box<dyn Iterator<Item = &'a PartitionSnapshot> + 'a>;
 
     fn into_iter(self) -> Self::IntoIter {
-        Box::new(self.0.values())
+        Box::new(self.all.values())
     }
 }
 
@@ -86,7 +98,15 @@ pub struct PartitionSnapshot {
     pub high_watermark: i64,
     /// The offsets in missing segments.
     pub gaps: Vec<Range<i64>>,
+    /// Those of a damaged segment, if there is no other replica to rebuild it from.
+    pub damaged: Option<Range<i64>>,
     pub tier: Option<TierSnapshot>,
+}
+
+impl PartitionSnapshot {
+    fn has_losses(&self) -> bool {
+        !self.gaps.is_empty() || self.damaged.is_some()
+    }
 }
 
 /// Of a replica of a tiered partition. Only a leader has a lag.

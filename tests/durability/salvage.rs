@@ -196,6 +196,62 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
 
 #[test]
 #[ignore = "gate, release"]
+fn an_emptied_active_segment_is_named_takes_writes_and_is_salvaged() {
+    let Some(mut broker) = start() else { return };
+    let data = &broker.data_dir().to_owned();
+    write(&broker, &["a", "b"], 200_000);
+    // The next write must read the block that it begins in.
+    broker.stop();
+    broker.start_again();
+    fs::write(segment(data, 0), "").unwrap();
+    wait_missing(&broker, &[(0, 1)]);
+    write(&broker, &["c", "d"], 200_000);
+    wait_missing(&broker, &[(0, 3)]);
+    let line = format!("cluster status --admin {}", broker.ready().admin);
+    let said = command(&broker, &line);
+    assert!(
+        said.contains("lacks some of offsets 0 to 3 of t-0") && said.contains(ADVICE),
+        "{said}"
+    );
+    broker.stop();
+    assert_eq!(salvage(data, ""), [(0, 1)]);
+    broker.start_again();
+    assert_serves(&broker, &[(2, "c"), (3, "d")], 4);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_transactional_producer_goes_on_after_its_latest_epochs_are_lost() {
+    let Some(mut broker) = start() else { return };
+    let data = &broker.data_dir().to_owned();
+    let commit = |broker: &Broker| {
+        let mut config = clients::config(&broker.bootstrap());
+        let producer =
+            clients::producer(config.set("transactional.id", "id"), &Deliveries::default());
+        producer.init_transactions(PATIENCE).unwrap();
+        producer.begin_transaction().unwrap();
+        let record = BaseRecord::with_opaque_to("t", Box::new(0)).payload(&b"a:"[..]);
+        clients::send(&producer, record);
+        producer.commit_transaction(PATIENCE).unwrap();
+        transactions::await_state(&mut broker.wire(), "id", "CompleteCommit");
+    };
+    commit(&broker);
+    broker.stop();
+    let state = &files(&data.join("__transaction_state-0"), "log")[0];
+    let first_epoch = fs::read(state).unwrap();
+    broker.start_again();
+    (0..2).for_each(|_| commit(&broker));
+    broker.stop();
+    fs::write(state, first_epoch).unwrap();
+
+    assert_eq!(salvage(data, ""), []);
+    broker.start_again();
+    commit(&broker);
+    assert_serves(&broker, &[(0, "a"), (2, "a"), (4, "a"), (6, "a")], 8);
+}
+
+#[test]
+#[ignore = "gate, release"]
 fn segments_that_go_under_a_running_node_are_named_and_deletions_pass_them() {
     let Some(broker) = start() else { return };
     write(&broker, &["a", "b", "c", "d", "e"], 600_000);

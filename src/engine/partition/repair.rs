@@ -18,7 +18,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::log::{info, warn};
 
 use super::Partition;
-use ringmain_base::{NodeId, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::Disk;
@@ -216,7 +216,10 @@ where
                 && let rest = replica.log().unscrubbed()
                 && !rest.is_empty()
             {
-                let next = verify(&replica, rest.start.max(replica.log_start()), &pace).await;
+                let next = match replica.is_sole_replica() {
+                    true => None,
+                    false => verify(&replica, rest.start.max(replica.log_start()), &pace).await,
+                };
                 replica
                     .log()
                     .set_unscrubbed(next.unwrap_or(rest.end)..rest.end);
@@ -256,11 +259,8 @@ where
         // The other replicas are checking their files now. If they lack some too, the controller takes the rebuild back.
         let mut due_since = self.gap_due_since.borrow_mut();
         due_since.retain(|key, _| keys.binary_search(key).is_ok());
-        keys.retain(|key| match self.logs.get(*key) {
-            Some(Slot::Online(replica)) if replica.log().has_gaps() => {
-                now >= *due_since.entry(*key).or_insert(now) + self.report_time
-            }
-            _ => true,
+        keys.retain(|key| {
+            !self.has_gaps(*key) || now >= *due_since.entry(*key).or_insert(now) + self.report_time
         });
         keys
     }
@@ -380,9 +380,10 @@ async fn verify<D: Disk>(
     offset: Offset,
     pace: &impl AsyncFn(u64),
 ) -> Option<Offset> {
-    let epoch = replica.leader_epoch();
-    if replica.is_sole_replica() || epoch.0 < 0 {
-        return None;
-    }
+    let epoch = match replica.is_sole_replica() {
+        // Its folder may have come from another cluster.
+        true => LeaderEpoch(i32::MAX),
+        false => Some(replica.leader_epoch()).filter(|it| it.0 >= 0)?,
+    };
     replica.log().verify_segment(offset, epoch, pace).await
 }

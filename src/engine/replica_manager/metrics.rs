@@ -102,6 +102,9 @@ impl<R: Runtime> ReplicaManager<R> {
             gaps: (partition.log().gaps().iter())
                 .map(|it| it.start.0..it.end.0)
                 .collect(),
+            damaged: (partition.log().damaged_segment())
+                .filter(|_| partition.is_sole_replica())
+                .map(|it| it.start.0..it.end.0),
         })
     }
 

@@ -24,6 +24,8 @@ const FIRST_LOOK_MS: u64 = 30_000;
 
 /// What is due or urgent is noticed within this.
 const STEP_MS: u64 = 1_000;
+/// Between two listings of all folders on a disk that is short of space.
+const URGENT_FILE_CHECK_MS: u64 = 10_000;
 
 /// Files that are to be removed. A start removes what a stop left of them.
 #[derive(Default)]
@@ -74,14 +76,25 @@ pub(crate) async fn keep_short<R: Runtime>(partitions: ReplicaManager<R>) {
 async fn keep_store_short<R: Runtime>(partitions: ReplicaManager<R>, store: Rc<Store<R>>) {
     let interval_ms = partitions.config().retention_check_interval_ms;
     let mut wait_ms = interval_ms.min(FIRST_LOOK_MS);
+    let mut files_due_ms: u64 = 0;
     loop {
         let step_ms = wait_ms.min(STEP_MS);
         R::tick(Duration::from_millis(step_ms)).await;
         wait_ms -= step_ms;
         let is_urgent = store.storage.is_short_of_space();
         let is_due = wait_ms == 0 || is_urgent;
-        if is_due {
+        if wait_ms == 0 {
             wait_ms = interval_ms;
+            files_due_ms = 0;
+        }
+        // Whoever frees a full disk by hand gets the space only when the files are closed.
+        files_due_ms = files_due_ms.saturating_sub(step_ms);
+        if is_due && files_due_ms == 0 {
+            files_due_ms = URGENT_FILE_CHECK_MS;
+            for (_, partition) in store.logs.online() {
+                partition.log().check_files(R::timestamp()).await;
+                R::yield_if_needed().await;
+            }
         }
         // A tiered replica deletes up to its gap, and then reads that from the object store.
         if (store.storage.has_new_gap.take() || is_due)
@@ -105,7 +118,6 @@ impl<R: Runtime> ReplicaManager<R> {
         let mut due = Vec::new();
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
-            partition.log().check_files(now).await;
             self.0.hooks.observe(key, ReplicaEvent::Changing);
             let local = partition.apply_local_retention(is_urgent, now).await;
             match local.and(partition.apply_retention(now).await) {

@@ -17,6 +17,7 @@ use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::Slot;
 
 const INTERVAL: Duration = Duration::from_millis(500);
+const SINGLE_NODE_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two passes, the scrubber looks so often for replicas that have come from another core.
 const ARRIVALS_INTERVAL: Duration = Duration::from_secs(60);
 /// The rate at which a core verifies suspect segments.
@@ -72,6 +73,18 @@ impl<R: Runtime> ReplicaManager<R> {
                     replica.log().check_segment_ends(pause).await;
                 }
                 R::yield_if_needed().await;
+            }
+        })
+        .await;
+    }
+
+    /// For a single node, which can only name the damage that reads and writes have met. Runs until it is dropped.
+    pub(crate) async fn keep_verifying(&self) {
+        self.keep_each_store(async |_, store: Rc<Store<R>>| {
+            loop {
+                let pace = paced::<R>(SUSPECT_BYTES_PER_SECOND);
+                store.repairs.verify_suspects(pace).await;
+                R::tick(SINGLE_NODE_INTERVAL).await;
             }
         })
         .await;

@@ -434,13 +434,14 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         let shard = Rc::clone(&self.shard);
         let find_gaps = async move { shard.replicas().find_gaps().await };
         self.background.push(executor::spawn_local(find_gaps));
-        if peer_listener.is_some() {
-            let shard = Rc::clone(&self.shard);
-            self.background.push(executor::spawn_local(async move {
-                shard.peers().registered.pass().await;
-                shard.replicas().keep_repairing().await;
-            }));
-        }
+        let (shard, has_peers) = (Rc::clone(&self.shard), peer_listener.is_some());
+        self.background.push(executor::spawn_local(async move {
+            if !has_peers {
+                return shard.replicas().keep_verifying().await;
+            }
+            shard.peers().registered.pass().await;
+            shard.replicas().keep_repairing().await;
+        }));
         for (index, (listener, service)) in self.listeners.drain(..).enumerate() {
             let listener = listener
                 .into_listener()

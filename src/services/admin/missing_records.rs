@@ -1,4 +1,4 @@
-//! The records that a node's replicas lack because segments are missing, for `/v1/status` and the console.
+//! The records that a node's replicas lack because segments are missing or damaged, for `/v1/status` and the console.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,8 @@ pub const KIND: &str = "missing_records";
 /// Commands stand between backticks.
 pub const ACTION: &str = "An intact replica restores them by itself; start any that is down. \
     Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
-    Until then, compaction waits there and a new replica may. If the topic's cleanup.policy has delete, \
+    Its `--from` takes records from a backup, or from replicas that lack other segments. \
+    Until then, compaction waits there and a new replica may; so do consumers at a damaged batch. If the topic's cleanup.policy has delete, \
     retention or `ringmain topic delete-records` also ends this.";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,6 +22,8 @@ pub struct MissingRecords {
     pub partition: String,
     pub first_offset: i64,
     pub last_offset: i64,
+    /// The segment is there, and only some of these offsets may be unreadable.
+    pub is_damaged: bool,
 }
 
 impl MissingRecords {
@@ -28,12 +31,15 @@ impl MissingRecords {
         let mut all = Vec::new();
         for shard in state.metrics().shards() {
             let snapshot = shard.snapshots().latest();
-            for replica in &snapshot.partitions {
-                all.extend(replica.gaps.iter().map(|gap| Self {
+            for replica in snapshot.partitions.with_losses() {
+                let gaps = replica.gaps.iter().map(|it| (it, false));
+                let losses = gaps.chain(replica.damaged.iter().map(|it| (it, true)));
+                all.extend(losses.map(|(offsets, is_damaged)| Self {
                     node_id: state.node_id().0,
                     partition: format!("{}-{}", replica.topic, replica.partition),
-                    first_offset: gap.start,
-                    last_offset: gap.end - 1,
+                    first_offset: offsets.start,
+                    last_offset: offsets.end - 1,
+                    is_damaged,
                 }));
             }
         }
@@ -44,8 +50,12 @@ impl MissingRecords {
     }
 
     pub fn summary(&self) -> String {
+        let (part, cause) = match self.is_damaged {
+            true => ("some of ", "damaged"),
+            false => ("", "missing"),
+        };
         format!(
-            "Node {} lacks offsets {} to {} of {}, because a segment file is missing",
+            "Node {} lacks {part}offsets {} to {} of {}, because a segment file is {cause}",
             self.node_id, self.first_offset, self.last_offset, self.partition
         )
     }

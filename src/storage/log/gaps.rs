@@ -93,15 +93,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Notices segments that were removed with their indexes while the log was closed, by reading where each closed
-    /// segment ends. `pace` is awaited after each.
+    /// segment ends, once. `pace` is awaited after each.
     #[doc(hidden)]
     pub async fn check_segment_ends(&self, pace: impl AsyncFn()) {
         let inner = &self.inner;
         // Compaction checks the segments that it has rewritten.
         let mut from = inner.state.borrow().compaction.gaps_below;
+        let mut is_all_known = true;
         loop {
             let segment = {
                 let state = inner.state.borrow();
+                from = from.max(state.integrity.ends_checked_below);
                 let nth = state.segments.partition_point(|it| it.base < from);
                 match state.segments.get(nth) {
                     Some(it) if it.base < state.flushed.segment_base && !state.is_closed() => {
@@ -114,9 +116,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             // Other damage is left to readers and the scrubber.
             if let Ok(open) = inner.open_for_reading(&segment).await
                 && let Ok(end) = Locator::new(inner, &segment, &open).end_offset().await
-                && end < inner.written_end(&segment)
             {
                 inner.note_short_segment(&segment, end).await;
+                is_all_known &= end >= inner.written_end(&segment);
+            }
+            if is_all_known {
+                let checked = &mut inner.state.borrow_mut().integrity.ends_checked_below;
+                *checked = from.max(*checked);
             }
             pace().await;
         }
@@ -161,11 +167,18 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// `None` if the log has no files, or they cannot be listed.
     async fn look_at_files(&self) -> Option<Files<D::File>> {
         // Before the listing, since files are created meanwhile.
-        let (segments, finished_below) = {
+        let (segments, finished_below, written_active) = {
             let state = self.state.borrow();
             let created = state.segments.iter().filter(|it| it.exists.get());
             let created: Vec<_> = created.cloned().collect();
-            (created, state.flushed.segment_base)
+            let active = state.active();
+            // Runs in the backlog take no space in the file.
+            let has_own = !active.backlog.has_marker() && active.staged_bytes.get() > 0;
+            (
+                created,
+                state.flushed.segment_base,
+                has_own.then_some(active.base),
+            )
         };
         if segments.is_empty() {
             return None;
@@ -186,6 +199,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let lacks_active = has_folder
             && (segments.last())
                 .is_some_and(|it| Rc::ptr_eq(it, state.active()) && !logs.contains_key(&it.base));
+        let emptied_active = written_active.filter(|base| logs.get(base) == Some(&0));
         let mut absent = segments;
         absent.retain(|it| {
             it.base < finished_below
@@ -195,6 +209,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let saved = files.iter().filter_map(|(name, _)| parse_gap_name(name));
         let (saved, gaps) = (saved.collect::<Vec<_>>(), gaps_in(state.segments.iter()));
         let is_saved = saved.len() == gaps.len() && gaps.iter().all(|it| saved.contains(it));
+        drop(state);
+        emptied_active.into_iter().for_each(|it| self.suspect(it));
         Some(Files {
             is_whole: absent.is_empty() && !lacks_active && (is_saved || !has_folder),
             absent,
@@ -222,7 +238,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 
     /// After a failed read. It does not wait for whoever changes the segments, since the reader tries again.
-    pub(super) async fn explain_failed_read(&self) {
+    pub(super) async fn explain_failed_read(&self, segment: &Segment<D::File>) {
+        if self.state.borrow().integrity.damaged == Some(segment.base) {
+            return;
+        }
         if let Some(_turn) = self.maintenance.try_acquire(1) {
             // The next check saves them.
             let _ = self.find_missing().await;

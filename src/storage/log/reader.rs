@@ -245,7 +245,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             return Ok(Continue(offset));
         }
         if matches!(found, Err(ReadError::Io { .. } | ReadError::Corrupt { .. })) {
-            Box::pin(self.inner.explain_failed_read()).await;
+            Box::pin(self.inner.explain_failed_read(&segment)).await;
         }
         let found = found?;
         // What follows from the batches may have gone with the log, or with its front.

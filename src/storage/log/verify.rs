@@ -23,7 +23,9 @@ pub(super) struct Integrity {
     /// See [`Log::suspect_files`].
     pub(super) are_files_suspect: bool,
     /// The base of the last damaged segment.
-    damaged: Option<Offset>,
+    pub(super) damaged: Option<Offset>,
+    /// See [`Log::check_segment_ends`].
+    pub(super) ends_checked_below: Offset,
     is_broken: bool,
     /// See [`Log::abandon`].
     pub(super) is_abandoned: bool,
@@ -73,9 +75,18 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Whether a scan has found damage in a segment that the log still has, or one is missing.
     #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
+        self.has_gaps() || self.damaged_segment().is_some()
+    }
+
+    /// The offsets of the segment in which a scan has found damage, while the log has it.
+    #[doc(hidden)]
+    pub fn damaged_segment(&self) -> Option<Range<Offset>> {
         let state = self.inner.state.borrow();
-        let damaged = state.integrity.damaged;
-        self.has_gaps() || damaged.is_some_and(|base| base >= state.segments[0].base)
+        let base = state.integrity.damaged?;
+        let next = state.segments.partition_point(|it| it.base <= base);
+        let segment = &state.segments[next.checked_sub(1)?];
+        let end = state.segments.get(next).map_or(state.log_end, |it| it.base);
+        (!segment.is_missing.get()).then_some(base..end)
     }
 
     /// Whether the log is closed because it could not be recovered after a truncation.
@@ -96,7 +107,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         let (segment, next) = {
             let state = inner.state.borrow();
-            if state.is_closed() || self.is_damaged() {
+            if state.is_closed() || self.damaged_segment().is_some() {
                 return None;
             }
             let next = state
@@ -108,9 +119,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 state.segments.get(next).map(|it| it.base),
             )
         };
+        if segment.is_missing.get() {
+            return next;
+        }
         let scanned = inner.scan(&segment, epoch_max, pace).await;
         if scanned.is_err() {
-            inner.explain_failed_read().await;
+            inner.explain_failed_read(&segment).await;
         }
         match scanned {
             Ok(()) => {}
@@ -121,7 +135,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 ringmain_base::log::warn!(file = %file.display(), error = %source, "cannot verify a segment");
             }
             Err(error) => {
-                ringmain_base::log::error!(%error, "a replica is damaged; it serves what it can until another in-sync replica leads, and is then rebuilt");
+                ringmain_base::log::error!(%error, "a replica is damaged; it serves what it can. If another in-sync replica can lead, it is rebuilt; otherwise `ringmain cluster status` says what to do");
                 inner.state.borrow_mut().integrity.damaged = Some(segment.base);
                 inner.core.changed.mark(inner.identity.key());
             }
@@ -198,6 +212,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 found => {
                     if matches!(found, Found::End) {
                         self.note_short_segment(segment, next).await;
+                        if self.written_end(segment) == next {
+                            break;
+                        }
                     }
                     return Err(self.corrupt(
                         segment,

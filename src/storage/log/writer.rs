@@ -283,7 +283,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let _turn = self.core.in_flight.begin(write_bytes, groups).await;
         let _last_block = self.last_block.acquire(1).await;
         let head_bytes = (group.start - first_block) as usize;
-        let head = self.tail_block(&file, first_block, head_bytes).await?;
+        let head = self
+            .tail_block(segment, &file, first_block, head_bytes)
+            .await?;
         let stretch = group.start..group.end;
         let blocks = self.core.tail.blocks(&group.chunks, head, stretch);
         // A chunk keeps its batches until they are written.
@@ -326,6 +328,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// The bytes before the write in its first block: remembered, or read after a restart or a run.
     async fn tail_block(
         &self,
+        segment: &Segment<D::File>,
         file: &OpenFile<D::File>,
         first_block: u64,
         head_bytes: usize,
@@ -339,11 +342,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if head_bytes == 0 {
             return Ok(Vec::new());
         }
-        let head = file.read_at(first_block, head_bytes).await?;
+        let mut head = file.read_at(first_block, head_bytes).await?.to_vec();
         if head.len() < head_bytes {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            // Someone has shortened the file. That is damage to earlier records, and no failure of the disk.
+            self.suspect(segment.base);
+            head.resize(head_bytes, 0);
         }
-        Ok(head.to_vec())
+        Ok(head)
     }
 
     /// The segment's file, made where it is missing. The new entry is durable, and so is the

@@ -293,7 +293,9 @@ impl Finder<'_> {
             let topic = self.visible_topic(&missing.partition);
             let summary = match topic {
                 Some(_) => short(&missing.summary()),
-                None => format!("Node {id} lacks records, because a segment file is missing"),
+                None => {
+                    format!("Node {id} lacks records, because a segment file is missing or damaged")
+                }
             };
             let action = missing_records::ACTION.to_owned();
             self.add(Critical, missing_records::KIND, summary, action)

@@ -26,6 +26,7 @@ fn snapshot(at: Instant, topic: TopicId, received: &[u64]) -> ShardSnapshot {
         .zip(received)
         .map(|(partition, bytes)| PartitionSnapshot {
             gaps: Vec::new(),
+            damaged: None,
             topic: Arc::clone(&name),
             topic_id: topic,
             partition,
