@@ -31,7 +31,7 @@ pub const BACKLOG_FORMAT_VERSION: u32 = 3;
 /// Format 3 for one of a node's several directories, of which only one has the metadata.
 pub const SEVERAL_DIRS_FORMAT_VERSION: u32 = 4;
 pub const IDENTITY_FILE_NAME: &str = "ringmain.json";
-pub(super) const LOCK_FILE_NAME: &str = ".lock";
+pub const LOCK_FILE_NAME: &str = ".lock";
 
 /// Who lives in the directory. Made at the first start, never changed.
 #[derive(Debug, Clone, PartialEq, Eq)]

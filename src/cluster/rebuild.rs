@@ -24,15 +24,13 @@ use crate::log_dirs::absolute;
 use crate::log_dirs::file::{self as map_file, KnownDir, MapWrite, StoredDirs};
 use crate::quorum::{directory, file as quorum_file};
 use crate::store::{MetadataFiles, RealFiles, StoreError, has_records, io_error};
+use crate::tier::writers::WRITER_FILE_NAME;
 use crate::{BrokerImage, MetadataImage, MetadataRecord};
 use folders::Folders;
 pub use folders::FoundTopic;
 use ringmain_base::{NodeId, ShardId, TopicId};
 use ringmain_storage::checkpoint::core_dir;
 use ringmain_storage::error::is_unreadable;
-
-/// A node that has used an object store has this file.
-const TIER_WRITER_FILE_NAME: &str = "tier-writer";
 
 /// What is to be written. It holds the directories' locks.
 pub struct Rebuild {
@@ -176,7 +174,7 @@ impl Rebuild {
         folders: &Folders,
         stored: Option<&StoredDirs>,
     ) -> Result<(MetadataImage, Vec<FoundTopic>), String> {
-        let writer = self.dirs[0].path.join(TIER_WRITER_FILE_NAME);
+        let writer = self.dirs[0].path.join(WRITER_FILE_NAME);
         if writer.exists() {
             return Err(format!(
                 "this node has used an object store, whose objects rebuilt metadata would not list; restore tiered topics \

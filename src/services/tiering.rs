@@ -22,7 +22,7 @@ use ringmain_cluster::tier::catalog::{self, CATALOGS, Catalog, SavedTopic};
 use ringmain_cluster::tier::forks;
 use ringmain_cluster::tier::rotation::Rotation;
 use ringmain_cluster::tier::store::{Store, StoreError};
-use ringmain_cluster::tier::writers::{Access, Writer};
+use ringmain_cluster::tier::writers::{Access, WRITER_FILE_NAME, Writer};
 use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::BrokerConfig;
 use ringmain_config::tier::{INTERNAL_TOPICS, URL, is_tiered};
@@ -73,7 +73,7 @@ pub fn prepare(
             info!(url, "created a new object store");
         }
         if let Err(error) = file.save(&config.data_dir) {
-            warn!(%error, "cannot write tier-writer in the data directory; check that disk");
+            warn!(%error, "cannot write {WRITER_FILE_NAME} in the data directory; check that disk");
         }
     }
     Ok(Some(Heartbeats::new(file, config, image)))

@@ -23,6 +23,8 @@ use ringmain_base::NodeId;
 use ringmain_base::sync::lock;
 
 pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// The data directory of a node that has used an object store has this file.
+pub const WRITER_FILE_NAME: &str = "tier-writer";
 const ADOPTED_BY: &str = "adopted-by.";
 
 /// One process of a node.

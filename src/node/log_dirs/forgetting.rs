@@ -19,7 +19,9 @@ use ringmain_base::{ShardId, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::control::ControlHandle;
 use ringmain_cluster::directory_check::check_further_directory;
-use ringmain_cluster::identity::{Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity};
+use ringmain_cluster::identity::{
+    IDENTITY_FILE_NAME, Identity, SEVERAL_DIRS_FORMAT_VERSION, write_identity,
+};
 use ringmain_cluster::log_dirs::failure::{is_last_copy, is_released, name_of};
 use ringmain_cluster::log_dirs::file::is_in_doubt;
 use ringmain_cluster::log_dirs::{DirIndex, LogDir, LogDirs, absolute};
@@ -273,7 +275,7 @@ async fn run<T: Send + 'static>(
 /// Fails unless the directory exists and has no broker's files.
 fn free_bytes_if_empty(path: &Path) -> io::Result<u64> {
     for entry in fs::read_dir(path)? {
-        if entry?.file_name() == "ringmain.json" {
+        if entry?.file_name() == IDENTITY_FILE_NAME {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
     }

@@ -19,8 +19,8 @@ use ringmain_cluster::tier::rotation::Rotation;
 use ringmain_cluster::tier::store::StoreError;
 use ringmain_cluster::tier::writers::tracker::Tracker;
 use ringmain_cluster::tier::writers::{
-    Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Sighting, Writer, Writers,
-    delete_heartbeats, load_heartbeats, repeat_heartbeat, timeout_of,
+    Access, HEARTBEAT_INTERVAL_MAX, Heartbeat, Permission, Sighting, WRITER_FILE_NAME, Writer,
+    Writers, delete_heartbeats, load_heartbeats, repeat_heartbeat, timeout_of,
 };
 use ringmain_config::BrokerConfig;
 use ringmain_config::tier::is_tiered;
@@ -241,7 +241,7 @@ impl Heartbeats {
             Ok(()) => sequence,
             Err(error) => {
                 if FAILURES.allows() {
-                    warn!(%error, "cannot write tier-writer in the data directory; check that disk");
+                    warn!(%error, "cannot write {WRITER_FILE_NAME} in the data directory; check that disk");
                 }
                 self.last?.durable_sequence
             }

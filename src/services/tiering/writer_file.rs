@@ -10,11 +10,10 @@ use ringmain_base::log::warn;
 use serde::{Deserialize, Serialize};
 
 use ringmain_cluster::store::files::{RealFiles, publish_file};
-use ringmain_cluster::tier::writers::Writer;
 use ringmain_cluster::tier::writers::tracker::Sequences;
+use ringmain_cluster::tier::writers::{WRITER_FILE_NAME, Writer};
 use ringmain_storage::framing::{frame, unframe};
 
-const FILE_NAME: &str = "tier-writer";
 const MAGIC: &[u8; 4] = b"RMTW";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +29,7 @@ pub(super) struct WriterFile {
 
 impl WriterFile {
     pub fn load(data_dir: &Path) -> Option<Self> {
-        let path = data_dir.join(FILE_NAME);
+        let path = data_dir.join(WRITER_FILE_NAME);
         let decoded = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => Err(error.to_string()),
@@ -45,7 +44,7 @@ impl WriterFile {
     /// Blocks until it is durable.
     pub fn save(&self, data_dir: &Path) -> io::Result<()> {
         let bytes = frame(MAGIC, &serde_json::to_vec(self)?);
-        publish_file(&RealFiles, &data_dir.join(FILE_NAME), &bytes).map(drop)
+        publish_file(&RealFiles, &data_dir.join(WRITER_FILE_NAME), &bytes).map(drop)
     }
 }
 

@@ -20,6 +20,7 @@ pub use listing::{Column, Listing};
 pub use options::ConnectArgs;
 pub use progress::{is_watched, tell, watch};
 use ringmain_client::ClientError;
+use ringmain_cluster::identity::{IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use ringmain_config::ConfigError;
 
 /// Why a command ends otherwise than well.
@@ -95,7 +96,7 @@ pub fn one_line(error: ConfigError) -> Failure {
 
 /// For commands that create files in a data directory, which its broker must be able to use.
 pub fn require_owner(dir: &Path) -> Result<(), Failure> {
-    let mut files = ["ringmain.json", ".lock"].into_iter();
+    let mut files = [IDENTITY_FILE_NAME, LOCK_FILE_NAME].into_iter();
     let owner = files.find_map(|name| dir.join(name).metadata().ok());
     let Some(owner) = owner.filter(|it| it.uid() != rustix::process::geteuid().as_raw()) else {
         return Ok(());

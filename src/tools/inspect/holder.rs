@@ -8,6 +8,8 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Flock, FlockOffsetType, FlockType, fcntl_getlk};
 
+use ringmain_cluster::identity::LOCK_FILE_NAME;
+
 /// Who holds a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
@@ -26,7 +28,7 @@ impl fmt::Display for Holder {
 /// The broker that holds `data_dir` at this moment: one of ours by flock(2), or a Kafka broker by
 /// fcntl(2). Nothing stays locked.
 pub fn holder(data_dir: &Path) -> Option<Holder> {
-    let mut lock = File::open(data_dir.join(".lock")).ok()?;
+    let mut lock = File::open(data_dir.join(LOCK_FILE_NAME)).ok()?;
     if flock(&lock, FlockOperation::NonBlockingLockShared).is_err() {
         let mut process = String::new();
         // Only for the message: without the number it is still right.

@@ -28,7 +28,7 @@ use promise::Promise;
 pub(crate) use report::Findings;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::{PartitionIndex, ShardId, TopicId};
-use ringmain_cluster::identity::{is_one_of_several, read_identity};
+use ringmain_cluster::identity::{IDENTITY_FILE_NAME, is_one_of_several, read_identity};
 use ringmain_cluster::store::read_image;
 use ringmain_cluster::{MetadataImage, shard_of};
 use ringmain_io::reading_disk::ReadingDisk;
@@ -117,7 +117,7 @@ fn kind(dir: &Path) -> Result<Kind, Failure> {
         .filter_map(|entry| entry.file_name().into_string().ok())
         .collect();
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    if has("ringmain.json") || core_dir(dir, ShardId(0)).is_dir() {
+    if has(IDENTITY_FILE_NAME) || core_dir(dir, ShardId(0)).is_dir() {
         Ok(Kind::Ringmain)
     } else if has("meta.properties") {
         Ok(Kind::Kafka)
@@ -246,7 +246,7 @@ impl Verification {
 
     /// The topics that the broker knows.
     fn metadata(&mut self, dir: &Path) -> Option<MetadataImage> {
-        let path = dir.join("ringmain.json");
+        let path = dir.join(IDENTITY_FILE_NAME);
         let identity = match read_identity(dir) {
             Ok(Some(identity)) => identity,
             Ok(None) => {

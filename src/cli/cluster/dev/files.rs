@@ -7,6 +7,7 @@ use std::{fs, io};
 use super::DevArgs;
 use crate::tuning::sizing::cores_of;
 use ringmain_cluster::directory_check::check_directory;
+use ringmain_cluster::identity::IDENTITY_FILE_NAME;
 use ringmain_cluster::store::files::{RealFiles, publish_file};
 use ringmain_config::{BrokerConfig, Overrides};
 use ringmain_tools::command::{Failure, one_line};
@@ -40,7 +41,7 @@ pub(super) fn prepare(args: &DevArgs) -> Result<Vec<NodeFile>, Failure> {
     let dir =
         std::path::absolute(&args.data_dir).map_err(|error| unusable(&args.data_dir, error))?;
     check_directory(&dir.join("node-1")).map_err(Failure::run)?;
-    if dir.join("ringmain.json").exists() {
+    if dir.join(IDENTITY_FILE_NAME).exists() {
         return Err(unusable(&dir, "it is the data directory of a node"));
     }
     // Ports are fixed once a node has run. Until then they can be chosen again, as after a port conflict.
@@ -209,7 +210,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = prepare(&args(dir.path(), Some(5), "num.partitions=6")).unwrap();
         fs::create_dir(&first[1].config.data_dir).unwrap();
-        fs::write(first[1].config.data_dir.join("ringmain.json"), "").unwrap();
+        fs::write(first[1].config.data_dir.join(IDENTITY_FILE_NAME), "").unwrap();
         let second = prepare(&args(dir.path(), None, "default.replication.factor=5")).unwrap();
         let config = &second[4].config;
         assert_eq!(config.cluster(), first[4].config.cluster());
