@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::listener::Peer;
 use super::login::{Credentials, VIA, log_in};
-use super::stop_permit;
+use super::{ApiError, stop_permit};
 use ringmain_security::acl::{Caller, Operation};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::NodeSecurity;
@@ -66,7 +66,7 @@ pub(super) async fn guard(
     if !guard.node.authorize_on_cluster(caller, VIA, operation) {
         let message = format!("this needs the permission {name} on the cluster");
         return match operation {
-            Operation::Alter => stop_permit::refusal(StatusCode::FORBIDDEN, "forbidden", &message),
+            Operation::Alter => ApiError::forbidden(message).into_response(),
             _ => (StatusCode::FORBIDDEN, message + "\n").into_response(),
         };
     }

@@ -11,6 +11,7 @@
 //!
 //! Deliberately absent: other routes that change the broker. `console` adds its routes to this server.
 
+mod error;
 mod guard;
 mod listener;
 pub(crate) mod login;
@@ -18,6 +19,7 @@ mod server;
 mod stop_permit;
 pub mod tier;
 
+pub(crate) use error::ApiError;
 pub(crate) use guard::is_local;
 pub(crate) use listener::Peer;
 pub use server::{AdminError, serve_until, serve_with};

@@ -5,10 +5,9 @@ use axum::Json;
 use axum::extract::{ConnectInfo, FromRequest, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
 
-use super::Peer;
 use super::guard::is_local;
+use super::{ApiError, Peer};
 use ringmain_base::object::Object;
 use ringmain_services::admin::AdminState;
 use ringmain_services::admin::can_stop::{self, PERMIT_SECONDS, Reservation};
@@ -21,42 +20,41 @@ pub(super) async fn reserve(
     State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
-) -> Response {
+) -> Result<Response, ApiError> {
     let is_secured = state.security().is_some_and(|it| it.admin().is_some());
     if !is_secured && !is_local(peer.address.ip().to_canonical(), request.headers()) {
         let message = "a permit to stop is only for callers on the node's own host; run the command there with --admin \
                        127.0.0.1:PORT, or set `ringmain.admin.security.listener`";
-        return refusal(StatusCode::FORBIDDEN, "restricted", message);
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "restricted", message));
     }
     // Browsers send it with every POST, and the console does not use this route.
     if request.headers().contains_key(header::ORIGIN) {
         let message = "a web page cannot ask for a permit to stop; use `ringmain cluster status`";
-        return refusal(StatusCode::FORBIDDEN, "cross_origin", message);
+        return Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            "cross_origin",
+            message,
+        ));
     }
     let body = Json::<Object<Reservation>>::from_request(request, &());
     let reservation = match peer.receiving(body).await {
         Ok(Json(Object(reservation))) => reservation,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, "bad_request", &error.body_text()),
+        Err(error) => return Err(ApiError::bad_request(error.body_text())),
     };
     if !PERMIT_SECONDS.contains(&reservation.seconds) {
         let (min, max) = PERMIT_SECONDS.into_inner();
         let message = format!("give `seconds` from {min} to {max}");
-        return refusal(StatusCode::BAD_REQUEST, "bad_request", &message);
+        return Err(ApiError::bad_request(message));
     }
     match can_stop::reserve(&state, &reservation).await {
-        Some(check) => Json(check).into_response(),
+        Some(check) => Ok(Json(check).into_response()),
         None => {
             let message = format!(
                 "node {} knows no node {}; `ringmain cluster status` lists the nodes",
                 state.node_id(),
                 reservation.node
             );
-            refusal(StatusCode::NOT_FOUND, "not_found", &message)
+            Err(ApiError::not_found(message))
         }
     }
-}
-
-pub(super) fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
-    let body = json!({"error": {"code": code, "message": message}});
-    (status, Json(body)).into_response()
 }

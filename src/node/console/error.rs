@@ -1,47 +1,11 @@
-//! The body and the status of a failed request.
+//! How the failures of the Kafka client become those of a request.
 
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
 use kafka_protocol::ResponseError;
-use serde_json::json;
 
+use crate::admin::ApiError;
 use ringmain_client::ClientError;
 use ringmain_client::error::{error_name, is_retriable};
-
-/// Sent as `{"error": {"code": ..., "message": ...}}`. The message says what to do.
-#[derive(Debug, Clone)]
-pub struct ApiError {
-    pub status: StatusCode,
-    /// In snake case. An error of Kafka's protocol has its name there, such as `topic_already_exists`.
-    pub code: String,
-    pub message: String,
-}
-
-impl ApiError {
-    pub fn new(status: StatusCode, code: &str, message: impl ToString) -> Self {
-        Self {
-            status,
-            code: code.to_owned(),
-            message: message.to_string(),
-        }
-    }
-
-    pub fn bad_request(message: impl ToString) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
-    }
-
-    pub fn forbidden(message: impl ToString) -> Self {
-        Self::new(StatusCode::FORBIDDEN, "forbidden", message)
-    }
-
-    pub fn not_found(message: impl ToString) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "not_found", message)
-    }
-
-    pub fn unavailable(message: impl ToString) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
-    }
-}
 
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
@@ -92,15 +56,5 @@ fn status_of(code: i16) -> StatusCode {
         Some(E::UnknownServerError) => StatusCode::INTERNAL_SERVER_ERROR,
         _ if is_retriable(code) => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,
-    }
-}
-
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        let body = json!({"error": {"code": self.code, "message": self.message}});
-        // Not Basic, for which a browser would open its own dialog.
-        let challenge = (self.status == StatusCode::UNAUTHORIZED)
-            .then_some([(header::WWW_AUTHENTICATE, "Bearer realm=\"Ringmain\"")]);
-        (self.status, challenge, axum::Json(body)).into_response()
     }
 }

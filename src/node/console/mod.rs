@@ -26,8 +26,8 @@ use axum::http::StatusCode;
 use axum::routing::any;
 use axum::{Router, middleware};
 
+use crate::admin::ApiError;
 use cookies::Logins;
-use error::ApiError;
 use extract::{Json, Path, Query};
 use nodes::Nodes;
 use ringmain_config::{BrokerConfig, Endpoint};
