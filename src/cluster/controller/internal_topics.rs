@@ -4,9 +4,42 @@ use super::assign::Placer;
 use super::draft::{Drafts, PartitionDraft};
 use super::partitions::{OFFSETS_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME};
 use crate::entries::MetadataEntry;
-use crate::image::{MIN_IN_SYNC, MetadataImage, NO_LEADER, TopicImage};
+use crate::image::{MIN_IN_SYNC, MetadataImage, NO_LEADER, Overrides, TopicImage};
 use crate::records::MetadataRecord;
+use ringmain_base::compact::CollectCompact;
+use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::InternalTopics;
+
+/// The settings of internal topics may be smaller than `segment.bytes` of a topic.
+const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+
+pub fn offsets_configs(config: &BrokerConfig) -> Overrides {
+    compacted(config.groups.offsets_topic_segment_bytes, &[])
+}
+
+pub fn transactions_configs(config: &BrokerConfig, replicas: i16) -> Overrides {
+    let config = &config.transactions;
+    let min_in_sync = config.topic_min_isr.min(replicas).to_string();
+    let others = [
+        ("compression.type", "uncompressed"),
+        (MIN_IN_SYNC, &min_in_sync),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    compacted(config.topic_segment_bytes, &others)
+}
+
+fn compacted(segment_bytes: i64, others: &[(&str, &str)]) -> Overrides {
+    let segment_bytes = segment_bytes.max(SEGMENT_BYTES_MIN).to_string();
+    let mut configs = overrides(others);
+    configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
+    configs.insert("segment.bytes".to_owned(), segment_bytes);
+    configs
+}
+
+pub(super) fn overrides(configs: &[(&str, &str)]) -> Overrides {
+    let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+    configs.iter().map(owned).collect_compact()
+}
 
 /// The reassignments to start, and all entries for them.
 pub(super) fn grow(image: &MetadataImage, wanted: InternalTopics) -> (Vec<MetadataEntry>, Drafts) {

@@ -49,6 +49,7 @@ pub use assign::check_replicas;
 pub use configs::{ConfigChange, ConfigEdit, ConfigResource, ConfigResult};
 pub use error::{ControllerError, ControllerErrorKind};
 pub use features::{FeatureChange, FeatureUpdate};
+pub use internal_topics::{offsets_configs, transactions_configs};
 pub use partitions::{PartitionGrowth, PartitionGrowthResult};
 pub use topics::{
     CreatedTopic, DeleteTopicResult, NewTopic, NewTopicResult, ReplicaAssignment, TopicSelector,

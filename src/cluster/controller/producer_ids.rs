@@ -20,7 +20,7 @@ const UNIQUE_ID_MIN: i64 = 1 << 48;
 const START_BITS: u32 = 52;
 /// More ids than a cluster uses.
 const JUMP_MIN: i64 = 1 << 36;
-const JUMP_BITS: u32 = 42;
+const JUMP_RANGE: i64 = 1 << 42;
 /// The least that [`skip`] passes over. Releases up to 0.3.0 count without gaps.
 const SKIP_MIN: i64 = 1 << 30;
 /// A skip adds up to this part of the ids that are left below [`EXACT_ID_MAX`]: at first over 2^37.
@@ -65,18 +65,25 @@ pub(super) fn allocate(
 /// Moves to another range, for a new link. A cluster that was restored would otherwise repeat the ids that its original
 /// handed out after the backup, and those producers may come back with a failback.
 pub(super) fn jump(image: &MetadataImage, context: &mut ControllerContext) -> MetadataRecord {
-    let distance = JUMP_MIN + random(context, JUMP_BITS);
-    MetadataRecord::ProducerIdsAllocated {
-        next_producer_id: ProducerId(next_unique(image, context).0.saturating_add(distance)),
-    }
+    advance(image, context, JUMP_MIN, |_| JUMP_RANGE)
 }
 
 /// Due before a process allocates its first block. It cannot know whether its metadata was restored, and with it ids that
 /// producers and partitions still have. Anything that could tell is restored too, so the distance is random.
 pub(crate) fn skip(image: &MetadataImage, context: &mut ControllerContext) -> MetadataRecord {
+    let range = |next: i64| ((EXACT_ID_MAX - next) / SKIP_PART).max(SKIP_MIN);
+    advance(image, context, SKIP_MIN, range)
+}
+
+/// Passes over `least` ids, and a random number below the `range` of the next id.
+fn advance(
+    image: &MetadataImage,
+    context: &mut ControllerContext,
+    least: i64,
+    range: fn(i64) -> i64,
+) -> MetadataRecord {
     let next = next_unique(image, context).0;
-    let range = ((EXACT_ID_MAX - next) / SKIP_PART).max(SKIP_MIN);
-    let distance = SKIP_MIN + random(context, START_BITS) % range;
+    let distance = least + random(context) % range(next);
     MetadataRecord::ProducerIdsAllocated {
         next_producer_id: ProducerId(next.saturating_add(distance)),
     }
@@ -85,11 +92,11 @@ pub(crate) fn skip(image: &MetadataImage, context: &mut ControllerContext) -> Me
 fn next_unique(image: &MetadataImage, context: &mut ControllerContext) -> ProducerId {
     match image.next_producer_id() {
         next if is_unique(next) => next,
-        _ => ProducerId(UNIQUE_ID_MIN + random(context, START_BITS)),
+        _ => ProducerId(UNIQUE_ID_MIN + random(context)),
     }
 }
 
 /// New topic ids are the controller's only random source. The low 62 bits of a version 4 UUID are random.
-fn random(context: &mut ControllerContext, bits: u32) -> i64 {
-    ((context.new_topic_id)().0.as_u128() & ((1 << bits) - 1)) as i64
+fn random(context: &mut ControllerContext) -> i64 {
+    ((context.new_topic_id)().0.as_u128() & ((1 << START_BITS) - 1)) as i64
 }

@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
+use super::internal_topics::{offsets_configs, overrides, transactions_configs};
 use super::partitions::{OFFSETS_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME};
 use crate::entries::MetadataEntry;
-use crate::image::{BrokerImage, MetadataImage, Overrides, PartitionImage};
+use crate::image::{BrokerImage, MetadataImage, PartitionImage};
 use crate::records::MetadataRecord;
 use ringmain_base::{LeaderEpoch, NodeId, ProducerId, TopicId};
+use ringmain_config::BrokerConfig;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// The lost voters may have gone on without the survivor. Leader epochs and terms skip so many, because clients and
@@ -93,21 +95,16 @@ pub(crate) fn rebuilt_topic(
     last_epochs: &[Option<LeaderEpoch>],
     node: NodeId,
 ) -> MetadataRecord {
-    let configs: &[(&str, &str)] = match name {
-        OFFSETS_TOPIC_NAME | TRANSACTIONS_TOPIC_NAME => &[
-            ("cleanup.policy", "compact"),
-            ("segment.bytes", "104857600"),
-        ],
-        _ => &[
+    let defaults = || BrokerConfig::from_settings(Default::default()).expect("valid defaults");
+    let overrides = match name {
+        OFFSETS_TOPIC_NAME => offsets_configs(&defaults()),
+        TRANSACTIONS_TOPIC_NAME => transactions_configs(&defaults(), 1),
+        _ => overrides(&[
             ("cleanup.policy", "delete"),
             ("retention.bytes", "-1"),
             ("retention.ms", "-1"),
-        ],
+        ]),
     };
-    let mut overrides = Overrides::new();
-    for (key, value) in configs {
-        overrides.insert((*key).to_owned(), (*value).to_owned());
-    }
     let partitions = last_epochs.iter().map(|last| PartitionImage {
         leader_epoch: LeaderEpoch(last.map_or(0, |it| it.0).saturating_add(EPOCH_GAP.into())),
         ..PartitionImage::new(vec![node])

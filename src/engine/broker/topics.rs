@@ -19,8 +19,11 @@ use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::controller::{
     CreatedTopic, DeleteTopicResult, NewTopic, PartitionGrowth, ReplicaAssignment, TopicSelector,
+    offsets_configs, transactions_configs,
 };
-use ringmain_cluster::image::{DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, NUM_PARTITIONS};
+use ringmain_cluster::image::{
+    DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, NUM_PARTITIONS, Overrides,
+};
 use ringmain_cluster::{Command, ControllerError, MetadataImage, Reply, TopicImage};
 use ringmain_config::BrokerConfig;
 use ringmain_config::describe::{DescribedSetting, describe_topic};
@@ -87,26 +90,15 @@ fn auto_created_topic(config: &BrokerConfig, name: &str) -> NewTopic {
     topic
 }
 
-/// The settings of internal topics may be smaller than `segment.bytes` of a topic.
-fn possible_segment_bytes(wanted: i64) -> String {
-    const SEGMENT_BYTES_MIN: i64 = 1 << 20;
-    wanted.max(SEGMENT_BYTES_MIN).to_string()
-}
-
 /// The topic that groups live in, as its own settings say.
 pub fn offsets_topic(config: &BrokerConfig, image: &MetadataImage) -> NewTopic {
-    let config = &config.groups;
-    let segment_bytes = possible_segment_bytes(config.offsets_topic_segment_bytes);
-    let configs = [
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", &segment_bytes),
-    ];
+    let (configs, config) = (offsets_configs(config), &config.groups);
     NewTopic {
         name: OFFSETS_TOPIC.to_owned(),
         num_partitions: config.offsets_topic_partitions,
         replication_factor: possible_replicas(image, config.offsets_topic_replication_factor),
         assignments: Vec::new(),
-        configs: owned(&configs),
+        configs: as_requested(configs),
     }
 }
 
@@ -114,23 +106,14 @@ impl Broker {
     /// The topic that transactions live in, as its own settings say.
     fn transactions_topic(&self) -> NewTopic {
         let config = self.config();
-        let config = &config.transactions;
-        let replicas = possible_replicas(&self.image(), config.topic_replication_factor);
-        let segment_bytes = possible_segment_bytes(config.topic_segment_bytes);
-        let min_isr = config.topic_min_isr.min(replicas).to_string();
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("compression.type", "uncompressed"),
-            ("min.insync.replicas", &min_isr),
-            ("segment.bytes", &segment_bytes),
-            ("unclean.leader.election.enable", "false"),
-        ];
+        let replicas =
+            possible_replicas(&self.image(), config.transactions.topic_replication_factor);
         NewTopic {
             name: TRANSACTIONS_TOPIC.to_owned(),
-            num_partitions: config.topic_partitions,
+            num_partitions: config.transactions.topic_partitions,
             replication_factor: replicas,
             assignments: Vec::new(),
-            configs: owned(&configs),
+            configs: as_requested(transactions_configs(&config, replicas)),
         }
     }
 }
@@ -142,9 +125,9 @@ fn possible_replicas(image: &MetadataImage, wanted: i16) -> i16 {
     wanted.min(i16::try_from(broker_count).unwrap_or(i16::MAX))
 }
 
-fn owned<C: FromIterator<(String, Option<String>)>>(configs: &[(&str, &str)]) -> C {
-    let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), Some((*value).to_owned()));
-    configs.iter().map(owned).collect()
+fn as_requested(configs: Overrides) -> Vec<(String, Option<String>)> {
+    let configs = configs.into_iter();
+    configs.map(|(key, value)| (key, Some(value))).collect()
 }
 
 pub async fn create_topics(broker: &Broker, request: CreateTopicsRequest) -> CreateTopicsResponse {
