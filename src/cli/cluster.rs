@@ -507,7 +507,7 @@ mod tests {
         };
         assert_eq!(
             text(&report.offline_partitions),
-            "t-2: only broker 1 is there, and was not in sync; start broker 2, or accept a loss with the topic's unclean.leader.election.enable=true\n\
+            "t-2: only broker 1 is there, and was not in sync; start broker 2. Only if that cannot be done, set the topic's unclean.leader.election.enable=true, which loses records\n\
              t-3: none of its replicas is there; start broker 1, 2\n\
              t-4: its file is damaged"
         );

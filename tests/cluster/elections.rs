@@ -1,7 +1,8 @@
 //! Who may lead, and what becomes of the other replicas' logs.
 
+use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::NO_LEADER;
-use crate::harness::{Cluster, wait_equal};
+use crate::harness::{Cluster, wait_equal, wait_for};
 use crate::support::batch::Batch;
 
 /// Leaves node 2 running without the record `tail`, which only the dead node 1 has.
@@ -48,9 +49,17 @@ fn an_eligible_replica_leads_and_the_old_leader_truncates() {
 fn a_replica_that_lacks_committed_records_is_not_elected() {
     let mut cluster = lose_the_leader("1", -1, true);
     cluster.wait_state("t", NO_LEADER, &[]);
+    let status = format!("cluster status --admin {}", cluster[2].address(ADMIN_PORT));
+    wait_for("the advice", || {
+        let text = String::from_utf8(cluster.command(&status).output().unwrap().stdout).unwrap();
+        let advice = text.split_once("start broker 1. Only if that cannot be done");
+        let is_right = advice.is_some_and(|it| it.1.contains("enable=true, which loses records"));
+        is_right.then_some(()).ok_or(text)
+    });
     cluster.revive();
     cluster.wait_state("t", 1, &[1, 2]);
-    assert_eq!(cluster.read("t"), ["shared", "tail"]);
+    cluster.write("t", "new");
+    assert_eq!(cluster.read("t"), ["shared", "tail", "new"]);
 }
 
 #[test]

@@ -117,7 +117,8 @@ pub fn why_sole_replica_is_offline(broker: i32) -> String {
     format!("its only replica is damaged or on a failed disk; see the log of broker {broker}")
 }
 
-const UNCLEAN_ELECTION: &str = "accept a loss with the topic's unclean.leader.election.enable=true";
+const UNCLEAN_ELECTION: &str =
+    "set the topic's unclean.leader.election.enable=true, which loses records";
 
 /// Why a partition has no leader, and which brokers to start. `down` are its replicas that are not available.
 pub fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String {
@@ -140,7 +141,7 @@ pub fn why_leaderless(replicas: &[i32], in_sync: &[i32], down: &[i32]) -> String
         )
     } else {
         format!(
-            "only broker {} is there, and was not in sync; start broker {}, or {UNCLEAN_ELECTION}",
+            "only broker {} is there, and was not in sync; start broker {}. Only if that cannot be done, {UNCLEAN_ELECTION}",
             list(&alive),
             list(awaited)
         )

@@ -27,8 +27,10 @@ pub(crate) const AFTER_DAMAGE: &str = "after-damage";
 pub fn offline_reason(dir: &Path) -> String {
     format!(
         "a commit log or backlog file was damaged, so acknowledged records may be missing. The replica is rebuilt once another one leads. \
-         If there is no other copy, stop the node and {SALVAGE_ADVICE}, with `--last-copy` for {}",
-        dir.display()
+         If there is no other copy, stop the node and {SALVAGE_ADVICE}, with `--last-copy {}`",
+        dir.file_name()
+            .unwrap_or("TOPIC-PARTITION".as_ref())
+            .display()
     )
 }
 
