@@ -22,6 +22,7 @@ use crate::store::files::{publish_file, temporary_path};
 use crate::store::{
     Damage, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, io_error, is_disk_full,
 };
+use ringmain_base::versions::METADATA_LEVELS;
 
 const MAGIC: &[u8; 8] = b"RMQUORUM";
 const VERSION: u16 = 1;
@@ -106,15 +107,17 @@ impl Contents {
             .and_then(<[u8]>::first_chunk)
             .ok_or_else(|| damaged(0, Damage::WrongMagic))?;
         let version = u16::from_be_bytes(*version);
+        let too_new = |version| StoreError::TooNew {
+            path: path.to_owned(),
+            version,
+        };
         if version != VERSION {
-            return Err(StoreError::TooNew {
-                path: path.to_owned(),
-                version,
-            });
+            return Err(too_new(version));
         }
         let start = MAGIC.len() + 2;
-        let mut contents =
-            Self::of_first_frame(bytes, start).map_err(|damage| damaged(start, damage))?;
+        let mut contents = Self::of_first_frame(bytes, start).map_err(|damage| {
+            unknown_level(&bytes[start..]).map_or_else(|| damaged(start, damage), too_new)
+        })?;
         while let Some(payload) = payload_of(&bytes[contents.end..]) {
             parse::<Update>(payload)
                 .and_then(|update| update.replay(&mut contents.log))
@@ -276,6 +279,12 @@ impl<F: MetadataFiles> QuorumFile<F> {
             && (applied_count as u64 >= self.policy.records_max
                 || self.end - self.snapshot_end >= self.policy.log_bytes_max.max(self.snapshot_end))
     }
+}
+
+/// The metadata level of a whole first frame, if a later release has written it.
+fn unknown_level(bytes: &[u8]) -> Option<u16> {
+    let (_, state): (RaftId, Vec<u8>) = parse(payload_of(bytes)?).ok()?;
+    State::level_in(&state).filter(|level| *level > METADATA_LEVELS.max)
 }
 
 fn reserve_bytes(policy: SnapshotPolicy) -> u64 {

@@ -195,6 +195,16 @@ impl State {
         })
     }
 
+    /// The metadata level that an encoded state names first, even if its other entries are unknown.
+    pub fn level_in(bytes: &[u8]) -> Option<u16> {
+        let stored: StoredState = postcard::from_bytes(bytes).ok()?;
+        let entries = serde_json::Deserializer::from_str(stored.entries.strip_prefix('[')?);
+        match entries.into_iter().next()? {
+            Ok(MetadataEntry::MetadataLevelSet(level)) => Some(level),
+            _ => None,
+        }
+    }
+
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let StoredState {
             index,

@@ -81,7 +81,7 @@ pub enum StoreError {
     )]
     Inconsistent { path: PathBuf, reason: String },
     #[error(
-        "{} was written by a newer version of Ringmain (format {version}); start that version. If none has run \
+        "{} was written by a newer version of Ringmain (format or metadata level {version}); start that version. If none has run \
          here, the file is damaged: move it away. {SINGLE_NODE_REMEDY}. {MEMBER_REMEDY}",
         path.display()
     )]

@@ -303,7 +303,7 @@ fn damage_that_no_crash_leaves_is_refused_and_left_as_it_is() {
                     bytes[at[2] + 4..at[2] + 8].copy_from_slice(&crc.to_be_bytes());
                 });
             },
-            "was written by a newer version of Ringmain (format 3)",
+            "was written by a newer version of Ringmain (format or metadata level 3)",
         ),
         (
             "a record that does not fit",
