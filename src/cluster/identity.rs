@@ -22,7 +22,7 @@ use ringmain_base::{NodeId, TopicId};
 
 use super::directory_check::check_directory;
 use super::store::files::{MetadataFiles, RealFiles, publish_file};
-use super::store::remedy_for;
+use super::store::{is_disk_full, remedy_for};
 
 /// The layout of the data directory that this version writes, and to which it migrates format 1.
 pub const DATA_FORMAT_VERSION: u32 = 2;
@@ -47,14 +47,15 @@ pub struct Identity {
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirectoryError {
     #[error(
-        "the data directory {} cannot be created: {error}; choose another with --data-dir",
-        path.display()
+        "the data directory {} cannot be created: {error}; {}choose another with --data-dir",
+        path.display(),
+        if is_disk_full(error) { "free some space, or " } else { "" }
     )]
     NotCreated { path: PathBuf, error: io::Error },
     #[error(
-        "the data directory {} is not writable: {error}; give this user the right to write there, \
-         or choose another with --data-dir",
-        path.display()
+        "the data directory {} is not writable: {error}; {}, or choose another with --data-dir",
+        path.display(),
+        if is_disk_full(error) { "free some space" } else { "give this user the right to write there" }
     )]
     NotWritable { path: PathBuf, error: io::Error },
     #[error(
@@ -189,7 +190,7 @@ fn lock_directory(directory: &Path) -> Result<File, DataDirectoryError> {
     // Overwritten in place, so that it keeps its block. On a full disk the lock holds without the number.
     let holder = format!("{}\n", std::process::id());
     match (lock.write_all(holder.as_bytes())).and_then(|()| lock.set_len(holder.len() as u64)) {
-        Err(error) if !super::store::is_disk_full(&error) => Err(DataDirectoryError::NotWritable {
+        Err(error) if !is_disk_full(&error) => Err(DataDirectoryError::NotWritable {
             path: directory.to_owned(),
             error,
         }),

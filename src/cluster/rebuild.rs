@@ -22,7 +22,7 @@ use crate::identity::{
 };
 use crate::log_dirs::absolute;
 use crate::log_dirs::file::{self as map_file, KnownDir, MapWrite, StoredDirs};
-use crate::quorum::{directory, file as quorum_file};
+use crate::quorum::{ONLY_VOTER_REMEDY, directory, file as quorum_file};
 use crate::store::{MetadataFiles, RealFiles, StoreError, has_records, io_error};
 use crate::tier::writers::WRITER_FILE_NAME;
 use crate::{BrokerImage, MetadataImage, MetadataRecord};
@@ -187,6 +187,13 @@ impl Rebuild {
         }
         let own = self.identity();
         let topics = folders.topics(stored.map(|it| &it.replicas));
+        let has_cores = |dir: &Dir| core_dir(&dir.path, ShardId(0)).exists();
+        if topics.is_empty() && !self.dirs.iter().any(has_cores) {
+            return Err(format!(
+                "no directory has a broker's files to rebuild the metadata from. {ONLY_VOTER_REMEDY}. If it is a single \
+                 node, give all of `log.dirs` or, if it has never served, empty them"
+            ));
+        }
         let records = topics
             .iter()
             .map(|it| rebuilt_topic(it.id, &it.name, &it.last_epochs, own.node_id));
@@ -260,7 +267,8 @@ fn look(path: &Path) -> Result<Found, String> {
     }
     if !has_quorum && has_records(path).unwrap_or(false) {
         return Err(format!(
-            "{} has metadata of format 1, which cannot be rebuilt; restore it from a backup",
+            "{} has metadata of format 1, which this command cannot repair; restore it from a backup. To rebuild it \
+             from the partition folders instead, move the files in metadata/ away and run this again",
             path.display()
         ));
     }

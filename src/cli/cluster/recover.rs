@@ -83,7 +83,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         return Err(needless());
     }
     let survivor = Survivor::read(&RealFiles, dir, &identity).map_err(Failure::run)?;
-    if survivor.voters() == [identity.node_id].into() {
+    if survivor.is_only_voter() {
         return Err(needless());
     }
     let lost = lost_nodes(args, &survivor, identity.node_id)?;
@@ -102,9 +102,15 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
             .recover(&RealFiles, &plan, rand::random())
             .map_err(Failure::run)?;
         report.is_recovered = true;
+        let others = match report.lost_nodes.is_empty() {
+            true => "the other nodes as they are".to_owned(),
+            false => format!(
+                "the lost nodes with empty directories. Their voters or bootstrap servers must include it{entry}, \
+                 or they form a new cluster"
+            ),
+        };
         tell(&format!(
-            "node {} is now the only voter; start it, then start the lost nodes with empty directories. \
-             Their voters or bootstrap servers must include it{entry}, or they form a new cluster. Its former metadata is in {}",
+            "node {} is now the only voter; start it, then start {others}. Its former metadata is in {}",
             report.node,
             backup.display()
         ));

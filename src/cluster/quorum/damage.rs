@@ -21,9 +21,11 @@ pub(super) fn identity_to_rejoin(
     settings: &QuorumSettings,
     error: QuorumError,
 ) -> Result<Identity, QuorumError> {
+    let (cluster, path) = (&settings.cluster, path_in(&settings.data_dir));
     let reason = match &error {
-        _ if !settings.cluster.is_clustered() || settings.cluster.is_standalone() => {
-            return Err(error);
+        _ if !cluster.is_clustered() => return Err(error),
+        QuorumError::Store(StoreError::TooNew { .. }) if cluster.is_standalone() => {
+            return Err(QuorumError::OnlyVoter(error.to_string()));
         }
         QuorumError::Store(StoreError::Damaged {
             position, damage, ..
@@ -35,11 +37,23 @@ pub(super) fn identity_to_rejoin(
         }) if is_unreadable(error) => error.to_string(),
         _ => return Err(error),
     };
+    if cluster.is_standalone() {
+        // A dedicated controller has no partition folders to rebuild it from.
+        return Err(QuorumError::OnlyVoter(match cluster.has_broker_role {
+            true => error.to_string(),
+            false => format!(
+                "the metadata is damaged: {}, {reason}. Nothing was changed. If there are other voters, list them in \
+                 controller.quorum.bootstrap.servers, and this node copies it from the controller",
+                path.display()
+            ),
+        }));
+    }
     let Some((identity, DATA_FORMAT_VERSION)) = read_identity_on(files, &settings.data_dir)? else {
         return Err(error);
     };
-    error!(file = %path_in(&settings.data_dir).display(), reason,
-        "the metadata is damaged; it will be copied from the controller, which needs a majority of the voters without this node");
+    error!(file = %path.display(), reason,
+        "the metadata is damaged; it will be copied from the controller, which needs a majority of the voters without this node. \
+         If the others are too few, stop them and run `ringmain cluster recover` on one");
     Ok(identity)
 }
 

@@ -84,6 +84,11 @@ pub struct QuorumSettings {
 const START_EMPTY: &str = "Move all of this node's data directories away and start it empty: it then copies from the \
     others, and loses the partitions that only it held";
 
+/// The remedy for a voter whose metadata is lost while no other voter has it.
+pub(crate) const ONLY_VOTER_REMEDY: &str = "If this node is the only voter and other nodes are its brokers, stop them, \
+    and run `ringmain cluster recover --dry-run` on each. Copy the metadata/quorum.log with the highest term and index over \
+    this node's, and run `ringmain cluster recover` here";
+
 /// The process must end with this message.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
@@ -91,6 +96,12 @@ pub enum QuorumError {
     Directory(#[from] DataDirectoryError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error("{0}. {ONLY_VOTER_REMEDY}")]
+    OnlyVoter(String),
+    #[error(
+        "metadata/quorum.log is a copy of node {0}'s. If this node is the only voter, run `ringmain cluster recover` here. Otherwise empty that file, and the node copies it from the controller"
+    )]
+    OthersMetadata(NodeId),
     #[error("the metadata quorum cannot start: {0}")]
     Raft(#[from] raft::Error),
     #[error("this node cannot join the cluster: {0}")]
@@ -208,6 +219,12 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             responses: Vec::new(),
             outbox: Vec::new(),
         };
+        let owner = quorum.state().membership.nodes.get(&quorum.id());
+        if let Some(&owner) = owner.filter(|it| **it != quorum.settings.node)
+            && quorum.is_clustered()
+        {
+            return Err(QuorumError::OthersMetadata(owner));
+        }
         quorum.process_ready()?;
         if quorum.stored.is_some() {
             quorum.require_level(quorum.image().metadata_level())?;

@@ -24,6 +24,8 @@ use ringmain_base::compact::CollectCompact;
 /// The metadata of a stopped node, with all entries of its log applied: the lost voters may have committed any of them.
 pub struct Survivor {
     node: NodeId,
+    /// The file was copied from another node.
+    is_copy: bool,
     path: PathBuf,
     /// The file as it was read.
     bytes: Vec<u8>,
@@ -45,12 +47,15 @@ impl Survivor {
             .map_err(|error| io_error("read", &path, error))?;
         let contents = directory::decode(&path, &bytes, &identity.cluster_id)?;
         let entries = contents.log.unapplied().to_vec();
+        let owner = contents.log.state.membership.nodes.get(&contents.id);
+        let is_copy = owner.is_some_and(|it| *it != identity.node_id);
         let mut raft = raw_node(contents.id, contents.log)?;
         for entry in &entries {
             apply_entry(&mut raft, entry)?;
         }
         Ok(Self {
             node: identity.node_id,
+            is_copy,
             path,
             bytes,
             state: raft.store().state.clone(),
@@ -73,6 +78,11 @@ impl Survivor {
         voters
             .filter_map(|id| membership.nodes.get(id).copied())
             .collect_compact()
+    }
+
+    /// Whether the node can start as it is.
+    pub fn is_only_voter(&self) -> bool {
+        !self.is_copy && self.voters() == [self.node].into()
     }
 
     /// Where [`Survivor::recover`] keeps the former file.

@@ -371,7 +371,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                     partitions
                         .save_first_checkpoint()
                         .await
-                        .map_err(|error| format!("cannot write a checkpoint in {error}"))?;
+                        .map_err(|error| format!("cannot write a checkpoint in {error}; free some space, or check the disk"))?;
                     let _ = saved.send_async(self.shard.id()).await;
                 }
                 Request::Start { started } => {
