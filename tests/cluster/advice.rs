@@ -6,12 +6,15 @@ use std::fs;
 use std::path::PathBuf;
 
 use kafka_protocol::messages::UnregisterBrokerRequest;
+use serde_json::Value;
 
 use crate::bootstrap_servers::set_servers;
 use crate::harness::disk::copy_over;
 use crate::harness::node::{CONTROLLER_PORT, Node};
-use crate::harness::{Cluster, wait_until};
+use crate::harness::requests::NO_LEADER;
+use crate::harness::{Cluster, wait_for, wait_until};
 use crate::restores::{assert_holds, write};
+use crate::support::sized;
 
 const VOTERS: &str = "controller.quorum.voters";
 const QUORUM_LOG: &str = "metadata/quorum.log";
@@ -176,6 +179,11 @@ fn a_new_node_joins_once_its_mistakes_are_corrected() {
     node.wipe();
     node.set(VOTERS, &format!("1@{one},2@{three},3@{two}"));
     node.assert_refused(&["voters disagree", "use the same list"]);
+    // With every address wrong, no voter can end it.
+    node.set(VOTERS, &format!("1@{two},2@{three},3@{one}"));
+    node.spawn();
+    node.wait_log(&["node 1 answers there", "correct the address"]);
+    node.stop();
     node.set(VOTERS, &voters);
     node.start();
 
@@ -189,4 +197,157 @@ fn a_new_node_joins_once_its_mistakes_are_corrected() {
     cluster[4].wait_log(&["was unregistered", "start it again"]);
     cluster[4].start();
     assert_serves(&cluster, 4);
+}
+
+/// Node 3 is the only voter. Broker 1 has stopped before the topic `later` was created, so its metadata is older.
+fn stopped_with_one_voter(has_both_roles: bool) -> Cluster {
+    let mut cluster = Cluster::configure(3, None, &[]);
+    cluster.dedicate_controllers(2);
+    if has_both_roles {
+        let listeners = cluster[3].listeners();
+        cluster[3].set("process.roles", "broker,controller");
+        cluster[3].set("listeners", &listeners);
+        set_servers(&mut cluster, 3, &[3]);
+    }
+    cluster.revive();
+    cluster.create("t", &[1, 2], &[("retention.ms", "123456789")]);
+    write(&cluster, "t", "old");
+    cluster[1].stop();
+    cluster.create("later", &[2], &[("min.insync.replicas", "1")]);
+    cluster.write("later", "old");
+    cluster[3].kill();
+    cluster[2].kill();
+    cluster
+}
+
+fn recover_line(node: &Node, option: &str) -> String {
+    let dir = node.data_dir.display();
+    format!("cluster recover {option} --data-dir {dir}")
+}
+
+fn copy_newest_metadata(cluster: &Cluster) {
+    let newest = [2, 1].into_iter().max_by_key(|id| {
+        let report = cluster.json(&recover_line(&cluster[*id], "--dry-run"));
+        (report["term"].as_u64(), report["index"].as_u64())
+    });
+    let [from, to] = [newest.unwrap(), 3].map(|id| cluster[id].data_dir.join(QUORUM_LOG));
+    fs::copy(from, to).unwrap();
+}
+
+fn recover_only_voter(cluster: &mut Cluster) {
+    let mut recover = cluster.command(&recover_line(&cluster[3], "--yes"));
+    let said = String::from_utf8(recover.output().unwrap().stderr).unwrap();
+    assert!(said.contains("the other nodes as they are"), "{said}");
+    cluster.revive();
+    for topic in ["t", "later"] {
+        write(cluster, topic, "new");
+        assert_holds(cluster, topic, &["old", "new"]);
+    }
+    assert!(cluster.run("topic describe t").contains("123456789"));
+}
+
+fn take_the_metadata_of_a_broker(has_both_roles: bool) {
+    let mut cluster = stopped_with_one_voter(has_both_roles);
+    cluster[3].damage_metadata();
+    let advice = "Copy the metadata/quorum.log with the highest term and index";
+    cluster[3].assert_refused(&["the metadata is damaged", advice]);
+    if !has_both_roles {
+        let dir = cluster[3].data_dir.display();
+        let mut rebuild = cluster.command(&format!("cluster rebuild-metadata --yes {dir}"));
+        let said = String::from_utf8(rebuild.output().unwrap().stderr).unwrap();
+        assert!(said.contains(advice), "{said}");
+    }
+    copy_newest_metadata(&cluster);
+    cluster[3].assert_refused(&["a copy of node 2's", "cluster recover"]);
+    recover_only_voter(&mut cluster);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn the_only_voter_takes_the_metadata_of_a_broker() {
+    for has_both_roles in sized(vec![false], vec![false, true]) {
+        take_the_metadata_of_a_broker(has_both_roles);
+    }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn the_only_controller_replaces_the_cluster_that_it_has_founded_on_a_new_disk() {
+    let mut cluster = stopped_with_one_voter(false);
+    cluster[3].wipe();
+    cluster[3].start();
+    cluster[2].assert_refused(&["the data directory of node 2 has cluster id"]);
+    cluster[3].stop();
+    let [from, to] = [2, 3].map(|id| cluster[id].data_dir.join("ringmain.json"));
+    let read = |path| serde_json::from_slice::<Value>(&fs::read(path).unwrap()).unwrap();
+    let mut identity = read(&to);
+    identity["cluster.id"] = read(&from)["cluster.id"].take();
+    fs::write(&to, identity.to_string()).unwrap();
+    copy_newest_metadata(&cluster);
+    recover_only_voter(&mut cluster);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn one_of_two_voters_gets_its_metadata_from_the_other() {
+    let mut cluster = Cluster::configure(2, None, &[]);
+    cluster.dedicate_controllers(0);
+    cluster.add_node(2).set_only_role("broker");
+    cluster.revive();
+    cluster.create("t", &[3], &[("min.insync.replicas", "1")]);
+    write(&cluster, "t", "old");
+
+    // The survivor must have all that the broker has.
+    cluster[3].stop();
+    let kept = cluster.controller();
+    let damaged = 3 - kept;
+    cluster[damaged].kill();
+    cluster[kept].kill();
+    let [from, to] = [kept, damaged].map(|id| cluster[id].data_dir.join(QUORUM_LOG));
+    fs::copy(from, &to).unwrap();
+    cluster[damaged].assert_refused(&["a copy of node", "empty that file"]);
+    fs::write(to, "").unwrap();
+    set_servers(&mut cluster, damaged, &[damaged]);
+    cluster[damaged].assert_refused(&["the metadata is damaged", "other voters, list them"]);
+    set_servers(&mut cluster, damaged, &[1, 2]);
+    cluster[damaged].spawn();
+    cluster[damaged].wait_log(&["If the others are too few", "cluster recover"]);
+    cluster.run(&recover_line(&cluster[kept], "--yes"));
+    cluster.revive();
+    cluster.wait_healthy();
+    write(&cluster, "t", "new");
+    assert_holds(&cluster, "t", &["old", "new"]);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_last_copy_is_salvaged_with_the_option_that_its_reason_gives() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[2, 1], &[("min.insync.replicas", "1")]);
+    cluster[1].stop();
+    cluster.wait_state("t", 2, &[2]);
+    for value in ["before the damage", "in the damage", "after the damage"] {
+        cluster.write("t", value);
+    }
+    cluster[2].kill();
+    let log = fs::read(cluster[2].data_dir.join("core-000/commit-1.log")).unwrap();
+    let position = memchr::memmem::find(&log, b"in the damage").unwrap();
+    cluster[2].damage_commit_log(position as u64);
+    cluster.revive();
+    cluster.wait_state("t", NO_LEADER, &[]);
+    let option = wait_for("the reason", || {
+        let status = cluster[2].get("/v1/status").1;
+        let option = status.split('`').find(|it| it.starts_with("--last-copy"));
+        option.map(str::to_owned).ok_or(status)
+    });
+
+    cluster[2].stop();
+    let dir = cluster[2].data_dir.display();
+    cluster.run(&format!("log salvage {dir} --yes {option}"));
+    cluster.revive();
+    cluster.run("topic alter t -c unclean.leader.election.enable=true");
+    cluster.wait_healthy();
+    cluster.write("t", "new");
+    let kept = ["before the damage", "after the damage", "new"];
+    assert_eq!(cluster.read("t"), kept);
 }

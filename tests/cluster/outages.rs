@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::advice::assert_serves;
 use crate::harness::node::{ADMIN_PORT, CLIENT_PORT, CONTROLLER_PORT, Node};
 use crate::harness::security::Peers;
 use crate::harness::{Cluster, wait_for, wait_until};
@@ -93,6 +94,7 @@ fn a_node_waits_for_the_issuers_keys() {
     respond(&issuer, 200, KEY_SET);
     node.wait_ready();
     assert_eq!(node.get("/readyz").0, 200);
+    assert_serves(&cluster, 1);
 }
 
 #[test]
@@ -107,6 +109,10 @@ fn a_bad_configuration_ends_the_wait() {
         respond(&issuer, status, body);
         assert_eq!(node.wait_exit(), Some(2), "{status} {body}");
     }
+    node.spawn();
+    respond(&issuer, 200, KEY_SET);
+    node.wait_ready();
+    assert_serves(&cluster, 1);
     drop(issuer);
     for (key, value) in [
         ("ringmain.admin.listener", "127.0.0..1:1"),
@@ -175,7 +181,7 @@ fn a_node_waits_for_its_names() {
         return skip::unsupported(&skip::current_test(), "a private /etc/hosts needs root");
     }
     let (mut cluster, home) = (Cluster::configure(3, None, &[]), temp_dir());
-    let third = cluster[3].host.clone();
+    let [second, third] = [2, 3].map(|id| cluster[id].host.clone());
     let node = &mut cluster[1];
     let hosts = with_own_hosts(node, home.path());
     let own = node.host.clone();
@@ -188,10 +194,8 @@ fn a_node_waits_for_its_names() {
     );
     let voters = [&*own, "voter.test", &third].into_iter().zip(1..);
     let voters = voters.map(|(host, id)| format!("{id}@{host}:{CONTROLLER_PORT}"));
-    node.set(
-        "controller.quorum.voters",
-        &voters.collect::<Vec<_>>().join(","),
-    );
+    let voters = voters.collect::<Vec<_>>().join(",");
+    node.set("controller.quorum.voters", &voters);
     let issuer = TcpListener::bind(node.address(ISSUER_PORT)).unwrap();
     let publish = |lines: &[(&str, &str)]| {
         let lines = lines
@@ -211,5 +215,13 @@ fn a_node_waits_for_its_names() {
     publish(&[(&own, "admin"), (&own, "clients")]);
     node.wait_log(&["WARN", "voter.test"]);
     wait_reason(node, &["quorum"]);
-    node.stop();
+
+    publish(&[(&own, "admin"), (&own, "clients"), (&second, "voter")]);
+    let script = node.binary.clone();
+    for id in [2, 3] {
+        cluster[id].binary.clone_from(&script);
+        cluster[id].set("controller.quorum.voters", &voters);
+    }
+    cluster.revive();
+    assert_serves(&cluster, 1);
 }

@@ -5,11 +5,12 @@ use std::any::Any;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use memchr::memmem;
 use rustix::fs::{FlockOperation, fcntl_lock};
-use serde_json::{Value, json};
+use serde_json::{Deserializer, Value, json};
 use tempfile::TempDir;
 
 use crate::log_dirs::{PARTITIONS, check, count, write};
@@ -18,11 +19,13 @@ use crate::support::{
     Broker, Ended, Settings, broker_binary, calls, groups, lacks_own_process, reserve_port,
     run_to_end, skip, temp_dir, wait_until,
 };
+use crate::upgrade::{FIXTURES, unpack};
 
 const IDENTITY: &str = "a/ringmain.json";
 const METADATA: &str = "a/metadata";
 const QUORUM_LOG: &str = "a/metadata/quorum.log";
 const REPLICA_DIRS: &str = "a/metadata/replica-dirs";
+const CHECKPOINT: &str = "a/core-000/checkpoint";
 const REBUILD: &str = "ringmain cluster rebuild-metadata";
 
 type Step = fn(&mut Node);
@@ -38,6 +41,8 @@ struct Node {
     admin: String,
     /// Sockets, locks and processes that are in the node's way.
     obstacles: Vec<Box<dyn Any>>,
+    /// A file that seems to be of another release, and the bits in which it differs.
+    forgery: (&'static str, Vec<u8>),
     topic: &'static str,
     /// The records in each partition of the topic.
     rounds: usize,
@@ -52,6 +57,7 @@ impl Node {
             listen: Settings::default().listen,
             admin: Settings::default().admin,
             obstacles: Vec::new(),
+            forgery: ("", Vec::new()),
             topic: "t",
             rounds: 0,
         };
@@ -165,6 +171,56 @@ impl Node {
         self.change(METADATA, QUORUM_LOG, |it| it[40] ^= 1);
     }
 
+    /// `change` must keep the length.
+    fn forge(&mut self, file: &'static str, change: impl FnOnce(&mut [u8])) {
+        let original = fs::read(self.path(file)).unwrap();
+        let mut forged = original.clone();
+        change(&mut forged);
+        fs::write(self.path(file), &forged).unwrap();
+        self.forgery = (file, xor(original, &forged));
+    }
+
+    /// Stands for running the other release. Unlike a restore, it keeps whatever the refused start has written.
+    fn undo_forgery(&mut self) {
+        let (path, bits) = (self.path(self.forgery.0), &self.forgery.1);
+        fs::write(&path, xor(fs::read(&path).unwrap(), bits)).unwrap();
+    }
+
+    /// Replaces the entries of the first frame from number `frame` on that has a record. Frame 0 is the snapshot.
+    fn forge_entries(&mut self, frame: usize, json: &str) {
+        const MARK: &[u8] = b"\xFFRMF";
+        self.forge(QUORUM_LOG, |bytes| {
+            let from = memmem::find_iter(bytes, MARK).nth(frame).unwrap();
+            let start = from + memmem::find(&bytes[from..], br#"[{"record":"#).unwrap();
+            let mut values = Deserializer::from_slice(&bytes[start..]).into_iter::<Value>();
+            values.next().unwrap().unwrap();
+            let length = values.byte_offset();
+            bytes[start..][..length].copy_from_slice(format!("{json:length$}").as_bytes());
+            let frame = memmem::rfind(&bytes[..start], MARK).unwrap();
+            let (header, rest) = bytes[frame..].split_at_mut(12);
+            let length = u32::from_be_bytes(header[4..8].try_into().unwrap());
+            header[8..].copy_from_slice(&crc32c::crc32c(&rest[..length as usize]).to_be_bytes());
+        });
+    }
+
+    /// Makes it a stopped node of release 0.1.0, whose metadata has format 1.
+    fn unpack_format_1(&mut self) {
+        self.remove("a");
+        fs::create_dir_all(self.path("")).unwrap();
+        let old = unpack(&Path::new(FIXTURES).join("9c774e8-killed.tar.gz"));
+        fs::rename(old.path().join("data"), self.path("a")).unwrap();
+        self.begin_topic("after");
+    }
+
+    fn salvage(&mut self) {
+        let mut command = Command::new(broker_binary());
+        command
+            .args(["log", "salvage", "--yes"])
+            .arg(self.path("a"));
+        let ended = run_to_end(command);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+
     fn edit_identity(&self, key: &str, value: Value) {
         self.change(IDENTITY, IDENTITY, |bytes| {
             let mut identity: Value = serde_json::from_slice(bytes).unwrap();
@@ -188,6 +244,11 @@ impl Node {
     fn remove_obstacle(&mut self) {
         self.obstacles.pop();
     }
+}
+
+fn xor(mut bytes: Vec<u8>, bits: &[u8]) -> Vec<u8> {
+    (bytes.iter_mut().zip(bits)).for_each(|(byte, bits)| *byte ^= bits);
+    bytes
 }
 
 #[track_caller]
@@ -279,7 +340,7 @@ const METADATA_FILES: &[Row] = &[
     ),
     (
         |it| {
-            it.change("a", "a/core-000/checkpoint", |bytes| {
+            it.change("a", CHECKPOINT, |bytes| {
                 bytes[12..20].fill(0xff);
                 let checksum = crc32c::crc32c(&bytes[12..]);
                 bytes[8..12].copy_from_slice(&checksum.to_be_bytes());
@@ -287,6 +348,57 @@ const METADATA_FILES: &[Row] = &[
         },
         "impossible generation",
         &[("restore the data directory", |it| it.restore("a"))],
+    ),
+];
+
+const NEWER_BROKER: (&str, Step) = ("start the newer broker", Node::undo_forgery);
+const SALVAGE: (&str, Step) = ("ringmain log salvage", Node::salvage);
+
+const OTHER_RELEASES: &[Row] = &[
+    (
+        |it| {
+            it.forge(IDENTITY, |bytes| {
+                let key = br#""format": "#;
+                bytes[memmem::find(bytes, key).unwrap() + key.len()] = b'9';
+            });
+        },
+        "is of format 9",
+        &[("start the version that wrote it", Node::undo_forgery)],
+    ),
+    (
+        |it| it.forge(QUORUM_LOG, |it| it[9] = 9),
+        "written by a newer version",
+        &[("start that version", Node::undo_forgery)],
+    ),
+    (
+        |it| it.forge_entries(0, r#"[{"metadata-level-set":9}]"#),
+        "has metadata level 9",
+        &[("run a newer release", Node::undo_forgery)],
+    ),
+    (
+        |it| it.forge_entries(0, r#"[{"metadata-level-set":0}]"#),
+        "has metadata level 0",
+        &[("first run a release in between", Node::undo_forgery)],
+    ),
+    (
+        |it| it.forge_entries(0, r#"[{"metadata-level-set":9},{"later":1}]"#),
+        "written by a newer version",
+        &[("start that version", Node::undo_forgery)],
+    ),
+    (
+        |it| it.forge_entries(1, r#"[{"later":1}]"#),
+        "entry cannot be applied",
+        &[("run the release", Node::undo_forgery)],
+    ),
+    (
+        |it| it.forge(CHECKPOINT, |it| it[7] = 9),
+        "checkpoint has version 9",
+        &[NEWER_BROKER, SALVAGE],
+    ),
+    (
+        |it| it.forge("a/core-000/commit-1.log", |it| it[7] = 9),
+        "commit-1.log cannot be read: it has version 9",
+        &[NEWER_BROKER, SALVAGE],
     ),
 ];
 
@@ -454,6 +566,51 @@ const SEVERAL_DIRECTORIES: &[Row] = &[
 fn the_remedies_for_lost_metadata_files_keep_all_records() {
     if let Some(mut node) = Node::new(&["a"]) {
         node.follow(METADATA_FILES);
+    }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn files_of_another_release_are_left_for_it() {
+    if let Some(mut node) = Node::new(&["a"]) {
+        node.follow(OTHER_RELEASES);
+    }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn the_remedies_for_metadata_of_format_1_keep_the_records() {
+    const LOG: &str = "a/metadata/00000000000000000000.log";
+    let Some(mut node) = Node::new(&["a"]) else {
+        return;
+    };
+    let damage: Step = |it| it.change(METADATA, LOG, |it| it[100] ^= 1);
+    let rebuild: Step = |it| {
+        let refused = it.run_rebuild("--yes", it.disks);
+        assert_failed(&refused, &["format 1", "move the files in metadata/ away"]);
+        it.rename(LOG, "away");
+        it.rebuild();
+    };
+    let rows: [(Step, [&str; 2], Step); 3] = [
+        (damage, ["is damaged", "restore metadata/"], |it| {
+            it.restore(METADATA)
+        }),
+        (damage, ["is damaged", REBUILD], rebuild),
+        (
+            |it| it.remove(IDENTITY),
+            ["no ringmain.json", REBUILD],
+            rebuild,
+        ),
+    ];
+    for (cause, words, remedy) in rows {
+        node.unpack_format_1();
+        cause(&mut node);
+        node.assert_refused(&words);
+        remedy(&mut node);
+        // It was only in the commit log.
+        let batches = calls::fetch_all(&mut node.serve().wire(), "codecs", 0, 0);
+        let key = &batches.last().unwrap().records[0].key;
+        assert_eq!(key.as_deref(), Some(&b"last-record-0"[..]));
     }
 }
 

@@ -21,7 +21,7 @@ use manifest::Manifest;
 const CONFIG: &str = include_str!("upgrade/broker.toml");
 /// The folders of `data` in an archive with several data directories.
 const DISKS: [&str; 2] = ["a", "b"];
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
 #[test]
 #[ignore = "gate, release"]
@@ -191,7 +191,7 @@ fn open(home: &Path, cores: &str) {
     verify();
 }
 
-fn unpack(archive: &Path) -> tempfile::TempDir {
+pub fn unpack(archive: &Path) -> tempfile::TempDir {
     let home = temp_dir();
     // With -m, files are as young as after a real upgrade.
     run(Command::new("tar")

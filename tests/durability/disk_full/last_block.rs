@@ -156,6 +156,35 @@ fn an_idempotent_retry_of_a_write_that_found_no_space_is_stored_once() {
     assert_eq!(offsets, expected);
 }
 
+#[test]
+#[ignore = "gate, release"]
+fn a_first_start_without_space_succeeds_after_its_advice() {
+    if is_skipped("a_first_start_without_space_succeeds_after_its_advice") {
+        return;
+    }
+    let home = temp_dir();
+    let mounted = mount(&home.path().join("image"), Kind::Fresh, DISK_BYTES);
+    let data = mounted.path().join("data");
+    let settings = || Settings {
+        disks: vec![data.display().to_string()],
+        ..Settings::default().config(CONFIG)
+    };
+    // Too little for the directory or its identity, for the metadata, and for the commit logs.
+    for left_bytes in [0, 64 << 10, 1 << 20] {
+        let filler = fill_up(&mounted, left_bytes);
+        let log = settings().try_start().err().expect("a refusal");
+        assert!(log.contains("free some space"), "{log}");
+        remove(&filler);
+        let broker = settings().start();
+        create_topic(&mut broker.wire(), "t", 1);
+        let mut logs = Log::all("t", 1);
+        resume(&mut broker.wire(), &mut logs);
+        consume_all(&broker, &logs);
+        drop(broker);
+        std::fs::remove_dir_all(&data).unwrap();
+    }
+}
+
 /// Before each step, another program takes whatever is free.
 fn starts_and_deletes_without_a_free_block(kind: Kind, disk_count: usize) {
     let test = crate::support::skip::current_test();
