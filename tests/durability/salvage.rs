@@ -246,6 +246,9 @@ fn a_transactional_producer_goes_on_after_its_latest_epochs_are_lost() {
 
     assert_eq!(salvage(data, ""), []);
     broker.start_again();
+    // The loss is then no longer at the end of the log.
+    transactions::producer(&mut broker.wire(), "other");
+    broker.restart();
     commit(&broker);
     assert_serves(&broker, &[(0, "a"), (2, "a"), (4, "a"), (6, "a")], 8);
 }

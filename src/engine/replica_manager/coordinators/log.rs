@@ -101,8 +101,9 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
                 return Ok(record_count);
             }
             hosted.length.add(bytes.len());
-            let (count, next) = replay_batches::<K>(&mut hosted.machine.borrow_mut(), bytes)
-                .inspect_err(|_| partition.log().suspect(offset))?;
+            let (count, next) =
+                replay_batches::<K>(&mut hosted.machine.borrow_mut(), bytes, offset)
+                    .inspect_err(|_| partition.log().suspect(offset))?;
             if next <= offset {
                 return Err(format!("the batches at offset {offset} lead nowhere"));
             }
@@ -196,16 +197,20 @@ fn push_known<K: Kind>(hosted: &Hosted<K>, last: &mut Option<Text>, now: Timesta
     false
 }
 
-/// Replays whole batches; what is not a record of ours is passed over. Returns the number of records
+/// Replays whole batches from `next` on; what is not a record of ours is passed over. Returns the number of records
 /// and the offset behind them.
 fn replay_batches<K: Kind>(
     machine: &mut K::Machine,
     mut bytes: Bytes,
+    mut next: Offset,
 ) -> Result<(usize, Offset), String> {
     let mut record_count = 0;
-    let mut next = Offset::ZERO;
     while !bytes.is_empty() {
         let batch = BatchContents::read(&bytes).map_err(|error| error.to_string())?;
+        // A read skips a missing segment, and empty batches at its start.
+        if batch.header.base_offset > next || batch.header.record_count == 0 {
+            K::replay_loss(machine);
+        }
         next = batch.header.next_offset();
         bytes.advance(batch.header.total_bytes);
         let header = &batch.header;
@@ -215,9 +220,6 @@ fn replay_batches<K: Kind>(
                 K::end_transaction(machine, &marker);
             }
             continue;
-        }
-        if header.record_count == 0 {
-            K::replay_loss(machine);
         }
         let producer = header.producer();
         let transaction = header.attributes.is_transactional().then_some(producer);

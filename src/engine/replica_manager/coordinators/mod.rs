@@ -102,7 +102,7 @@ pub trait Kind: Sized + 'static {
     }
     /// Applies a marker of the log, as [`Kind::replay`] does records.
     fn end_transaction(_: &mut Self::Machine, _: &EndMarker) {}
-    /// For an empty batch, which stands for a missing segment or for what a salvage gave up.
+    /// For offsets that are in a missing segment, or that a salvage gave up.
     fn replay_loss(_: &mut Self::Machine) {}
     /// The records that stand for what comes after `id`, and its id: see [`log`].
     fn records_after(
