@@ -35,16 +35,23 @@ pub async fn prepare<D: Disk>(
     header: FileHeader,
     file_bytes: u64,
 ) -> io::Result<Vec<Rc<D::File>>> {
-    let mut files = Vec::with_capacity(FILE_COUNT);
+    let (mut files, mut made) = (Vec::with_capacity(FILE_COUNT), Vec::new());
     for number in 0..FILE_COUNT {
         let path = file_path(core_dir, number);
-        let file = disk.open(&path, OpenMode::Create).await?;
+        let file = Rc::new(disk.open(&path, OpenMode::Create).await?);
         if file.size().await? != file_bytes {
-            write_zeros(&file, file_bytes).await?;
+            made.push(Rc::clone(&file));
+            if let Err(error) = write_zeros(&*file, file_bytes).await {
+                // The next startup needs the space, also with a smaller commit log.
+                for file in made {
+                    let _ = file.truncate(0).await;
+                }
+                return Err(error);
+            }
         }
-        write_header(&file, header).await?;
+        write_header(&*file, header).await?;
         file.sync_data().await?;
-        files.push(Rc::new(file));
+        files.push(file);
     }
     disk.sync_dir(core_dir).await?;
     Ok(files)

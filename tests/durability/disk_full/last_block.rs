@@ -183,6 +183,17 @@ fn a_first_start_without_space_succeeds_after_its_advice() {
         drop(broker);
         std::fs::remove_dir_all(&data).unwrap();
     }
+    let too_large = Settings {
+        disks: settings().disks,
+        ..Settings::default().config("ringmain.commit.log.bytes = 134217728")
+    };
+    let log = too_large.try_start().err().expect("a refusal");
+    assert!(log.contains("make it smaller"), "{log}");
+    let broker = settings().start();
+    create_topic(&mut broker.wire(), "t", 1);
+    let mut logs = Log::all("t", 1);
+    resume(&mut broker.wire(), &mut logs);
+    consume_all(&broker, &logs);
 }
 
 /// Before each step, another program takes whatever is free.
