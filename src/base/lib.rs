@@ -4,6 +4,7 @@ pub mod compact;
 pub mod crc;
 pub mod id_map;
 pub mod ids;
+pub mod io_class;
 pub mod limits;
 pub mod log;
 pub mod object;

@@ -195,6 +195,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
             None => info!("using the {} I/O backend", choice.backend),
         }
         ringmain_io::splice::configure(fitted.config.is_splice_enabled());
+        ringmain_io::scheduler::configure(fitted.config.io_shares());
         node.run(open_files)
     });
     ended.map_err(node_failure)

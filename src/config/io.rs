@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::BrokerConfig;
 use super::layers::{Entries, Reader};
+use ringmain_base::io_class::{IoClass, Shares};
 
 pub const IO_BACKEND: &str = "ringmain.io.backend";
 
@@ -42,6 +43,13 @@ impl BrokerConfig {
     #[doc(hidden)]
     pub fn is_splice_enabled(&self) -> bool {
         Reader(|name: &str| self.settings.value(name)).boolean("ringmain.io.splice.enable")
+    }
+
+    #[doc(hidden)]
+    pub fn io_shares(&self) -> Shares {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        let key = |class: IoClass| format!("ringmain.io.share.{}", class.name().replace('_', "."));
+        Shares(IoClass::ALL.map(|it| reader.unsigned(&key(it))))
     }
 
     /// `None` for `auto`, until the broker has chosen.

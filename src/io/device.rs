@@ -32,7 +32,6 @@ use rustix::io::Errno;
 use tokio::sync::Notify;
 
 use super::error::errno_of;
-use super::pace::DiskPace;
 use super::real_disk::FreeSpaceThread;
 use super::ring::across_threads;
 pub(super) use descriptor::Descriptor;
@@ -57,7 +56,7 @@ pub struct Device {
     descriptors: OpenDescriptors,
     closer: OnceLock<Option<Sender<OwnedFd>>>,
     pub(super) free_space: FreeSpaceThread,
-    pub(super) pace: DiskPace,
+    pub(super) scheduler: super::scheduler::Shared,
 }
 
 #[derive(Debug)]
@@ -102,7 +101,7 @@ impl Device {
             descriptors: OpenDescriptors::default(),
             closer: OnceLock::new(),
             free_space: FreeSpaceThread::new(),
-            pace: DiskPace::default(),
+            scheduler: Default::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use bytes::Bytes;
 
 use super::executor;
 use super::pace::ReadThrottle;
+use super::scheduler::Scheduler;
 use super::splice::SpliceSource;
 use ringmain_base::TimestampMs;
 
@@ -123,6 +124,11 @@ pub trait Disk: Clone + 'static {
     async fn set_modified(&self, _path: &Path, _time: TimestampMs) -> io::Result<()> {
         Ok(())
     }
+    /// Background work asks it for each piece of I/O.
+    #[doc(hidden)]
+    fn scheduler(&self) -> Scheduler {
+        Scheduler::fixed(None)
+    }
     /// Lets all tasks run that can, and all I/O of the executor that is complete be noticed, the
     /// sockets' included.
     async fn settle(&self);
@@ -216,7 +222,7 @@ pub trait DiskFile: 'static {
     fn splice_source(shared: &Self::Shared) -> Option<SpliceSource>;
     #[doc(hidden)]
     fn read_throttle(_shared: &Self::Shared) -> ReadThrottle {
-        ReadThrottle::default()
+        ReadThrottle(Scheduler::fixed(None))
     }
     /// The handle, brought to this executor.
     fn from_shared(shared: &Self::Shared) -> io::Result<Self>

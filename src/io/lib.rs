@@ -26,6 +26,7 @@ pub mod reading_disk;
 pub mod real_disk;
 pub mod ring;
 pub mod runtime;
+pub mod scheduler;
 pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;

@@ -17,6 +17,7 @@ use super::device::{self, Descriptor, Device, Kind, Ticket};
 use super::disk::{Disk, OpenMode, Space, is_gone, plain_file};
 use super::error::with_path;
 use super::executor;
+use super::scheduler::Scheduler;
 use super::workers::{self, Lane};
 pub(super) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile};
@@ -113,7 +114,8 @@ impl RealDisk {
     }
 
     fn free(&self, file: Removed) -> Result<(), Removed> {
-        file.free(self.device().map_or(&removed::THREAD, |it| &it.free_space))
+        let thread = self.device().map_or(&removed::THREAD, |it| &it.free_space);
+        file.free(thread, self.scheduler())
     }
 
     async fn open_descriptor(&self, path: &Path, flags: OFlags) -> io::Result<Arc<Descriptor>> {
@@ -307,6 +309,10 @@ impl Disk for RealDisk {
             std::fs::File::open(path)?.set_modified(time)
         })
         .await
+    }
+
+    fn scheduler(&self) -> Scheduler {
+        Scheduler::of(self.device())
     }
 
     async fn settle(&self) {

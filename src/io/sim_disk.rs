@@ -86,6 +86,7 @@ impl SimDisk {
                 operations: 0,
                 crash_at: None,
                 crashed: false,
+                piece_bytes: None,
                 faults: BTreeMap::new(),
                 reads: 0,
                 read_bytes: 0,
@@ -117,6 +118,12 @@ impl SimDisk {
     /// complete.
     pub fn crash_at(&self, operation: u64) {
         self.lock().crash_at = Some(operation);
+    }
+
+    /// Has background work use pieces of this size, as it does beside small commits.
+    #[doc(hidden)]
+    pub fn set_piece_bytes(&self, bytes: Option<usize>) {
+        self.lock().piece_bytes = bytes;
     }
 
     pub fn has_crashed(&self) -> bool {
@@ -458,6 +465,10 @@ impl Disk for SimDisk {
         self.read(|state| files_in(state, path)).await
     }
 
+    fn scheduler(&self) -> crate::scheduler::Scheduler {
+        crate::scheduler::Scheduler::fixed(self.lock().piece_bytes)
+    }
+
     async fn poll_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         files_in(&mut self.lock(), path)
     }
@@ -644,7 +655,7 @@ impl DiskFile for SimFile {
         self.change(write).await
     }
 
-    /// Reports no time, so that the write-back throttle does not depend on the host's speed.
+    /// Reports no time, so that a seed does not depend on the host's speed.
     async fn write_durably_at(
         &self,
         buffer: Rc<Vec<u8>>,

@@ -16,7 +16,7 @@
 //!
 //! **Invariant:** bytes that a fetch could see never change in their file. Sockets reference spliced pages until
 //! the peer has read them, which we cannot observe. So a segment is truncated only behind its last batch, a
-//! rewritten block repeats its earlier bytes, compaction writes a new file, and removal only unlinks. The
+//! rewritten block repeats its earlier bytes, compaction writes a new file, and a removed file is cut only between folios. The
 //! simulated disk asserts this for every write and truncation.
 
 use std::collections::VecDeque;
@@ -30,13 +30,13 @@ use super::device::{self, Kind, Ticket};
 use super::executor::{self, Task};
 use super::features::SPLICE;
 use super::local::Semaphore;
-use super::pace::DiskPace;
 use super::pipe::Pipe;
 use super::ring;
+use super::scheduler::{IoClass, Scheduler};
 use super::socket::Socket;
 use ringmain_base::limits::{
     DISK_BLOCK_BYTES, PIPE_BYTES, PIPES_PER_REPLY_MAX, PIPES_PER_WIDE_REPLY_MAX,
-    SPLICED_AT_ONCE_BYTES_MAX,
+    SPLICED_AT_ONCE_BYTES_MAX, SPLICED_BYTES_MIN,
 };
 
 mod eviction;
@@ -57,9 +57,6 @@ const PROVEN_PEER_BYTES: u64 = 8 << 20;
 /// which cost much less CPU time than single pages.
 const SEQUENTIAL_RANGE_BYTES_MIN: u64 = 8 << 20;
 
-/// Readahead starts only if it is asked in order. After this much of a range, it goes on under concurrent reads.
-const ORDERED_BYTES: u64 = 4 << 20;
-
 /// Once a splice has worked, a refusal is that of one file system or socket, and other responses still try.
 static FIRST_SUCCESS: Once = Once::new();
 
@@ -70,7 +67,8 @@ struct Part {
     position: u64,
     len: usize,
     advice: Advice,
-    /// It is read alone, after the earlier parts of its range. Other parts are read together, to fill the disk's queue.
+    /// It is read alone, after the earlier parts of its range, since concurrent reads defeat the kernel's readahead. Other
+    /// parts are read together, to fill the disk's queue.
     is_ordered: bool,
     range: Rc<Semaphore>,
 }
@@ -95,15 +93,11 @@ impl Splicer {
         let block = DISK_BLOCK_BYTES as u64;
         let end = position.saturating_add(len);
         let is_sequential = source.note_range(position..end) || len >= SEQUENTIAL_RANGE_BYTES_MIN;
-        let pace = DiskPace::of(source.descriptor.device.as_ref());
+        let scheduler = Scheduler::of(source.descriptor.device.as_ref());
+        let is_scheduled = scheduler.piece_bytes().is_some();
         let is_long = len > (PIPES_PER_REPLY_MAX * PIPE_BYTES) as u64;
-        let ordered_bytes = if is_sequential || !is_long {
-            ORDERED_BYTES
-        } else {
-            0
-        };
         let range = Rc::new(Semaphore::new(PIPES_PER_WIDE_REPLY_MAX));
-        let (start, mut position) = (position, position);
+        let mut position = position;
         while position < end {
             // A pipe holds pages: a part that begins within one has less room.
             let room = PIPE_BYTES as u64 - position % block;
@@ -113,13 +107,13 @@ impl Splicer {
                 position,
                 len: len as usize,
                 advice: match is_sequential {
-                    // The throttle cannot spread what the kernel reads ahead, which this doubles.
-                    true if !pace.is_throttling() => Advice::Sequential,
+                    // The scheduler does not see what the kernel reads ahead, which this doubles.
+                    true if !is_scheduled => Advice::Sequential,
                     true => Advice::Normal,
                     // The reader may not go on.
                     false => Advice::Random,
                 },
-                is_ordered: position - start < ordered_bytes,
+                is_ordered: is_sequential || !is_long,
                 range: Rc::clone(&range),
             });
             position += len;
@@ -228,13 +222,16 @@ async fn send_part(
 
 /// Brings a part of a file, or its beginning, into the empty pipe. Returns how many bytes.
 async fn fill(part: Part, pipe: Pipe) -> Filled {
-    let pace = DiskPace::of(part.source.descriptor.device.as_ref());
-    let (len, advice) = match pace.burst_bytes() {
+    let scheduler = Scheduler::of(part.source.descriptor.device.as_ref());
+    let (len, advice) = match scheduler.read_bytes_max() {
         // The kernel's read-ahead would add to the burst.
         Some(bytes) => (part.len.min(bytes), Advice::Random),
         None => (part.len, part.advice),
     };
-    pace.before_read(len).await;
+    // Whoever is only a little behind does not queue with those who read a lot.
+    let is_urgent = || (len as u64) < SPLICED_BYTES_MIN;
+    let account = scheduler.account(IoClass::CatchUp, &is_urgent);
+    let _turn = account.read(len).await;
     let len = u32::try_from(len).unwrap_or(u32::MAX);
     let splice = async |ticket: Ticket| {
         part.source.set_read_ahead(advice);

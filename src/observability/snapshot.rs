@@ -25,6 +25,8 @@ pub struct ShardSnapshot {
     pub disk_writes: DiskWrites,
     /// The bytes of `disk_writes`, by the position of their directory in `log.dirs`.
     pub written_bytes_by_dir: Vec<(u16, u64)>,
+    /// Of the directories whose first core this is.
+    pub schedulers: Vec<SchedulerSnapshot>,
     pub backlog: BacklogSnapshot,
     pub memory: Vec<MemoryUse>,
 }
@@ -121,6 +123,17 @@ pub struct TierSnapshot {
     pub pending_age: Duration,
 }
 
+/// What background work has used of a data directory's disk.
+#[derive(Debug, Clone, Default)]
+pub struct SchedulerSnapshot {
+    /// Its position in `log.dirs`, and its path.
+    pub dir_index: u16,
+    pub dir: String,
+    /// In the order of [`IoClass::ALL`](ringmain_base::io_class::IoClass::ALL).
+    pub classes: Vec<ringmain_base::io_class::ClassUsage>,
+    pub peak_write_bytes: u64,
+}
+
 /// Writes of records, to the commit log, the backlog and segments.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DiskWrites {
@@ -135,6 +148,7 @@ pub struct BacklogSnapshot {
     pub deferred_bytes: u64,
     pub fetched_bytes: u64,
     pub written_back_bytes: u64,
+    pub commit_log_full_time: Duration,
     /// Of the data directories whose first core this is, as are the files and the spans.
     pub node_bytes: u64,
     pub node_files: u64,

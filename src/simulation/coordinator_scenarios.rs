@@ -220,7 +220,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            7,
+            42,
             (
                 OutputBeforeCommit,
                 OFFSETS_TOPIC,
@@ -228,7 +228,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            6,
+            3,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -236,7 +236,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            3,
+            0,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -252,7 +252,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            1,
+            0,
             (
                 NoResumeAfterLoad,
                 TRANSACTIONS_TOPIC,

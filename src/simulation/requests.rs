@@ -234,8 +234,12 @@ impl Broker {
             leader_epoch: replica.leader_epoch(),
             isolation: Isolation::Committed,
         };
+        let first = match item.offset.0 % 3 {
+            0 => ringmain_storage::log::FirstBatch::FromFile,
+            _ => true.into(),
+        };
         let read = (self.owner(item.key))
-            .read_replica(replica, &item, item.bytes_max, true, false)
+            .read_replica(replica, &item, item.bytes_max, first, false)
             .await;
         let is_remote = (replica.earliest_offset()..replica.log_start()).contains(&from);
         assert!(

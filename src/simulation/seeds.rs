@@ -117,7 +117,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [0, 2, 4, 5, 9, 19, 20, 30, 34, 36, 42, 45, 72];
+    let pinned = [2, 4, 18, 30, 36, 54, 79, 81, 82, 89, 92];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
@@ -189,10 +189,10 @@ fn random_runs_catch_broken_rules() {
     let lacks_records = "an electable replica lacks committed records";
     let rows = [
         (0, (Flaw::ProgressBeforeFlush, lacks_records)),
-        (0, (Flaw::CommitBelowMinIsr, lacks_records)),
-        (14, (Flaw::ProposedMembersIgnored, lacks_records)),
-        (57, (Flaw::NoDivergenceCheck, "replicas disagree")),
-        (2, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
+        (7, (Flaw::CommitBelowMinIsr, lacks_records)),
+        (16, (Flaw::ProposedMembersIgnored, lacks_records)),
+        (56, (Flaw::NoDivergenceCheck, "replicas disagree")),
+        (0, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (
             2,
             (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),

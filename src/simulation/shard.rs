@@ -166,6 +166,7 @@ impl Shard {
                 // Two of three seconds, at another time on each node.
                 let second = world.clock.now_ms() / 1_000 + broker.node.0 as u64;
                 commit_log.force_overload(!second.is_multiple_of(3));
+                (store.storage.disk).set_piece_bytes(second.is_multiple_of(2).then_some(4096));
             }
             let backlog = &store.storage.backlog;
             for (count, event) in [

@@ -97,9 +97,13 @@ fn read(replica: &Replica, at: Position) -> Option<ReadInfo> {
     let (offset, epoch) = (at.offset, at.leader_epoch);
     let context = &mut Context::from_waker(Waker::noop());
     let polled = match replica.is_leader() {
-        true => pin!(replica.read_on_leader(offset, epoch, at.isolation, 0, false)).poll(context),
-        false => pin!(replica.read_on_follower(offset, epoch, at.isolation, 0, false, false))
-            .poll(context),
+        true => {
+            pin!(replica.read_on_leader(offset, epoch, at.isolation, 0, false.into())).poll(context)
+        }
+        false => {
+            pin!(replica.read_on_follower(offset, epoch, at.isolation, 0, false.into(), false))
+                .poll(context)
+        }
     };
     let Poll::Ready(result) = polled else {
         panic!("a read of no bytes waits");

@@ -26,7 +26,6 @@ mod files;
 pub mod missing;
 mod reading;
 pub mod segment;
-mod slack;
 pub mod startup;
 pub(crate) mod table;
 mod unclaimed;
@@ -45,7 +44,6 @@ pub use files::CoreBacklog;
 use missing::Mismatches;
 use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
-pub(crate) use slack::Commits;
 use table::Table;
 use unclaimed::Unclaimed;
 
@@ -220,8 +218,6 @@ pub struct Backlog {
     spans: AtomicUsize,
     /// Files up to this number are written back whatever the load.
     due_through: AtomicU64,
-    /// Counts the ticks in which a core of this disk had a steady load, which throttles the write-back of all.
-    steady_ticks: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -251,7 +247,6 @@ impl Backlog {
             data_dir: data_dir.to_owned(),
             spans: AtomicUsize::new(0),
             due_through: AtomicU64::new(0),
-            steady_ticks: AtomicU64::new(0),
             state: Mutex::default(),
         }
     }

@@ -50,6 +50,7 @@ pub(crate) mod recovery;
 mod replication;
 mod retention;
 pub mod scan;
+mod scheduling;
 mod segment;
 mod space;
 mod tiering;
@@ -105,7 +106,7 @@ pub use keys::KEY_BYTES;
 #[cfg(any(test, feature = "testing"))]
 pub use lifecycle::SegmentInfo;
 pub use moving::LogParts;
-pub use reader::ReadOutcome;
+pub use reader::{FirstBatch, ReadOutcome};
 pub use recovery::RecoveryReport;
 pub use retention::Retention;
 pub use retention::{Age, Expiry};
@@ -137,6 +138,8 @@ pub struct CoreStorage<D: Disk> {
     stirred: RefCell<Vec<Weak<dyn Upkeep>>>,
     /// Logs that put into their segments what is in the commit log, at the same time.
     staging: Semaphore,
+    /// Logs that finish a segment with runs at the same time.
+    rolling: Semaphore,
     /// Logs that create a marker at the same time.
     marking: Semaphore,
     /// The memory of the logs that are being opened, in bytes.
@@ -193,8 +196,8 @@ enum Flaw {
 /// A device has use for a few writes in flight beside the commit log's.
 const STAGED_AT_A_TIME: usize = 4;
 
-/// All logs want their markers when an overload begins, and their fsyncs share cache flushes.
-const MARKED_AT_A_TIME: usize = 32;
+/// All logs want their markers when an overload begins, and they roll together. Their fsyncs share cache flushes.
+const MARKED_AT_A_TIME: usize = 64;
 
 /// Smaller appends cost less through the commit log, although it writes them twice.
 const DIRECT_BYTES_MIN: usize = 128 << 10;
@@ -222,6 +225,7 @@ impl<D: Disk> CoreStorage<D> {
             changed: Rc::default(),
             stirred: RefCell::default(),
             staging: Semaphore::new(STAGED_AT_A_TIME),
+            rolling: Semaphore::new(MARKED_AT_A_TIME),
             marking: Semaphore::new(MARKED_AT_A_TIME),
             recovering: Semaphore::new(index_bytes_max.max(RECOVERY_BYTES_MIN)),
             in_flight: InFlight::default(),
@@ -568,6 +572,8 @@ struct LogState<F: ringmain_io::disk::DiskFile> {
     unflushed_since: Option<TimestampMs>,
     /// A flush is due whatever the rule where less than this is flushed.
     flush_wanted: Offset,
+    /// The same, as far as more than the recycling of commit files waits for it.
+    flush_awaited: Offset,
     /// See [`Log::limit_preallocation`].
     is_trim_wanted: bool,
     /// Offsets of the snapshot files, ascending.
@@ -638,6 +644,7 @@ impl<S: DerivedState> OpenedLog<S> {
             background_tasks: 0,
             records_since_flush: 0,
             flush_wanted: Offset::ZERO,
+            flush_awaited: Offset::ZERO,
             is_trim_wanted: false,
             drains: false,
             snapshots: flushed.snapshots,

@@ -202,7 +202,7 @@ fn each_shipped_profile_starts_a_broker_that_uses_it() {
     let profiles: Vec<_> = paths
         .filter(|it| it.extension().is_some_and(|it| it == "toml"))
         .collect();
-    assert_eq!(profiles.len(), 4);
+    assert_eq!(profiles.len(), 5);
     for path in profiles {
         let text = fs::read_to_string(&path).unwrap();
         let broker = Settings::default().profile(&text).start();

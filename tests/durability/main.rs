@@ -22,5 +22,6 @@ mod missing;
 mod power_cut;
 mod restores;
 mod salvage;
+mod scheduling;
 mod upgrade;
 mod verify;

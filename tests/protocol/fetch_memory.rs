@@ -14,12 +14,12 @@ use crate::cgroup::Cgroup;
 use crate::fetch_costs::{Consumer, LONG_WAIT_MS, TOPIC};
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    FETCH_BY_NAME, create_topic, create_topic_with, describe_topic, fetch_request, produce_ok, text,
+    FETCH_BY_NAME, create_topic, describe_topic, fetch_request, produce_ok, text,
 };
 use crate::support::certificates::Authority;
 use crate::support::groups;
 use crate::support::waiting::PATIENCE;
-use crate::support::wire::{Wire, decode_response};
+use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, broker_binary, wait_until};
 
 const MIB: u64 = 1 << 20;
@@ -153,38 +153,33 @@ fn one_large_batch_reaches_a_thousand_waiting_consumers() {
 
 #[test]
 #[ignore = "gate, release"]
-fn when_fetches_wait_for_memory_stalled_clients_go_and_a_slow_one_stays() {
-    const BATCH_BYTES: usize = 4_000_000;
+fn stalled_consumers_of_large_batches_are_served_from_files_and_delay_nobody() {
+    const CONSUMERS: i32 = 60;
     let config = format!(
         "ringmain.tail.cache.bytes = {}\n{}",
-        64 * MIB,
-        config(200 * MIB, 1)
+        80 * MIB,
+        config(256 * MIB, 1)
     );
     let broker = Settings::default().config(&config).start();
     let mut producer = broker.wire();
-    create_topic_with(&mut producer, TOPIC, 8, &[("max.message.bytes", "5000000")]);
-    let batch = Batch::sized(1, BATCH_BYTES).build();
+    create_topic(&mut producer, TOPIC, CONSUMERS + 1);
+    let batch = Batch::sized(1, 900_000).build();
     let mut ask = |partition| {
         produce_ok(&mut producer, TOPIC, partition, batch.clone());
         let mut wire = broker.wire();
-        wire.send(FETCH_BY_NAME, &fetch_request(TOPIC, partition, 0));
-        wire
+        let id = wire.send(FETCH_BY_NAME, &fetch_request(TOPIC, partition, 0));
+        wire.await_response();
+        (wire, id)
     };
-    let mut slow = ask(0);
-    let mut length = [0; 4];
-    slow.read_exact(&mut length).unwrap();
-    let _stalled: Vec<_> = (1..8).map(ask).collect();
-    let mut response = vec![0; u32::from_be_bytes(length) as usize];
-    for part in response.chunks_mut(10_000) {
-        slow.read_exact(part).unwrap();
-        if !broker.stderr().contains(CLOSED) {
-            thread::sleep(Duration::from_millis(100));
-        }
+    let consumers: Vec<_> = (0..=CONSUMERS).map(&mut ask).collect();
+    // Nobody has read anything. If a fetch had waited for memory, it would be empty, or others would be closed.
+    for (mut wire, id) in consumers.into_iter().rev() {
+        let response = wire.receive::<FetchRequest>(FETCH_BY_NAME, id);
+        let records = response.responses[0].partitions[0].records.as_ref();
+        assert_eq!(records.unwrap().len(), batch.len());
     }
-    assert!(broker.stderr().contains(CLOSED));
-    let response = decode_response::<FetchRequest>(FETCH_BY_NAME, 1, response.into());
-    let records = response.responses[0].partitions[0].records.as_ref();
-    assert_eq!(records.unwrap().len(), batch.len());
+    assert!(!broker.stderr().contains(CLOSED));
+    assert!(broker.metric("fetched_memory_bytes_total") < 10 * MIB);
 }
 
 /// Its response has about a megabyte.

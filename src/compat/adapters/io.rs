@@ -5,24 +5,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ringmain_io::bench_disk::{DiskFigures, DiskPlan, Scratch};
-use ringmain_io::pace::DiskPace;
+use ringmain_io::scheduler::{IoClass, Scheduler};
 
 /// Resolves when so many bytes may be read for a reply.
-#[deprecated(note = "each disk has its own throttle")]
+#[deprecated(note = "each disk has its own scheduler")]
 pub async fn before_read(bytes: usize) {
-    DiskPace::of(None).before_read(bytes).await;
+    let account = Scheduler::default().account(IoClass::CatchUp, &|| false);
+    drop(account.read(bytes).await);
 }
 
 /// So many bytes were written, flushed or not.
-#[deprecated(note = "each disk has its own throttle")]
+#[deprecated(note = "each disk has its own scheduler")]
 pub fn written(bytes: usize) {
-    DiskPace::of(None).written(bytes);
+    Scheduler::default().note_written(bytes);
 }
 
 /// A write of so many bytes took so long with its flush.
-#[deprecated(note = "each disk has its own throttle")]
+#[deprecated(note = "each disk has its own scheduler")]
 pub fn flushed(bytes: usize, took: Duration) {
-    DiskPace::of(None).flushed(bytes, took);
+    Scheduler::default().note_commit(bytes, took);
 }
 
 #[derive(Debug, thiserror::Error)]

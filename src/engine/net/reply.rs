@@ -192,7 +192,7 @@ async fn write_pieces<F: DiskFile>(
 ) -> io::Result<()> {
     let mut gathered = Gathered::default();
     let queue_bytes = transport.socket().send_queue_bytes();
-    reads.start_reads().await?;
+    reads.start_reads()?;
     for piece in pieces {
         let mut left = piece.len();
         while left > 0 {
@@ -213,13 +213,13 @@ async fn write_pieces<F: DiskFile>(
             if gathered.is_full(queue_bytes) || reads.needs_release() {
                 gathered.flush(transport).await?;
                 reads.release_taken();
-                reads.start_reads().await?;
+                reads.start_reads()?;
             }
         }
     }
     gathered.flush(transport).await?;
     reads.release_taken();
-    reads.start_reads().await
+    reads.start_reads()
 }
 
 /// One buffer of a gathered write. `B` is what a read brings.

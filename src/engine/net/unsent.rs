@@ -15,8 +15,9 @@ use super::usage::ConnectionUsage;
 pub(crate) use records::RecordMemory;
 use records::Records;
 use ringmain_base::limits::{
-    FETCH_BYTES_OVER_LIMIT, REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN,
-    UNSENT_REPLY_BYTES_MAX, UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
+    FETCH_BYTES_OVER_LIMIT, FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_SPARING,
+    REPLY_READS_PER_CORE_MAX, SEND_QUEUE_BYTES_MAX, SEND_QUEUE_BYTES_MIN, UNSENT_REPLY_BYTES_MAX,
+    UNSENT_REPLY_BYTES_PER_CORE_END, UNSENT_REPLY_BYTES_PER_CORE_MAX,
 };
 use ringmain_io::local::{Notified, Notify, Permit, Semaphore};
 use ringmain_observability::request_trace::{ConnectionTrace, RequestTrace};
@@ -83,6 +84,11 @@ impl CoreUnsent {
     /// Bytes in memory of all replies that are there and not sent.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes.get()
+    }
+
+    /// Responses should stay in their files, so that slow readers never bring the core [over](Self::is_over) its limit.
+    pub(crate) fn is_short(&self) -> bool {
+        self.held_bytes.get() - self.records.reserved_bytes.get() >= self.bytes_max / 2
     }
 
     /// There is too much: requests should bring little.
@@ -313,6 +319,15 @@ impl ReplyCharge {
         self.records.replace(memory.map(Box::new));
     }
 
+    /// The most that its reads from files may hold. Thousands of slow readers may have such a window at a time.
+    pub(super) fn read_ahead_bytes_max(&self) -> usize {
+        let (core, allowance) = (&self.connection.core, self.connection.core.allowance());
+        match core.is_short() {
+            false => allowance.min(READ_AHEAD_BYTES_MAX),
+            true => (allowance / 16).clamp(FETCH_BYTES_SCARCE, READ_AHEAD_BYTES_SPARING),
+        }
+    }
+
     /// See [`ConnectionUnsent::interrupt_fetches`].
     pub(crate) fn interrupted(&self) -> Notified {
         self.connection.interrupted.notified()
@@ -371,11 +386,6 @@ impl ReplyCharge {
     /// Another charge of the same connection.
     pub(crate) fn sibling(&self) -> Self {
         self.connection.charge()
-    }
-
-    /// The memory that one more response of the core may take.
-    pub(super) fn allowance(&self) -> usize {
-        self.connection.core.allowance()
     }
 
     /// How much of a large response may wait in each buffer on the way to the peer. No budget counts those, and the

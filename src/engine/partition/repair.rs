@@ -18,7 +18,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::log::{info, warn};
 
 use super::Partition;
-use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use ringmain_base::{NodeId, Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::Disk;
@@ -382,8 +382,8 @@ async fn verify<D: Disk>(
 ) -> Option<Offset> {
     let epoch = match replica.is_sole_replica() {
         // Its folder may have come from another cluster.
-        true => LeaderEpoch(i32::MAX),
-        false => Some(replica.leader_epoch()).filter(|it| it.0 >= 0)?,
+        true => None,
+        false => Some(Some(replica.leader_epoch()).filter(|it| it.0 >= 0)?),
     };
     replica.log().verify_segment(offset, epoch, pace).await
 }

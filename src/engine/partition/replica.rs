@@ -43,6 +43,7 @@ use ringmain_storage::changed::ChangeFlag;
 use ringmain_storage::commit::format::Entry;
 use ringmain_storage::error::SALVAGE_ADVICE;
 use ringmain_storage::log::Expiry;
+use ringmain_storage::log::FirstBatch;
 use ringmain_storage::log_manager::salvage;
 use ringmain_storage::lost;
 use ringmain_storage::partition_files::{
@@ -375,8 +376,8 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
-    /// Finds committed records from `offset` on: whole batches, of `bytes_max` together at most. A
-    /// first batch that is larger is found all the same with `at_least_one` (KIP-74).
+    /// Finds committed records from `offset` on: whole batches, of `bytes_max` together at most, except as `first`
+    /// says.
     ///
     /// # Errors
     /// A wrong epoch, an offset outside of the log, or the device.
@@ -387,7 +388,7 @@ impl<D: Disk> Partition<D> {
         leader_epoch: LeaderEpoch,
         isolation: Isolation,
         bytes_max: usize,
-        at_least_one: bool,
+        first: FirstBatch,
     ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         // The consumer may come from a later leader, and must not reset its offset.
         if self.is_cut_off() && offset > self.log_end() {
@@ -398,7 +399,7 @@ impl<D: Disk> Partition<D> {
             .borrow()
             .fetch_range(leader_epoch, offset, isolation)?;
         let recheck = || self.check_leadership(leader_epoch);
-        self.read_range(range, isolation, bytes_max, at_least_one, recheck)
+        self.read_range(range, isolation, bytes_max, first, recheck)
             .await
     }
 
@@ -408,12 +409,12 @@ impl<D: Disk> Partition<D> {
         range: FetchRange,
         isolation: Isolation,
         bytes_max: usize,
-        at_least_one: bool,
+        first: FirstBatch,
         recheck: impl Fn() -> Result<(), PartitionError>,
     ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         let info = ReadInfo::of(&range);
         let lists_aborted = isolation == Isolation::Committed;
-        if range.from >= range.until || (bytes_max == 0 && !at_least_one) {
+        if range.from >= range.until || (bytes_max == 0 && first == FirstBatch::WithinLimit) {
             return Ok(CountedRead::empty(
                 info,
                 isolation,
@@ -426,7 +427,7 @@ impl<D: Disk> Partition<D> {
         }
         let found = self
             .log
-            .read_records(from, bytes_max as u64, range.until, at_least_one)
+            .read_records(from, bytes_max as u64, range.until, first)
             .await;
         // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
         recheck()?;
@@ -468,7 +469,13 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
     ) -> Result<Bytes, ReplicaError> {
         let isolation = Isolation::HighWatermark;
-        let read = self.read_on_leader(offset, LeaderEpoch::UNKNOWN, isolation, bytes_max, true);
+        let read = self.read_on_leader(
+            offset,
+            LeaderEpoch::UNKNOWN,
+            isolation,
+            bytes_max,
+            FirstBatch::AnySize,
+        );
         let bytes = bytes_of::<D>(read.await?.read.extents).await;
         bytes.map_err(|error| StorageError::Read(error.to_string()).into())
     }

@@ -4,9 +4,11 @@ use std::sync::MutexGuard;
 
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
+use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::{
     BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
+    SchedulerSnapshot,
 };
 use ringmain_observability::traffic::{Traffic, TrafficTotals};
 use ringmain_storage::changed::Reader;
@@ -125,11 +127,27 @@ impl<R: Runtime> ReplicaManager<R> {
         self.stores().iter().map(|it| written(it)).collect()
     }
 
+    pub(crate) fn schedulers(&self) -> Vec<SchedulerSnapshot> {
+        let first = self.stores().iter().filter(|it| it.is_first());
+        let snapshots = first.map(|store| {
+            let scheduler = store.storage.disk.scheduler();
+            SchedulerSnapshot {
+                dir_index: store.dir.0,
+                dir: store.path.to_string_lossy().into_owned(),
+                classes: scheduler.usage(),
+                peak_write_bytes: scheduler.peak_write_bytes(),
+            }
+        });
+        snapshots.collect()
+    }
+
     pub fn backlog(&self) -> BacklogSnapshot {
         let mut snapshot = BacklogSnapshot::default();
         for store in self.stores() {
             let (storage, backlog) = (&store.storage, &store.storage.backlog);
             snapshot.is_overloaded |= storage.commit_log().is_some_and(|it| it.is_overloaded());
+            snapshot.commit_log_full_time +=
+                (storage.commit_log()).map_or_else(Default::default, |it| it.full_time());
             snapshot.deferred_bytes += backlog.deferred_bytes.get();
             snapshot.fetched_bytes += backlog.fetched_bytes.get();
             snapshot.written_back_bytes += backlog.written_back_bytes.get();

@@ -8,6 +8,7 @@ use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
 use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_io::runtime::Runtime;
+use ringmain_storage::log::FirstBatch;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ReadItem {
@@ -28,7 +29,7 @@ pub trait ReadReplicas: Core {
         partition: &Replica<Self::Runtime>,
         item: &ReadItem,
         bytes_max: usize,
-        at_least_one: bool,
+        first: FirstBatch,
         is_debugging: bool,
     ) -> Result<CountedRead<SharedFile<<Self::Runtime as Runtime>::Disk>>, ReplicaError> {
         let is_heard = |leader| self.hears_leader(leader);
@@ -37,18 +38,11 @@ pub trait ReadReplicas: Core {
             if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))
             {
                 partition
-                    .read_on_follower(
-                        offset,
-                        epoch,
-                        isolation,
-                        bytes_max,
-                        at_least_one,
-                        is_debugging,
-                    )
+                    .read_on_follower(offset, epoch, isolation, bytes_max, first, is_debugging)
                     .await
             } else {
                 partition
-                    .read_on_leader(offset, epoch, isolation, bytes_max, at_least_one)
+                    .read_on_leader(offset, epoch, isolation, bytes_max, first)
                     .await
             }
         };
@@ -56,7 +50,7 @@ pub trait ReadReplicas: Core {
             offset: item.offset,
             isolation,
             bytes_max,
-            at_least_one,
+            at_least_one: first != FirstBatch::WithinLimit,
             load_bytes: item.bytes_max,
         };
         partition.read_with(self.tier(), request, read_local).await
@@ -73,8 +67,13 @@ pub trait ReadReplicas: Core {
         if let Some(bytes) = partition.log().cached_bytes(offsets) {
             return Some(bytes).filter(|it| *it <= item.bytes_max as u64);
         }
-        let reading =
-            Box::pin(self.read_replica(&partition, item, item.bytes_max, false, is_debugging));
+        let reading = Box::pin(self.read_replica(
+            &partition,
+            item,
+            item.bytes_max,
+            FirstBatch::WithinLimit,
+            is_debugging,
+        ));
         let found = self.replicas().unless_stalled(item.key, reading).await;
         let read = found.ok()?.ok()?.read;
         (!read.has_more).then_some(read.bytes)

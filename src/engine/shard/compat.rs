@@ -227,7 +227,7 @@ fn start_read(
             let reading = async {
                 let partition = shard.replicas().get(item.key)?;
                 shard
-                    .read_replica(&partition, item, bytes_max, read_bytes == 0, false)
+                    .read_replica(&partition, item, bytes_max, (read_bytes == 0).into(), false)
                     .await
             };
             let reply = shard.replicas().unless_stalled(item.key, reading).await;

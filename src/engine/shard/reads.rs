@@ -12,10 +12,12 @@ use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
 use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::reads::ReadReplicas;
+use ringmain_base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
 use ringmain_io::disk::Extent;
 use ringmain_io::executor::{self, TimedOut};
 use ringmain_io::local::join_all;
 use ringmain_io::ring::across_threads;
+use ringmain_storage::log::FirstBatch;
 
 pub(crate) type CountedRead = crate::partition::replica::CountedRead<SharedFile>;
 type ReadResult = Result<CountedRead, ReplicaError>;
@@ -38,7 +40,11 @@ pub struct Read {
 #[derive(Clone, Copy)]
 pub enum Wanted {
     /// A first batch that takes a larger copy is left out. Nothing would count it on its way to the caller.
-    Records { copied_bytes_max: usize },
+    Records {
+        copied_bytes_max: usize,
+        /// The first partition's records then stay in their file, if it has many, and are not limited by their grant.
+        is_memory_short: bool,
+    },
     /// The replies tell how many bytes there are, until so many are found.
     Sizes { up_to: u64 },
     /// No records. The replies tell which partitions still wait for the object store.
@@ -190,23 +196,32 @@ impl Read {
         item.bytes_max = item.bytes_max.min(self.response_bytes_max);
         let partition = partitions.get(item.key)?;
         partition.subscribe(read.notifier);
-        let reading = shard.read_replica(
-            &partition,
-            &item,
-            bytes_max,
-            read.at_least_one,
-            self.is_debugging,
-        );
+        let is_from_file = read.at_least_one
+            && matches!(
+                self.wanted,
+                Wanted::Records {
+                    is_memory_short: true,
+                    ..
+                }
+            )
+            && !partition.is_remote(item.offset)
+            && partition.log().has_written(item.offset, SPLICED_BYTES_MIN);
+        let (bytes_max, first) = match is_from_file {
+            true => (
+                bytes_max.max(item.bytes_max.min(PIPE_BYTES)),
+                FirstBatch::FromFile,
+            ),
+            false => (bytes_max, read.at_least_one.into()),
+        };
+        let reading = shard.read_replica(&partition, &item, bytes_max, first, self.is_debugging);
         let found = (partitions.unless_stalled(item.key, std::pin::pin!(reading))).await??;
         Ok(match self.wanted {
-            Wanted::Records { copied_bytes_max }
-                if read.at_least_one && copied_bytes(&found) > copied_bytes_max =>
-            {
-                CountedRead {
-                    needed_bytes: found.read.bytes as usize,
-                    ..CountedRead::empty(found.read.info, item.isolation, true)
-                }
-            }
+            Wanted::Records {
+                copied_bytes_max, ..
+            } if read.at_least_one && copied_bytes(&found) > copied_bytes_max => CountedRead {
+                needed_bytes: found.read.bytes as usize,
+                ..CountedRead::empty(found.read.info, item.isolation, true)
+            },
             Wanted::Records { .. } | Wanted::Sizes { .. } | Wanted::Loads => found,
         })
     }

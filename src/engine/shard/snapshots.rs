@@ -24,6 +24,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             traffic,
             disk_writes: partitions.disk_writes(),
             written_bytes_by_dir: partitions.written_bytes_by_dir(),
+            schedulers: partitions.schedulers(),
             backlog: partitions.backlog(),
             memory: shard.memory_use(),
             partitions: partitions.snapshots().await,

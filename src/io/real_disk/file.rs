@@ -23,8 +23,9 @@ use crate::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
 use crate::disk::{DiskFile, OpenMode};
 use crate::executor;
 use crate::features::{DIRECT_IO, FALLOCATE};
-use crate::pace::{DiskPace, ReadThrottle};
+use crate::pace::ReadThrottle;
 use crate::ring::{StableBytes, StableBytesMut};
+use crate::scheduler::Scheduler;
 use crate::splice::{self, SpliceSource};
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
@@ -77,7 +78,7 @@ impl RealFile {
     }
 
     fn check_written(&self, written: usize, wanted: usize, position: u64) -> io::Result<()> {
-        DiskPace::of(self.device()).written(written);
+        Scheduler::of(self.device()).note_written(written);
         if written == wanted {
             return Ok(());
         }
@@ -231,7 +232,6 @@ impl DiskFile for RealFile {
                     .0
             };
             let took = started.elapsed();
-            DiskPace::of(self.device()).flushed(len, took);
             self.check_written(written?, len, position)?;
             Ok(took)
         };
@@ -329,7 +329,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_throttle(shared: &RealShared) -> ReadThrottle {
-        ReadThrottle(shared.0.descriptor.device.clone())
+        ReadThrottle(Scheduler::of(shared.0.descriptor.device.as_ref()))
     }
 
     fn from_shared(shared: &RealShared) -> io::Result<Self> {

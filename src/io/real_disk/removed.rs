@@ -4,8 +4,9 @@
 //! mounted with `discard`. This thread keeps a descriptor until all readers have closed theirs, so that no
 //! executor makes that call.
 //!
-//! The file is never truncated. A socket can reference its page cache folios long after the last descriptor is
-//! closed, and truncation zeroes the cut part of a folio in place (see [`crate::splice`]).
+//! Such a discard also delays every fsync. So beside small commits, the file shrinks in steps, each with a turn of the
+//! [scheduler](crate::scheduler). A step never ends within a folio: a socket can reference the page cache long after the last
+//! descriptor is closed, and truncation zeroes the cut part of a folio in place (see [`crate::splice`]).
 #![allow(unsafe_code)]
 
 use std::ffi::OsStr;
@@ -14,15 +15,26 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use crate::scheduler::{IoClass, Scheduler};
 use ringmain_base::limits::REMOVED_FILES_MAX;
 
 /// Files up to this size are freed by whoever removes them.
 const SMALL_FILE_BYTES: u64 = 512 << 10;
+
+/// The largest folio of the page cache (`MAX_PAGECACHE_ORDER`), which is 2 MiB with pages of 4 KiB. Each is aligned to its size.
+fn step_bytes() -> u64 {
+    let page_bytes = rustix::param::page_size() as u64;
+    page_bytes * (page_bytes / 8).min(1 << 11)
+}
+
+/// With less than this part of the file system free, space is freed at once.
+const FREE_PART_MIN: u64 = 10;
 
 /// How long a file is left alone that somebody reads.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -32,20 +44,41 @@ pub(super) static THREAD: FreeSpaceThread = FreeSpaceThread::new();
 
 /// Started on demand; nothing where it could not be had. What is left when the process ends goes then.
 #[derive(Debug)]
-pub(crate) struct FreeSpaceThread(OnceLock<Option<SyncSender<Removed>>>);
+pub(crate) struct FreeSpaceThread(OnceLock<Option<Queue>>);
+
+#[derive(Debug, Clone)]
+struct Queue {
+    sender: SyncSender<(Removed, Scheduler)>,
+    len: Arc<AtomicUsize>,
+}
+
+impl Queue {
+    fn push(&self, file: Removed, scheduler: Scheduler) -> Result<(), Removed> {
+        self.len.fetch_add(1, Relaxed);
+        self.sender.try_send((file, scheduler)).map_err(|refused| {
+            self.len.fetch_sub(1, Relaxed);
+            let (TrySendError::Full((file, _)) | TrySendError::Disconnected((file, _))) = refused;
+            file
+        })
+    }
+}
 
 impl FreeSpaceThread {
     pub const fn new() -> Self {
         Self(OnceLock::new())
     }
 
-    fn sender(&self) -> Option<&SyncSender<Removed>> {
+    fn queue(&self) -> Option<&Queue> {
         let start = || {
             let (sender, receiver) = sync_channel(REMOVED_FILES_MAX);
-            let again = sender.clone();
+            let queue = Queue {
+                sender,
+                len: Arc::default(),
+            };
+            let own = queue.clone();
             let thread = thread::Builder::new().name("free-space".into());
-            let spawned = thread.spawn(move || free_all(&receiver, &again));
-            spawned.is_ok().then_some(sender)
+            let spawned = thread.spawn(move || free_all(&receiver, &own));
+            spawned.is_ok().then_some(queue)
         };
         self.0.get_or_init(start).as_ref()
     }
@@ -68,7 +101,8 @@ impl Removed {
         if !metadata.is_file() || metadata.len() <= SMALL_FILE_BYTES {
             return None;
         }
-        let file = File::open(path).ok()?;
+        let file = File::options().write(true).open(path);
+        let file = file.or_else(|_| File::open(path)).ok()?;
         Some(Self { file })
     }
 
@@ -76,13 +110,32 @@ impl Removed {
     ///
     /// # Errors
     /// Too many files wait already: this is the file again.
-    pub(super) fn free(self, thread: &FreeSpaceThread) -> Result<(), Self> {
-        match thread.sender() {
-            Some(thread) => thread.try_send(self).map_err(|refused| match refused {
-                TrySendError::Full(file) | TrySendError::Disconnected(file) => file,
-            }),
-            None => Ok(()),
+    pub(super) fn free(self, thread: &FreeSpaceThread, scheduler: Scheduler) -> Result<(), Self> {
+        thread.queue().map_or(Ok(()), |it| it.push(self, scheduler))
+    }
+
+    /// For a file that has no name and no other user. The rest goes when it is closed.
+    fn shrink(&self, scheduler: &Scheduler, queue: &Queue) -> io::Result<()> {
+        let is_urgent = || {
+            let space = rustix::fs::fstatvfs(&self.file);
+            queue.len.load(Relaxed) > REMOVED_FILES_MAX / 2
+                || !space.is_ok_and(|it| it.f_bavail > it.f_blocks / FREE_PART_MIN)
+        };
+        let account = scheduler.account(IoClass::Deletion, &is_urgent);
+        let step_bytes = step_bytes();
+        let mut size_bytes = self.file.metadata()?.len();
+        while size_bytes > 0 {
+            let is_paced = account.piece_bytes().is_some();
+            let rest = u64::from(is_paced) * ((size_bytes - 1) / step_bytes * step_bytes);
+            let _turn = account.write_blocking((size_bytes - rest) as usize);
+            self.file.set_len(rest)?;
+            if is_paced {
+                // Otherwise the next commit of the journal would discard many steps at once.
+                self.file.sync_data()?;
+            }
+            size_bytes = rest;
         }
+        Ok(())
     }
 
     /// Whether the file is somebody's copy by another name, as far as can be told.
@@ -110,12 +163,49 @@ impl Removed {
     }
 }
 
-fn free_all(removed: &Receiver<Removed>, again: &SyncSender<Removed>) {
-    for file in removed {
-        if !file.has_a_name() && file.is_in_use().unwrap_or(false) {
-            thread::sleep(LOOK_EVERY);
-            // Without room it goes when its last reader is done.
-            let _ = again.try_send(file);
+fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
+    for (file, scheduler) in removed {
+        queue.len.fetch_sub(1, Relaxed);
+        match (!file.has_a_name()).then(|| file.is_in_use()) {
+            Some(Ok(true)) => {
+                thread::sleep(LOOK_EVERY);
+                // Without room it goes when its last reader is done.
+                let _ = queue.push(file, scheduler);
+            }
+            // After an error, closing it frees the rest.
+            Some(Ok(false)) => drop(file.shrink(&scheduler, queue)),
+            None | Some(Err(_)) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use rustix::pipe::{SpliceFlags, pipe, splice};
+
+    use super::*;
+
+    #[test]
+    fn pages_that_a_pipe_holds_keep_their_bytes_while_the_file_shrinks() {
+        let (dir, step) = (crate::test_dir(), step_bytes());
+        let path = dir.path().join("0.log");
+        std::fs::write(&path, vec![7; 3 * step as usize + 5_000]).unwrap();
+        let (reader, writer) = pipe().unwrap();
+        for mut position in [0, step - 4096, 2 * step - 4096, 3 * step - 4096] {
+            let (file, flags) = (File::open(&path).unwrap(), SpliceFlags::empty());
+            let moved = splice(&file, Some(&mut position), &writer, None, 8192, flags);
+            assert_eq!(moved, Ok(8192));
+        }
+        drop(writer);
+        let removed = Removed::open(&path).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        let queue = FreeSpaceThread::new().queue().unwrap().clone();
+        (removed.shrink(&Scheduler::fixed(Some(4096)), &queue)).unwrap();
+        assert_eq!(removed.file.metadata().unwrap().len(), 0);
+        let mut held = Vec::new();
+        File::from(reader).read_to_end(&mut held).unwrap();
+        assert!(held == [7; 4 * 8192]);
     }
 }

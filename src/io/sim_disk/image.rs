@@ -20,6 +20,7 @@ pub(super) struct SimState {
     pub(super) operations: u64,
     pub(super) crash_at: Option<u64>,
     pub(super) crashed: bool,
+    pub(super) piece_bytes: Option<usize>,
     pub(super) faults: BTreeMap<u64, io::ErrorKind>,
     pub(super) reads: u64,
     pub(super) read_bytes: u64,

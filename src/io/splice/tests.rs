@@ -150,9 +150,9 @@ fn a_peer_that_does_not_read_delays_nobody_and_holds_two_pipes() {
 }
 
 #[test]
-fn ranges_are_read_side_by_side_and_so_is_a_long_one_once_its_peer_has_read() {
+fn ranges_are_read_side_by_side_but_a_sequential_one_part_by_part() {
     const PART: u64 = PIPE_BYTES as u64;
-    for (ranges, sent_first) in [(20, 0), (1, PROVEN_PEER_BYTES)] {
+    for (ranges, expected) in [(20, PIPES_PER_REPLY_MAX + 1..usize::MAX), (1, 1..2)] {
         let (in_flight, received) = with_peer(
             move |socket, dir| async move {
                 let (source, ring) = (
@@ -161,26 +161,24 @@ fn ranges_are_read_side_by_side_and_so_is_a_long_one_once_its_peer_has_read() {
                 );
                 let (mut splicer, len) = (Splicer::default(), 20 * PART / ranges);
                 (0..ranges).for_each(|it| splicer.plan(&source, it * len, len));
-                splicer.send(&socket, sent_first).await.unwrap();
                 wait_until("the end of earlier reads", || ring.in_flight() == 0).await;
-                let filled = splicer.filling.len();
                 splicer.read_ahead();
-                let in_flight = filled + ring.in_flight();
-                splicer.send(&socket, 20 * PART - sent_first).await.unwrap();
+                let in_flight = ring.in_flight();
+                splicer.send(&socket, 20 * PART).await.unwrap();
                 in_flight
             },
             read_to_end,
         );
         assert!(received == pattern(20 * PIPE_BYTES), "the contents differ");
         assert!(
-            in_flight > PIPES_PER_REPLY_MAX,
+            expected.contains(&in_flight),
             "{in_flight} reads of {ranges} ranges"
         );
     }
 }
 
 #[test]
-fn readahead_is_for_large_or_continued_ranges_and_begins_in_order() {
+fn readahead_is_for_large_or_continued_ranges_which_are_read_in_order() {
     let (plans, _) = with_peer(
         |_socket, dir| async move {
             let source = source(&dir, &[]);
@@ -196,7 +194,7 @@ fn readahead_is_for_large_or_continued_ranges_and_begins_in_order() {
         },
         read_to_end,
     );
-    assert_eq!(plans, [(false, 2), (true, 4), (false, 0), (true, 4)]);
+    assert_eq!(plans, [(false, 2), (true, 6), (false, 0), (true, 8)]);
 }
 
 #[test]

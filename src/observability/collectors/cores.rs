@@ -414,6 +414,16 @@ impl Cores {
         let help = "1 while the disk is the core's bottleneck, so that it writes to the backlog";
         let series = self.series(|shard| u64::from(backlog(shard).is_overloaded));
         gauges(encoder, "disk_overloaded", help, series)?;
+        let help = "Time in which appends waited for space in the commit log";
+        let seconds = |shard: &ShardMetrics| backlog(shard).commit_log_full_time.as_secs_f64();
+        let series = self.series(|shard| ConstCounter::new(seconds(shard)));
+        family(
+            encoder,
+            "commit_log_full_seconds",
+            help,
+            MetricType::Counter,
+            series,
+        )?;
         let help = "Bytes of batches written to the backlog instead of their segments";
         let series = self.series(|shard| backlog(shard).deferred_bytes);
         counters(encoder, "backlog_deferred_bytes", help, series)?;

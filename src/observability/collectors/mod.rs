@@ -6,6 +6,7 @@ mod links;
 mod process;
 mod requests;
 mod resources;
+mod schedulers;
 mod shares;
 mod tier;
 mod topics;
@@ -40,6 +41,7 @@ pub(super) fn register(
         node: Arc::clone(node),
     };
     registry.register_collector(Box::new(resources::Resources(sources())));
+    registry.register_collector(Box::new(schedulers::Schedulers(sources())));
     registry.register_collector(Box::new(tier::Tier(sources())));
     registry.register_collector(Box::new(links::Links(Arc::clone(node))));
     registry.register_collector(Box::new(Bounded(sources())));

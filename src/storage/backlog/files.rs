@@ -1,13 +1,12 @@
 //! A core's side of the backlog: it creates, seals and removes files, and knows when the disk has time for write-back.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::reading::OpenFiles;
-use super::slack::{Commits, Slack, Totals};
 use super::table::Table;
 use super::{Backlog, BacklogFile, BacklogSetup};
 use crate::inventory;
@@ -23,6 +22,10 @@ pub(super) const FREE_RESERVES_MIN: u64 = 3;
 /// Once the core stops, an upkeep removes no more files than this. The next startup finds the others unused.
 const REMOVED_AT_STOP_MAX: usize = 4;
 
+const CALM_TICKS_MIN: u32 = 3;
+/// In one tick.
+const BUSY_BYTES_MIN: u64 = 64 << 20;
+
 pub struct CoreBacklog<D: Disk> {
     pub(super) disk: D,
     node: OnceCell<Arc<Backlog>>,
@@ -37,7 +40,10 @@ pub struct CoreBacklog<D: Disk> {
     pub(super) open_files: OpenFiles<D::File>,
     /// Whether a log of this core may have a marker.
     pub has_markers: Cell<bool>,
-    slack: RefCell<Slack>,
+    /// Since the last overload.
+    calm_ticks: Cell<u32>,
+    /// Written to segments by appends and fetched from the backlog: up to the last tick, and in it.
+    moved_bytes: Cell<(u64, u64)>,
     /// Since startup: bytes of runs, those that fetches found there, and those that were written back.
     pub deferred_bytes: Cell<u64>,
     pub fetched_bytes: Cell<u64>,
@@ -57,7 +63,8 @@ impl<D: Disk> CoreBacklog<D> {
             is_stopping: Cell::new(false),
             open_files: OpenFiles::default(),
             has_markers: Cell::new(false),
-            slack: RefCell::default(),
+            calm_ticks: Cell::new(0),
+            moved_bytes: Cell::default(),
             deferred_bytes: Cell::new(0),
             fetched_bytes: Cell::new(0),
             written_back_bytes: Cell::new(0),
@@ -128,40 +135,25 @@ impl<D: Disk> CoreBacklog<D> {
     }
 
     /// `written_bytes` is what the writers of the core's logs have written since startup.
-    pub fn tick(
-        &self,
-        now: TimestampMs,
-        is_overloaded: bool,
-        commits: Commits,
-        written_bytes: u64,
-    ) {
+    pub fn tick(&self, now: TimestampMs, is_overloaded: bool, written_bytes: u64) {
         let (Some(node), Some((setup, _))) = (self.node(), self.setup.get()) else {
             return;
         };
         node.tick(now, setup.expired_ms_max);
         self.open_files.close_idle();
-        let mut slack = self.slack.borrow_mut();
-        if slack.is_steady(commits) {
-            node.steady_ticks.fetch_add(1, Ordering::Relaxed);
-        }
-        let totals = Totals {
-            commits,
-            moved_bytes: written_bytes + self.fetched_bytes.get(),
-            written_back_bytes: self.written_back_bytes.get(),
-            steady_ticks: node.steady_ticks.load(Ordering::Relaxed),
-        };
-        slack.tick(totals, is_overloaded);
+        (self.calm_ticks).update(|it| it.saturating_add(1) * u32::from(!is_overloaded));
+        let moved_bytes = written_bytes + self.fetched_bytes.get();
+        (self.moved_bytes).update(|(before, _)| (moved_bytes, moved_bytes - before));
     }
 
-    /// Whether the disk has time for write-back.
-    pub fn has_time(&self, commits: Commits) -> bool {
-        let slack = self.slack.borrow();
-        slack.allows_write_back(commits, self.written_back_bytes.get())
+    /// Whether write-back is worthwhile. During an overload, the backlog would only take other records for these.
+    pub fn has_time(&self) -> bool {
+        self.calm_ticks.get() >= CALM_TICKS_MIN
     }
 
-    /// The size of a write-back step that nothing forces, while a steady load throttles it.
-    pub fn throttled_step_bytes(&self) -> Option<u32> {
-        self.slack.borrow().throttled_step_bytes()
+    /// Whether large appends or fetches keep the disk busy, which its scheduler does not see.
+    pub fn is_busy(&self) -> bool {
+        self.moved_bytes.get().1 > BUSY_BYTES_MIN
     }
 
     /// For a failed disk, which gets no more ticks.

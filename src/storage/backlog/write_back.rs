@@ -15,11 +15,12 @@ use ringmain_base::Offset;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::blocks::BlockPool;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
-use ringmain_io::local::{Gate, Semaphore};
+use ringmain_io::local::Semaphore;
+use ringmain_io::scheduler::Account;
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
-/// What one read and one write take.
+/// What one read and one write take, unless the scheduler wants less.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// A segment to be written back.
@@ -32,8 +33,7 @@ pub struct Target<'a, D: Disk> {
     /// Held by whoever writes that block.
     pub last_block: &'a Semaphore,
     pub pool: &'a BlockPool,
-    /// Reads wait for it.
-    pub gate: Gate,
+    pub account: Account<'a>,
 }
 
 impl<D: Disk> Target<'_, D> {
@@ -48,11 +48,14 @@ impl<D: Disk> Target<'_, D> {
         let mut position = range.start - range.start % BLOCK;
         let end = range.end.next_multiple_of(BLOCK).min(self.written_bytes);
         while position < end {
-            let len = (end - position).min(PIECE_BYTES) as usize;
-            self.gate.pass().await;
+            let piece_bytes = self.account.piece_bytes().map(|it| it as u64);
+            let len = (end - position).min(piece_bytes.unwrap_or(PIECE_BYTES)) as usize;
+            let turn = self.account.read(len).await;
             let bytes = self.open.read_at(position, len).await?;
+            drop(turn);
             let bytes = bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?;
             check(position, bytes)?;
+            let _turn = self.account.write(len).await;
             let (blocks, rest) = bytes.split_at(len - len % DISK_BLOCK_BYTES);
             if let Some(blocks) = self.pool.padded(blocks) {
                 let file = self.open.file();
@@ -163,7 +166,7 @@ impl<D: Disk> CoreBacklog<D> {
             written_bytes: size_bytes.max(end.into()),
             last_block: &Semaphore::new(1),
             pool: &BlockPool::new(2 * PIECE_BYTES as usize),
-            gate: Gate::opened(),
+            account: Account::unscheduled(),
         };
         let mut result = Ok(());
         for span in spans {

@@ -107,6 +107,7 @@ pub struct Group<'a> {
     position: u64,
     answers: Answers,
     newcomers: Vec<Rc<dyn CommitMember>>,
+    has_batches: bool,
 }
 
 /// Who hears that a group is flushed.
@@ -137,6 +138,7 @@ impl Group<'_> {
 
     /// The same of an entry with batches, which are copied from where they lie.
     pub fn push_inline(&mut self, place: &EntryPlace, batches: &[u8]) -> bool {
+        self.has_batches = true;
         self.entries.push_inline(place, batches)
     }
 
@@ -185,7 +187,11 @@ struct State<D: Disk> {
     backlog: BacklogFiles<D>,
     /// Tasks that form or write a group.
     writers: usize,
+    /// In which groups have waited for a free file.
+    full_time: Duration,
     is_releasing: bool,
+    /// The part of the full files' members that is done, while they are emptied.
+    released_part: f64,
     /// The last attempt to free a file failed.
     release_failed: bool,
     /// Groups that found no space, as an overwrite can on a file system that shares or copies blocks.
@@ -232,8 +238,6 @@ pub struct CommitLog<D: Disk> {
     freed: Notify,
     /// Open while there is nothing to write.
     idle: Gate,
-    /// Open from the end of one group's write to the start of the next.
-    between_groups: Gate,
     counters: Counters,
 }
 
@@ -291,7 +295,9 @@ impl<D: Disk> CommitLog<D> {
                 }]),
                 backlog: BacklogFiles::new(),
                 writers: 0,
+                full_time: Duration::ZERO,
                 is_releasing: false,
+                released_part: 0.0,
                 release_failed: false,
                 stuck_writes: 0,
                 is_retried: false,
@@ -301,7 +307,6 @@ impl<D: Disk> CommitLog<D> {
             buffers: RefCell::default(),
             freed: Notify::new(),
             idle: Gate::opened(),
-            between_groups: Gate::opened(),
             counters: Counters::default(),
         }))
     }
@@ -315,9 +320,16 @@ impl<D: Disk> CommitLog<D> {
         &self.counters
     }
 
-    /// Open for a moment after each group, and while none is written: for who has much to read that can wait.
+    /// Always open.
+    #[deprecated(note = "the disk's scheduler keeps background reads from delaying the groups")]
     pub fn between_groups(&self) -> Gate {
-        self.between_groups.clone()
+        Gate::opened()
+    }
+
+    /// For how long appends have waited because all files were full.
+    #[doc(hidden)]
+    pub fn full_time(&self) -> Duration {
+        self.state.borrow().full_time
     }
 
     /// Bytes of commit files that are in use.

@@ -39,6 +39,9 @@ pub enum AgeCheck {
     Skip,
 }
 
+/// A segment with runs in the backlog ends up to this part of `segment.bytes` early.
+const EARLY_ROLL_PART: u64 = 4;
+
 impl<D: Disk, S: DerivedState> Log<D, S> {
     /// Places a batch at the log's end, in memory, and has the writer make it durable. To be
     /// called before the batch is applied to the derived state, of which a roll takes a snapshot.
@@ -97,7 +100,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 segment_bytes: state.config.segment_bytes,
             });
         }
-        if state.must_roll(&batch, age_check, now) {
+        let rolls = state.must_roll(&batch, age_check, now);
+        if rolls {
             state.begin_segment(inner.derived.borrow().encode_snapshot(), now);
         }
         if state.active().size_bytes.get() == 0 {
@@ -114,9 +118,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             .map_or(usize::MAX, |log| log.inline_bytes_max());
         let direct_bytes_min = inner.direct_bytes_min(&state);
         let route = state.note_unlogged(len, inline_bytes_max, direct_bytes_min);
+        let awaits_roll = rolls && state.commit.deferring.is_rolling;
         drop(state);
         if let Some(commit_log) = &commit_log {
             inner.ask_for_marker(commit_log);
+        }
+        if awaits_roll {
+            inner.wake_writer();
         }
         match commit_log.is_some() && route == Route::Inline {
             true => inner.submit_unlogged(Some(len)),
@@ -234,7 +242,12 @@ impl<F: DiskFile> LogState<F> {
         };
         let is_writer_behind = self.written.segment_base < segment.base;
         let relative = batch.last_offset.0.saturating_sub(segment.base.0);
-        size_bytes + batch.bytes.len() as u64 > self.config.segment_bytes.min(i32::MAX as u64)
+        let mut bytes_max = self.config.segment_bytes.min(i32::MAX as u64);
+        if segment.backlog.has_marker() {
+            // Evenly loaded logs would all roll at the same moment, and acknowledgements wait for these rolls.
+            bytes_max -= bytes_max / EARLY_ROLL_PART * (self.config.jitter % 64) / 64;
+        }
+        size_bytes + batch.bytes.len() as u64 > bytes_max
             || (is_old && !(is_writer_behind && has_large_snapshot()))
             || index.is_full(self.config.segment_index_bytes)
             || relative > i64::from(i32::MAX)

@@ -51,7 +51,8 @@ use filter::Rewriting;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
-use ringmain_io::local::{Begun, Gate, begin};
+use ringmain_io::local::{Begun, begin};
+use ringmain_io::scheduler::{Account, IoClass};
 use ringmain_protocol::compaction::{Markers, Remains};
 
 /// What one write takes, in bytes.
@@ -349,10 +350,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let open = self.open_for_reading(segment).await;
         let open = open.map_err(io::Error::other)?;
         let size_bytes = segment.size_bytes.get();
-        // Whoever waits for a small append would wait for the device to read this before.
-        let commit_log = self.core.commit_log();
-        let gate = commit_log.map_or_else(Gate::opened, |log| log.between_groups());
-        let mut scanner = open.walk(size_bytes).through(gate);
+        let is_urgent = || self.is_awaited();
+        let account = (self.core.disk.scheduler()).account(IoClass::Compaction, &is_urgent);
+        let mut scanner = open.walk(size_bytes).scheduled(account);
         let (mut position, mut turn_bytes, mut next) = (0, 0, segment.base);
         loop {
             let batch = match scanner
@@ -497,7 +497,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> io::Result<(u64, SegmentIndex)> {
         let interval_bytes = self.state.borrow().config.index_interval_bytes;
         let file = self.core.disk.open(path, OpenMode::Create).await?;
+        let is_urgent = || self.is_awaited();
         let mut output = Output::new(&file);
+        output.account = (self.core.disk.scheduler()).account(IoClass::Compaction, &is_urgent);
         let mut index = SegmentIndex::new(base);
         for candidate in group {
             self.visit_batches(candidate, async |batch, last_offset| {
@@ -611,6 +613,7 @@ pub(crate) struct Output<'a, F: DiskFile> {
     /// Bytes of the next write that are there.
     filled: usize,
     writing: Option<Begun<'a, io::Result<()>>>,
+    account: Account<'a>,
 }
 
 impl<'a, F: DiskFile> Output<'a, F> {
@@ -621,6 +624,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
             next: file.allocate(WRITE_BYTES),
             filled: 0,
             writing: None,
+            account: Account::unscheduled(),
         }
     }
 
@@ -647,10 +651,20 @@ impl<'a, F: DiskFile> Output<'a, F> {
     /// Begins to write whole blocks, when those before them are written.
     async fn write(&mut self, blocks: F::Buffer) -> io::Result<()> {
         self.end_write().await?;
-        let len = blocks.len() as u64;
-        let writing = self.file.write_at(Rc::new(blocks), self.written_bytes);
-        self.writing = Some(begin(writing).await);
-        self.written_bytes += len;
+        let (file, start) = (self.file, self.written_bytes);
+        self.written_bytes += blocks.len() as u64;
+        let Some(piece_bytes) = self.account.piece_bytes() else {
+            let turn = self.account.bypass(blocks.len(), true);
+            self.writing = Some(begin(turn.during(file.write_at(Rc::new(blocks), start))).await);
+            return Ok(());
+        };
+        // Not in the background, where a turn would last until the next write.
+        for (nth, piece) in blocks.chunks(piece_bytes).enumerate() {
+            let mut own = file.allocate(piece.len());
+            own.copy_from_slice(piece);
+            let _turn = self.account.write(piece.len()).await;
+            (file.write_at(Rc::new(own), start + (nth * piece_bytes) as u64)).await?;
+        }
         Ok(())
     }
 
@@ -672,6 +686,7 @@ impl<'a, F: DiskFile> Output<'a, F> {
             self.write(last).await?;
         }
         self.end_write().await?;
+        let _turn = self.account.flush().await;
         // A former attempt may have left a longer file.
         self.file.truncate(size_bytes).await?;
         self.file.sync_data().await?;

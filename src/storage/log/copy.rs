@@ -35,6 +35,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::{FilePosition, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::{Permit, join_all};
+use ringmain_io::scheduler::IoClass;
 
 /// A step reads and writes pieces of this size, all at the same time.
 fn piece_bytes() -> u64 {
@@ -169,7 +170,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         let (from, written_bytes) = (self.bytes_of(&segment), segment.written_bytes.get());
         let until = written_bytes.min(from.saturating_add(bytes_max));
         let result = match end {
-            _ if from < until => self.copy_range(&segment, until).await,
+            _ if from < until => self.copy_range(&segment, until, false).await,
             Some(end) if from == segment.size_bytes.get() => {
                 let finished = self.finish(&segment, from, end).await;
                 if let (Ok(()), Some(copy)) = (&finished, self.segments.get_mut(&segment.base)) {
@@ -209,7 +210,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
             }
             while self.bytes_of(segment) < *size_bytes {
                 let until = (self.bytes_of(segment) + 4 * piece_bytes()).min(*size_bytes);
-                self.copy_range(segment, until).await?;
+                self.copy_range(segment, until, true).await?;
             }
             unfinished.push((segment, *size_bytes, *end));
         }
@@ -248,6 +249,7 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
         &mut self,
         segment: &Rc<Segment<D::File>>,
         until: u64,
+        is_sealing: bool,
     ) -> Result<(), CopyError> {
         let source = self.log.inner.open_for_reading(segment).await;
         let source = source.map_err(unreadable)?;
@@ -261,17 +263,28 @@ impl<D: Disk, S: DerivedState> LogCopy<D, S> {
                 opened.map_err(Target)?
             }
         };
-        let starts = (from - from % BLOCK..until).step_by(piece_bytes() as usize);
+        let inner = &self.log.inner;
+        let is_urgent = || is_sealing || inner.is_awaited();
+        let [reads, writes] = [&inner.core.disk, &self.disk]
+            .map(|it| it.scheduler().account(IoClass::DiskMoves, &is_urgent));
+        let wanted = reads
+            .read_bytes_max()
+            .into_iter()
+            .chain(writes.piece_bytes());
+        let len_max = wanted.fold(piece_bytes() as usize, usize::min);
+        let starts = (from - from % BLOCK..until).step_by(len_max);
         let pieces = starts.map(|start| {
-            let (source, file) = (&source, &file);
+            let (source, file, reads, writes) = (&source, &file, &reads, &writes);
             async move {
-                let len = (until - start).min(piece_bytes()) as usize;
-                let bytes = source.read_at(start, len).await.map_err(Source)?;
+                let len = (until - start).min(len_max as u64) as usize;
+                let read = reads.read(len).await.during(source.read_at(start, len));
+                let bytes = read.await.map_err(Source)?;
                 let bytes = bytes.get(..len);
                 let bytes = bytes.ok_or_else(|| Source(io::ErrorKind::UnexpectedEof.into()))?;
                 let mut blocks = file.allocate(len.next_multiple_of(BLOCK as usize));
                 blocks[..len].copy_from_slice(bytes);
                 blocks[len..].fill(0);
+                let _turn = writes.write(blocks.len()).await;
                 file.write_at(Rc::new(blocks), start).await.map_err(Target)
             }
         });

@@ -4,6 +4,9 @@
 //! A run takes all that is pending and in no earlier run, even what the commit lane has. So it depends only on earlier
 //! runs and on durable bytes. In the other direction, the commit lane gets nothing while runs are in flight: after a
 //! crash its entries would follow a gap.
+//!
+//! At a roll, the runs end with the old segment. The new one's batches wait in memory until it has its file and its marker.
+//! Evenly loaded logs roll together, so they would otherwise fill the commit log, and all be written twice.
 
 use std::io;
 use std::rc::Rc;
@@ -11,13 +14,14 @@ use std::sync::Arc;
 
 use super::member::place;
 use super::segment::Segment;
-use super::{LogIdentity, LogInner, LogState, Mark};
+use super::{Condition, LogIdentity, LogInner, LogState, Mark};
 use crate::backlog::segment::{Marker, marker_name};
 use crate::backlog::table::Run;
 use crate::backlog::{BacklogFile, MarkerId, Release};
 use crate::commit::log::{Lane, LoggedRun};
 use crate::commit::{CommitLog, Group};
 use crate::derived::DerivedState;
+use crate::tail::TailBatch;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 
@@ -44,6 +48,8 @@ pub(super) struct Deferring {
     logged: (Offset, u64),
     /// Pending batches below it are in flushed runs.
     flushed: Offset,
+    /// The segment before the active one has runs, and the active one is not ready for them yet.
+    pub is_rolling: bool,
 }
 
 impl<F: DiskFile> LogState<F> {
@@ -59,6 +65,10 @@ impl<F: DiskFile> LogState<F> {
         let average = (7 * own.run_bytes as usize + bytes) / 8;
         own.run_bytes = average as u32;
         own.has_large_runs = average >= bytes_min >> u8::from(own.has_large_runs);
+    }
+
+    fn first_unlogged(&self) -> Option<&TailBatch> {
+        (self.tail).get(self.tail.len() - self.commit.unlogged_count)
     }
 
     /// Where the next run would begin: its offset, and its position in the segment being written.
@@ -93,14 +103,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if !Self::wants_runs(state, commit_log) {
             return None;
         }
-        let active = state.active();
-        let Marker::Present(id) = active.backlog.marker.get() else {
+        let first = state.first_unlogged()?;
+        let segment = state.segment(first.chunk.segment_base)?;
+        let Marker::Present(id) = segment.backlog.marker.get() else {
             return None;
         };
-        let unlogged_from =
-            (active.size_bytes.get()).checked_sub(state.commit.unlogged_bytes as u64)?;
-        let logged_again_bytes = unlogged_from.saturating_sub(state.next_run().1);
-        let is_ready = state.written.segment_base == active.base
+        let logged_again_bytes = first.position.saturating_sub(state.next_run().1);
+        let is_ready = state.written.segment_base == segment.base
             && state.written.offset <= state.durable
             && logged_again_bytes <= LOGGED_AGAIN_FACTOR * commit_log.inline_bytes_max() as u64;
         is_ready.then_some(id)
@@ -109,18 +118,38 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// From so many unlogged bytes on, the log writes directly.
     pub(super) fn direct_bytes_min(&self, state: &LogState<D::File>) -> usize {
         let defers = state.commit.deferring.has_large_runs
-            && state.active().backlog.has_marker()
+            && (state.active().backlog.has_marker() || state.commit.deferring.is_rolling)
             && (self.core.commit_log()).is_some_and(|it| Self::wants_runs(state, &it));
         let factor = if defers { DIRECT_FACTOR } else { 1 };
         state.config.direct_bytes_min.saturating_mul(factor)
     }
 
-    /// The lane for the unlogged batches; `None` while they wait for runs in flight.
+    /// The lane for the unlogged batches; `None` while they wait for runs in flight, or for a roll.
     pub(super) fn lane(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> Option<Lane> {
         match Self::deferred_as(state, commit_log) {
             Some(_) => Some(Lane::Backlog),
+            None if Self::awaits_roll(state, commit_log) => None,
             None => (state.commit.deferring.in_flight == 0).then_some(Lane::Commit),
         }
+    }
+
+    fn awaits_roll(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
+        let first = state.first_unlogged();
+        state.commit.deferring.is_rolling
+            && state.condition == Condition::Open
+            && first.is_some_and(|it| it.chunk.segment_base == state.active().base)
+            && Self::wants_runs(state, commit_log)
+    }
+
+    /// For the writer, when a new segment has its file. Ends the wait for a roll, at once or when the marker is durable.
+    pub(super) fn continue_roll(self: &Rc<Self>) {
+        if let Some(commit_log) = self.core.commit_log() {
+            self.ask_for_marker(&commit_log);
+        }
+        let state = &mut *self.state.borrow_mut();
+        let is_coming = matches!(state.active().backlog.marker.get(), Marker::Coming(_));
+        let has_rolled_again = state.written.segment_base != state.active().base;
+        state.commit.deferring.is_rolling &= is_coming || has_rolled_again;
     }
 
     /// Has the marker created that the log lacks for deferring. The segment has its file by then, and so have all before it.
@@ -147,8 +176,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 // Write-back removes it at the next tick, and then there is another attempt.
                 Err(_) => Marker::Leaving(id),
             });
-            this.state.borrow_mut().background_tasks -= 1;
+            {
+                let state = &mut *this.state.borrow_mut();
+                state.background_tasks -= 1;
+                state.commit.deferring.is_rolling &= state.active().base != segment.base;
+            }
             this.progress_waiters.wake_all();
+            this.submit_unlogged(None);
         }));
     }
 
@@ -175,7 +209,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let first = state.tail.partition_point(|it| it.base_offset < from);
         let first_unlogged = state.tail.len() - state.commit.unlogged_count;
         let (mut end, mut has_more) = ((from, start), false);
-        for (nth, batch) in (first..).zip(state.tail.range(first..)) {
+        let batches =
+            (state.tail.range(first..)).take_while(|it| it.chunk.segment_base == segment_base);
+        for (nth, batch) in (first..).zip(batches) {
             let is_logged = batch.look(|bytes| match nth == first {
                 true => {
                     let place = place(identity, batch.leader_epoch, segment_base, start);

@@ -536,6 +536,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 return;
             }
             state.flush_wanted = state.flush_wanted.max(end);
+            state.flush_awaited = state.flush_awaited.max(end);
         }
         self.wake_writer();
     }

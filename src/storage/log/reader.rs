@@ -62,6 +62,26 @@ impl<S> ReadOutcome<S> {
 
 type Shared<D> = <<D as Disk>::File as DiskFile>::Shared;
 
+/// What a consumer's read does about its first batch.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FirstBatch {
+    WithinLimit,
+    /// It is found even if it exceeds the limit (KIP-74).
+    AnySize,
+    /// The same, and from the file even if the tail cache has it. Only where [`Log::has_written`] holds.
+    FromFile,
+}
+
+impl From<bool> for FirstBatch {
+    fn from(at_least_one: bool) -> Self {
+        match at_least_one {
+            true => Self::AnySize,
+            false => Self::WithinLimit,
+        }
+    }
+}
+
 /// The arguments of [`Log::read`] beside the offset.
 #[derive(Debug, Clone, Copy)]
 struct ReadLimits {
@@ -70,6 +90,7 @@ struct ReadLimits {
     minimum_one_batch: bool,
     /// See [`Log::read_records`].
     skips_empty: bool,
+    prefers_file: bool,
     take: TakeBytes,
 }
 
@@ -100,6 +121,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             visible_end,
             minimum_one_batch,
             skips_empty: false,
+            prefers_file: false,
             take: Chunk::share,
         };
         self.read_within(offset, limits).await
@@ -114,16 +136,31 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         offset: Offset,
         max_bytes: u64,
         visible_end: Offset,
-        minimum_one_batch: bool,
+        first: FirstBatch,
     ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
         let limits = ReadLimits {
             max_bytes,
             visible_end,
-            minimum_one_batch,
+            minimum_one_batch: first != FirstBatch::WithinLimit,
+            prefers_file: first == FirstBatch::FromFile,
             skips_empty: true,
             take: Chunk::bytes,
         };
         self.read_within(offset, limits).await
+    }
+
+    /// Whether the segment with this offset has so many bytes from there on the disk. If the tail cache does not list the
+    /// batch, any amount will do.
+    #[doc(hidden)]
+    pub fn has_written(&self, offset: Offset, bytes: u64) -> bool {
+        let state = self.inner.state.borrow();
+        let batch = state.tail.get(first_at_or_after(&state.tail, offset));
+        let has_enough = |batch: &TailBatch| {
+            let segment = state.segment(batch.chunk.segment_base);
+            segment.is_some_and(|it| it.written_bytes.get() >= batch.position + bytes)
+        };
+        (state.log_start..state.written.offset).contains(&offset)
+            && batch.is_none_or(|it| it.base_offset > offset || has_enough(it))
     }
 
     /// The size of the batches with these offsets. `None` unless the tail cache lists them, in one segment.
@@ -211,14 +248,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             {
                 return Ok(Continue(batch.last_offset.next()));
             }
-            if let Some(outcome) = collect(
-                state.tail.range(first..),
-                offset,
-                max_bytes,
-                visible_end,
-                minimum_one_batch,
-                limits.take,
-            ) {
+            let skips_cache = limits.prefers_file && offset < state.written.offset;
+            if !skips_cache
+                && let Some(outcome) = collect(
+                    state.tail.range(first..),
+                    offset,
+                    max_bytes,
+                    visible_end,
+                    minimum_one_batch,
+                    limits.take,
+                )
+            {
                 return Ok(Break(outcome));
             }
             let after = state

@@ -267,6 +267,7 @@ fn is_damage(error: &io::Error) -> bool {
 impl<F: DiskFile> LogState<F> {
     /// What is appended from now on goes to a new segment; `snapshot` is the derived state up to here.
     pub(super) fn begin_segment(&mut self, snapshot: Vec<u8>, now: TimestampMs) {
+        self.commit.deferring.is_rolling = self.active().backlog.has_marker();
         let segment = Segment::new(self.log_end, now);
         *segment.snapshot.borrow_mut() = Some(snapshot);
         self.segments.push_back(Rc::new(segment));

@@ -10,6 +10,7 @@ use ringmain_base::Offset;
 use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use ringmain_io::disk::DiskFile;
 use ringmain_io::local::{Begun, Gate, begin};
+use ringmain_io::scheduler::{Account, Turn};
 
 /// What lies at a position.
 pub enum Found<'a> {
@@ -60,8 +61,7 @@ pub struct Scanner<'a, F: DiskFile> {
     ahead: usize,
     /// It reads while this is open.
     gate: Gate,
-    /// How often the gate was closed when the last window came.
-    closings: u64,
+    account: Account<'a>,
     /// Windows that follow each other without gaps, and where the first one begins.
     windows: VecDeque<ReadBytes<F>>,
     start: u64,
@@ -87,10 +87,14 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
         Self::new(file, size_bytes, Self::WALK_BYTES, Self::WALK_AHEAD_MAX)
     }
 
-    /// Has it read only while the gate is open, and hardly ahead while that is closed again and again: who closes
-    /// it waits for what the device still reads.
+    /// Has it read only while the gate is open.
     pub fn through(self, gate: Gate) -> Self {
         Self { gate, ..self }
+    }
+
+    /// Has its reads take turns. It then reads nothing ahead: a turn would last until that window is asked for.
+    pub(crate) fn scheduled(self, account: Account<'a>) -> Self {
+        Self { account, ..self }
     }
 
     /// The next look, if it is at `position`, reads only the header there.
@@ -124,7 +128,7 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
             ahead_max,
             ahead: 0,
             gate: Gate::opened(),
-            closings: 0,
+            account: Account::unscheduled(),
             windows: VecDeque::new(),
             start: 0,
             coming: VecDeque::new(),
@@ -220,10 +224,12 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
                 self.start += first.len() as u64;
                 self.windows.pop_front();
             }
-            while self.coming.len() < self.ahead && self.gate.is_open() {
-                if !self.begin_next().await {
-                    break;
-                }
+            while self.coming.len() < self.ahead
+                && self.coming_end < self.size_bytes
+                && self.gate.is_open()
+                && self.account.piece_bytes().is_none()
+            {
+                self.begin_next(false).await;
             }
             let held_bytes: usize = self.windows.iter().map(|window| window.len()).sum();
             if self.start + held_bytes as u64 >= end {
@@ -231,36 +237,40 @@ impl<'a, F: DiskFile> Scanner<'a, F> {
             }
             if self.coming.is_empty() {
                 self.gate.pass().await;
-                self.begin_next().await;
+                self.begin_next(true).await;
             }
             let Some(window) = self.coming.pop_front() else {
                 return Ok(());
             };
             self.windows.push_back(window.await?);
-            let closings = self.gate.closings();
-            let is_shared = std::mem::replace(&mut self.closings, closings) != closings;
-            self.ahead = if is_shared { 1 } else { self.ahead + 1 }.min(self.ahead_max);
+            self.ahead = (self.ahead + 1).min(self.ahead_max);
         }
     }
 
-    /// Begins to read the next window; false at the end.
-    async fn begin_next(&mut self) -> bool {
+    /// Begins to read the next window, unless the file has ended.
+    async fn begin_next(&mut self, is_needed: bool) {
         let left = self.size_bytes.saturating_sub(self.coming_end);
-        let to_block_edge =
-            self.window_bytes - (self.coming_end % DISK_BLOCK_BYTES as u64) as usize;
-        let len = left.min(self.first_window_bytes.take().unwrap_or(to_block_edge) as u64);
-        if len > 0 {
-            let position = self.coming_end;
-            self.coming.push_back(match self.source {
-                Source::File(file) => {
-                    let reading = file.read_at(position, len as usize);
-                    begin(async { reading.await.map(ReadBytes::Whole) }).await
-                }
-                Source::Segment(open) => begin(open.read_at(position, len as usize)).await,
-            });
-            self.coming_end += len;
+        let bytes_max = is_needed.then(|| self.account.read_bytes_max()).flatten();
+        let window_bytes = self.window_bytes.min(bytes_max.unwrap_or(usize::MAX));
+        let to_block_edge = window_bytes - (self.coming_end % DISK_BLOCK_BYTES as u64) as usize;
+        let len = left.min(self.first_window_bytes.take().unwrap_or(to_block_edge) as u64) as usize;
+        if len == 0 {
+            return;
         }
-        len > 0
+        let turn = match is_needed {
+            true => self.account.read(len).await,
+            false => self.account.bypass(len, false),
+        };
+        let position = self.coming_end;
+        self.coming.push_back(match self.source {
+            Source::File(file) => {
+                let reading =
+                    async move { file.read_at(position, len).await.map(ReadBytes::Whole) };
+                begin(Turn::during(turn, reading)).await
+            }
+            Source::Segment(open) => begin(Turn::during(turn, open.read_at(position, len))).await,
+        });
+        self.coming_end += len as u64;
     }
 }
 

@@ -11,7 +11,7 @@ use crate::error::is_unreadable;
 use crate::{DerivedState, ReadError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
-use ringmain_io::local::Gate;
+use ringmain_io::scheduler::IoClass;
 
 /// A scan pauses after so many bytes, and a smaller segment counts as this large.
 const STEP_BYTES: u64 = 128 << 10;
@@ -96,12 +96,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Scans the segment with this offset, and returns the base of the next one unless the log is damaged or closed. No
-    /// batch has an epoch above `epoch_max` at the time of the call. `pace` is awaited with the bytes that were read.
+    /// batch has an epoch above `epoch_max` at the time of the call; `None` leaves epochs unchecked. `pace` is awaited with the bytes that were read.
     #[doc(hidden)]
     pub async fn verify_segment(
         &self,
         offset: Offset,
-        epoch_max: LeaderEpoch,
+        epoch_max: Option<LeaderEpoch>,
         pace: &impl AsyncFn(u64),
     ) -> Option<Offset> {
         let inner = &self.inner;
@@ -186,7 +186,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     async fn scan(
         &self,
         segment: &Segment<D::File>,
-        epoch_max: LeaderEpoch,
+        epoch_max: Option<LeaderEpoch>,
         pace: &impl AsyncFn(u64),
     ) -> Result<(), ReadError> {
         let (size_bytes, end) = (segment.written_bytes.get(), self.written_end(segment));
@@ -197,11 +197,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let follows =
             |next: Offset, base: Offset| base == next || (next..=gaps_below).contains(&base);
         let open = self.open_for_reading(segment).await?;
-        let gate = self
-            .core
-            .commit_log()
-            .map_or_else(Gate::opened, |log| log.between_groups());
-        let mut scanner = open.walk(size_bytes).through(gate);
+        let is_urgent = || self.is_awaited();
+        let account = (self.core.disk.scheduler()).account(IoClass::Scrubbing, &is_urgent);
+        let mut scanner = open.walk(size_bytes).scheduled(account);
         let (mut position, mut paced, mut next, mut epoch) =
             (0, 0, segment.base, LeaderEpoch::UNKNOWN);
         while !self.has_given_up(segment) {
@@ -223,7 +221,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     ));
                 }
             };
-            if batch.records_count() > 0 {
+            if let Some(epoch_max) = epoch_max.filter(|_| batch.records_count() > 0) {
                 if !(epoch..=epoch_max).contains(&batch.leader_epoch()) {
                     return Err(self.corrupt(
                         segment,

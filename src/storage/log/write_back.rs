@@ -16,7 +16,7 @@ use crate::derived::DerivedState;
 use crate::error::{SALVAGE_ADVICE, is_full};
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile};
-use ringmain_io::local::Gate;
+use ringmain_io::scheduler::IoClass;
 
 /// What one step takes at most. A stop, a move or a deletion waits for it.
 const STEP_BYTES_MAX: u32 = 8 << 20;
@@ -77,6 +77,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Compaction waits for the segments. But writing back one log alone frees no file, so that needs space to spare.
     fn goes_first(&self) -> bool {
         self.state.borrow().config.is_compacted && !self.core.is_short_of_space()
+    }
+
+    fn is_write_back_urgent(&self) -> bool {
+        self.is_awaited() || self.core.is_short_of_space() || self.core.backlog.is_stopping.get()
     }
 
     fn next_step(
@@ -205,6 +209,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             let modified = self.last_append(segment).await?;
             segment.last_append.update(|known| known.or(Some(modified)));
         }
+        let is_urgent = || self.is_write_back_urgent();
         let target = Target {
             disk: &core.disk,
             path: &self.segment_path(segment),
@@ -212,7 +217,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             written_bytes: segment.written_bytes.get(),
             last_block: &self.last_block,
             pool: core.tail.pool(),
-            gate: (core.commit_log()).map_or_else(Gate::opened, |it| it.between_groups()),
+            account: (core.disk.scheduler()).account(IoClass::WriteBack, &is_urgent),
         };
         for adjacent in spans.chunk_by(|one, next| one.end == next.start) {
             let range = adjacent[0].start..adjacent[adjacent.len() - 1].end;
@@ -291,6 +296,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if self.core.flaw.get() == super::Flaw::WriteBackWithoutFlush {
             return Ok(());
         }
+        let is_urgent = || self.is_write_back_urgent();
+        let account = (self.core.disk.scheduler()).account(IoClass::WriteBack, &is_urgent);
+        let _turn = account.flush().await;
         // The kernel may have dropped the writer's blocks too, and reports that only once.
         let flushed = open.file().sync_data().await;
         flushed.inspect_err(|error| self.fail(error))?;

@@ -33,6 +33,7 @@ use crate::error::is_full;
 use crate::tail::Chunk;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::scheduler::Turn;
 
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
 const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
@@ -68,6 +69,8 @@ pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S
             if is_news {
                 ringmain_base::log::warn!(dir = %inner.dir.display(), %error, "no space for the log; it is written when there is");
             }
+            // What has waited for a roll.
+            inner.submit_unlogged(None);
             inner.durable_waiters.wake_all();
         }
         Err(error) => inner.fail(&error),
@@ -104,13 +107,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let mut unflushed: Option<Written<D::File>> = None;
         loop {
             let Some(written) = unflushed.take() else {
-                let is_staging = self.state.borrow().is_staging(self.has_commit_log());
-                // Many logs have enough to stage at the same moment: they take turns, so that the
-                // commit log's flushes need not wait behind all of them.
-                let _turn = match is_staging {
-                    true => Some(self.core.staging.acquire(1).await),
-                    false => None,
-                };
+                let _permit = self.staging_permit().await;
                 self.trim_if_wanted().await?;
                 self.skip_deferred(&mut self.state.borrow_mut());
                 if let Some([segment, next]) = self.segment_to_finish() {
@@ -155,6 +152,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if self.core.flaw.get() == super::Flaw::DirectWithoutFlush && written.reference.is_some() {
             return Ok(());
         }
+        let _turn = match written.reference {
+            None => self.recycling_turn(0).await,
+            Some(_) => None,
+        };
         let started = Instant::now();
         flush_once(written.file.file()).await?;
         let mut writes = self.core.segment_writes.borrow_mut();
@@ -180,6 +181,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let has_commit_log = commit_log.is_some();
         let groups = (commit_log.as_ref()).map_or(0, |log| log.counters().groups.get());
         let inline_bytes_max = commit_log.map_or(usize::MAX, |log| log.inline_bytes_max());
+        let piece_bytes = self.recycling_piece_bytes();
         let mut state = self.state.borrow_mut();
         if matches!(state.condition, Condition::Failed(_)) {
             return None;
@@ -236,6 +238,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 state.commit.stage_through = None;
                 return None;
             }
+            if let Some(bytes) = piece_bytes {
+                group.end = group.end.min(start - start % BLOCK + bytes as u64);
+            }
         }
         (!group.chunks.is_empty()).then_some(group)
     }
@@ -271,16 +276,21 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     async fn write_blocks(&self, group: &Group<D::File>) -> io::Result<Rc<OpenFile<D::File>>> {
         let segment = &group.segment;
-        let file = self.open_for_writing(segment).await?;
-        self.announce_direct_write(segment).await?;
         let first_block = group.start - group.start % BLOCK;
         let end_block = group.end.next_multiple_of(BLOCK);
+        let write_bytes = (end_block - first_block) as usize;
+        let turn = self.recycling_turn(write_bytes).await;
+        let file = self.open_for_writing(segment).await?;
+        self.announce_direct_write(segment).await?;
         self.preallocate(segment, file.file(), end_block).await?;
         let commit_log = self.core.commit_log();
         let groups = commit_log.map_or(0, |log| log.counters().groups.get());
-        let write_bytes = (end_block - first_block) as usize;
         let is_relaxed = !self.state.borrow().is_strict();
-        let _turn = self.core.in_flight.begin(write_bytes, groups).await;
+        // Other cores wait behind a scheduled turn, so it must not wait behind direct appends.
+        let _permit = match turn.as_ref().is_some_and(Turn::is_scheduled) {
+            true => None,
+            false => Some(self.core.in_flight.begin(write_bytes, groups).await),
+        };
         let _last_block = self.last_block.acquire(1).await;
         let head_bytes = (group.start - first_block) as usize;
         let head = self
@@ -521,8 +531,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             }
             flush_once(file.file()).await?;
         }
-        if self.state.borrow().pending_count == 0 {
-            // Nothing is written into it soon, and the segments before it may be removed.
+        let is_rolling = self.state.borrow().commit.deferring.is_rolling;
+        if is_rolling || self.state.borrow().pending_count == 0 {
+            // Nothing is written into it soon, but it needs a marker, or the segments before it may be removed.
             self.open_for_writing(next).await?;
         }
         let end = next.base;
@@ -542,6 +553,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.advance_written(begun);
             state.advance_flushed(begun);
             state.tail_block = None;
+        }
+        if is_rolling {
+            self.continue_roll();
+            self.submit_unlogged(None);
         }
         self.save_index_in_background(segment.clone());
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! | when | which files |
 //! |---|---|
-//! | the disk has time, or is short of space | all |
+//! | the disk is not overloaded, or is short of space | all; beside large appends or fetches, one step per tick |
 //! | less than half of the reserve is free | only the node's oldest |
 //! | otherwise | those up to the last one with records of a deleted partition, or with expired records that are old or many |
 
@@ -11,8 +11,7 @@ use std::io;
 use std::rc::Rc;
 
 use super::{LogManager, ManagedLog};
-use crate::backlog::{Backlog, Commits};
-use crate::commit::CommitLog;
+use crate::backlog::Backlog;
 use crate::error::is_full;
 use crate::log::Cursor;
 use ringmain_base::TimestampMs;
@@ -21,6 +20,9 @@ use ringmain_io::local::join_all;
 
 /// Logs that are written back at the same time.
 const LOGS_AT_A_TIME: usize = 2;
+
+/// Beside small commits, whose fsyncs would wait behind a larger step's.
+const SCHEDULED_STEP_BYTES: u32 = 1 << 20;
 
 /// A log writes and fsyncs once for its runs in so many files of each core.
 const FILES_AT_A_TIME: u64 = 4;
@@ -40,14 +42,6 @@ pub(super) struct WriteBack {
     checkpointed_bytes: Cell<u64>,
 }
 
-fn commits<D: Disk>(commit_log: &CommitLog<D>) -> Commits {
-    let counters = commit_log.counters();
-    Commits {
-        groups: counters.groups.get(),
-        write_time: counters.write_time.get(),
-    }
-}
-
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub(super) fn tick_backlog(self: &Rc<Self>, now: TimestampMs) {
         let (storage, own) = (&self.storage, &self.write_back);
@@ -57,7 +51,6 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         backlog.tick(
             now,
             commit_log.is_overloaded(),
-            commits(&commit_log),
             storage.segment_writes().bytes,
         );
         commit_log.tick_backlog(self.due_through());
@@ -94,9 +87,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     fn due_through(&self) -> u64 {
         let backlog = &self.storage.backlog;
         // A failed disk has none.
-        let commit_log = self.storage.commit_log();
-        let has_time = commit_log.is_some_and(|it| backlog.has_time(commits(&it)));
-        match has_time {
+        match self.storage.commit_log().is_some() && backlog.has_time() {
             true => u64::MAX,
             false => self.forced_through(),
         }
@@ -128,12 +119,13 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let mut logs: Vec<_> = logs.map(|log| (log, Cursor::default())).collect();
         backlog.has_markers.set(!logs.is_empty());
         let mut result = Ok(());
+        let (has_stepped, is_over) = (Cell::new(false), Cell::new(false));
         for _ in 0..ROUNDS_MAX {
             let due = self.writable_through();
             let next = logs
                 .iter()
                 .filter_map(|(log, at)| log.next_write_back(*at, due));
-            let Some(oldest) = next.min() else {
+            let Some(oldest) = next.min().filter(|_| !is_over.get()) else {
                 break;
             };
             let mut steps = logs.iter_mut().filter_map(|(log, cursor)| {
@@ -145,8 +137,14 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 // The load may come back during a round.
                 let through = oldest.saturating_add(further).min(self.writable_through());
                 let file = log.next_write_back(*cursor, through)?;
-                let bytes_max = backlog.throttled_step_bytes();
-                let bytes_max = bytes_max.filter(|_| file > self.forced_through());
+                let is_scheduled = self.storage.disk.scheduler().piece_bytes().is_some();
+                let is_optional = file > self.forced_through();
+                if is_optional && !is_scheduled && backlog.is_busy() && has_stepped.replace(true) {
+                    is_over.set(true);
+                    return None;
+                }
+                let bytes_max = (is_scheduled && !self.storage.is_short_of_space())
+                    .then_some(SCHEDULED_STEP_BYTES);
                 Some(async move {
                     let result;
                     (*cursor, result) = log.write_back(*cursor, through, bytes_max).await;

@@ -20,6 +20,7 @@ impl Fetch {
         &mut self,
         parts: &mut [Part],
     ) -> Result<Option<RecordMemory>, SessionError> {
+        let mut is_memory_short = false;
         loop {
             let candidates = self.candidates(parts, Part::may_have_records);
             if candidates.is_empty() {
@@ -41,12 +42,17 @@ impl Fetch {
                     .await?;
                 return Ok(None);
             };
-            let copied_bytes_max = memory.bytes().max(unsent.allowance());
+            is_memory_short |= unsent.is_short();
+            let reserved_bytes = memory.bytes();
+            let records = Wanted::Records {
+                copied_bytes_max: memory.bytes().max(unsent.allowance()),
+                is_memory_short,
+            };
             let bytes_max = memory.bytes().min(wanted);
-            self.read_within(parts, candidates, bytes_max, copied_bytes_max)
+            self.read_within(parts, candidates, bytes_max, records)
                 .await?;
             if parts.iter().any(|it| it.awaited_since().is_some()) {
-                Box::pin(self.read_awaited(parts, bytes_max, copied_bytes_max)).await?;
+                Box::pin(self.read_awaited(parts, bytes_max, records)).await?;
             }
             if let Some(bytes) = parts.iter_mut().find_map(Part::take_needed_bytes) {
                 self.needed_bytes = bytes;
@@ -55,13 +61,19 @@ impl Fetch {
             }
             let reads = parts.iter().filter_map(Part::read);
             let extents = reads.flat_map(|it| &it.read.extents);
-            if memory.fill(extents.filter_map(|extent| match extent {
+            let fits = memory.fill(extents.filter_map(|extent| match extent {
                 Extent::Memory(bytes) => Some(bytes),
                 Extent::File { .. } => None,
-            })) {
+            }));
+            let is_too_large =
+                memory.bytes() > reserved_bytes && self.broker.shard.unsent().is_short();
+            if !is_memory_short && (!fits || is_too_large) {
+                is_memory_short = true;
+            } else if fits {
                 return Ok(Some(memory));
+            } else {
+                self.needed_bytes = memory.bytes();
             }
-            self.needed_bytes = memory.bytes();
             parts.iter_mut().for_each(Part::drop_records);
         }
     }
@@ -104,12 +116,11 @@ impl Fetch {
         parts: &mut [Part],
         candidates: Vec<Candidate>,
         bytes_max: usize,
-        copied_bytes_max: usize,
+        wanted: Wanted,
     ) -> Result<(), SessionError> {
         let is_unserved = |it: &Part| {
             it.bytes() == 0 && it.may_have_records() && !it.read().is_some_and(|it| it.is_loading)
         };
-        let wanted = Wanted::Records { copied_bytes_max };
         let mut first = candidates[0].index;
         let (mut rounds, mut read_bytes) = (Rounds::new(candidates, bytes_max), 0);
         while let Some(round) = rounds.next(read_bytes) {
@@ -139,7 +150,7 @@ impl Fetch {
         &mut self,
         parts: &mut [Part],
         bytes_max: usize,
-        copied_bytes_max: usize,
+        wanted: Wanted,
     ) -> Result<(), SessionError> {
         let mut read_bytes: usize = parts.iter().map(|it| it.bytes() as usize).sum();
         let room = bytes_max.saturating_sub(read_bytes);
@@ -149,14 +160,9 @@ impl Fetch {
             return Ok(());
         }
         if read_bytes == 0 {
-            return self
-                .read_within(parts, awaited, bytes_max, copied_bytes_max)
-                .await;
+            return self.read_within(parts, awaited, bytes_max, wanted).await;
         }
-        let (mut rounds, wanted) = (
-            Rounds::new(awaited, bytes_max),
-            Wanted::Records { copied_bytes_max },
-        );
+        let mut rounds = Rounds::new(awaited, bytes_max);
         while let Some(round) = rounds.next(read_bytes) {
             read_bytes += self.ask(parts, &round, None, wanted).await?;
         }

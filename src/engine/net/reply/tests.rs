@@ -159,7 +159,7 @@ fn reads_of_runs_are_in_flight_together() {
         let charge = ConnectionUnsent::new(Rc::default()).charge();
         let ring = ring::current().unwrap();
         let mut reads = ReadAhead::<RealFile>::new(&pieces, &charge);
-        reads.start_reads().await.unwrap();
+        reads.start_reads().unwrap();
         let mut in_flight_max = ring.in_flight();
         for _ in 0..10 {
             yield_now().await;

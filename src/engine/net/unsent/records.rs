@@ -35,6 +35,8 @@ type BufferId = (usize, usize);
 pub(super) struct Records {
     /// Also a part of [`CoreUnsent::held_bytes`].
     pub bytes: Cell<usize>,
+    /// The part of `bytes` whose records are still being read.
+    pub reserved_bytes: Cell<usize>,
     pub released: Notify,
     /// For small and for large needs. Each is held by the first of the fetches that wait.
     queues: [Semaphore; 2],
@@ -45,6 +47,7 @@ impl Default for Records {
     fn default() -> Self {
         Self {
             bytes: Cell::new(0),
+            reserved_bytes: Cell::new(0),
             released: Notify::new(),
             queues: [Semaphore::new(1), Semaphore::new(1)],
             buffers: RefCell::default(),
@@ -57,6 +60,7 @@ impl Default for Records {
 pub(crate) struct RecordMemory {
     core: Rc<CoreUnsent>,
     own_bytes: usize,
+    is_reservation: bool,
     shared: Vec<Rc<SharedBuffer>>,
 }
 
@@ -93,7 +97,9 @@ impl CoreUnsent {
 
     fn take(self: &Rc<Self>, own_bytes: usize) -> RecordMemory {
         self.resize_records(0, own_bytes);
+        (self.records.reserved_bytes).update(|it| it + own_bytes);
         RecordMemory {
+            is_reservation: true,
             core: Rc::clone(self),
             own_bytes,
             shared: Vec::new(),
@@ -154,6 +160,7 @@ impl RecordMemory {
     /// Replaces the reservation by the buffers that were read. False if a large first batch has exceeded it, and the
     /// core has no room for that.
     pub fn fill<'a>(&mut self, buffers: impl Iterator<Item = &'a Bytes>) -> bool {
+        self.end_reservation();
         let core = &self.core;
         let (reserved_end, mut own_bytes) = (core.held_bytes(), 0);
         core.resize_records(self.own_bytes, 0);
@@ -169,10 +176,17 @@ impl RecordMemory {
         core.held_bytes() <= reserved_end
             || (!core.has_waiting_fetches() && (admits_any || core.admits(0)))
     }
+
+    fn end_reservation(&mut self) {
+        if std::mem::take(&mut self.is_reservation) {
+            (self.core.records.reserved_bytes).update(|it| it - self.own_bytes);
+        }
+    }
 }
 
 impl Drop for RecordMemory {
     fn drop(&mut self) {
+        self.end_reservation();
         self.core.resize_records(self.own_bytes, 0);
     }
 }

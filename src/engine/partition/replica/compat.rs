@@ -37,7 +37,13 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<PartitionRead<SharedFile<D>>, PartitionError> {
-        let read = self.read_on_leader(offset, leader_epoch, isolation, bytes_max, at_least_one);
+        let read = self.read_on_leader(
+            offset,
+            leader_epoch,
+            isolation,
+            bytes_max,
+            at_least_one.into(),
+        );
         Ok(read.await.map_err(ReplicaError::into_released)?.read)
     }
 

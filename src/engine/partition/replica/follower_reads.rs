@@ -6,6 +6,7 @@ use crate::partition::state::Isolation;
 use crate::partition::{PartitionError, ReplicaError};
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_io::disk::Disk;
+use ringmain_storage::log::FirstBatch;
 
 impl<D: Disk> Partition<D> {
     /// Whether a leader sends each new high watermark at once, and not with the next records or tick.
@@ -52,7 +53,7 @@ impl<D: Disk> Partition<D> {
         leader_epoch: LeaderEpoch,
         isolation: Isolation,
         bytes_max: usize,
-        at_least_one: bool,
+        first: FirstBatch,
         is_debugging: bool,
     ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         let committed = self.check_serving(leader_epoch, is_debugging)?;
@@ -68,7 +69,7 @@ impl<D: Disk> Partition<D> {
                 self.log_start() <= offset && range.high_watermark <= self.high_watermark();
             is_intact.then_some(()).ok_or(PartitionError::NotLeader)
         };
-        self.read_range(range, isolation, bytes_max, at_least_one, recheck)
+        self.read_range(range, isolation, bytes_max, first, recheck)
             .await
     }
 

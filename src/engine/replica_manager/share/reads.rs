@@ -155,7 +155,7 @@ impl Hosted {
         let read = async {
             let partition = shard.replicas().get(item.key)?;
             let read = shard
-                .read_replica(&partition, &item, bytes_max, at_least_one, false)
+                .read_replica(&partition, &item, bytes_max, at_least_one.into(), false)
                 .await?
                 .read;
             let is_cold = read

@@ -50,6 +50,15 @@ impl<D: Disk> CommitLog<D> {
         }));
     }
 
+    /// Whether commits may come to wait for the segments, so that writes into those must not wait for the disk's scheduler.
+    /// The full files are to be free before the next one is full, which leaves a whole file to spare.
+    pub(crate) fn is_recycling_urgent(&self) -> bool {
+        let used_files = self.used_bytes() as f64 / self.file_bytes as f64;
+        let state = self.state.borrow();
+        let allowed_files = RELEASED_FILES_MIN as f64 + (1.0 + 3.0 * state.released_part) / 4.0;
+        used_files > allowed_files || state.is_stopping || self.is_overloaded()
+    }
+
     /// Tries again to write a group or to free files, where that failed before.
     pub fn retry(self: &Rc<Self>) {
         self.state.borrow_mut().is_retried = true;
@@ -66,7 +75,9 @@ impl<D: Disk> CommitLog<D> {
     async fn release_files(self: &Rc<Self>) -> io::Result<()> {
         while let Some(full) = self.full_files() {
             let mut failure = None;
-            for some in full.members.chunks(RELEASED_AT_A_TIME) {
+            for (nth, some) in full.members.chunks(RELEASED_AT_A_TIME).enumerate() {
+                let part = (nth * RELEASED_AT_A_TIME) as f64 / full.members.len() as f64;
+                self.state.borrow_mut().released_part = part;
                 for result in self.release_some(some, full.number).await {
                     failure = failure.or(result.err());
                 }

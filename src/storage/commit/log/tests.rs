@@ -433,27 +433,6 @@ fn a_control_entry_resolves_when_it_is_flushed() {
     assert_eq!(world.members[0].acknowledged(), 1);
 }
 
-/// Compaction reads then, and has its turn under any load.
-#[test]
-fn who_waits_for_the_moment_between_two_groups_has_it_whatever_arrives() {
-    let world = World::new(1, 1);
-    world.members[0].is_busy_for.set(50);
-    world.members[0].append(1, 100);
-    let gate = world.log.between_groups();
-    let waiting = async {
-        while gate.is_open() {
-            yield_now().await;
-        }
-        gate.pass().await;
-        world.log.counters().groups.get()
-    };
-    // The simulated executor takes its time to run whoever may.
-    let groups_before = world.executor.run(waiting).unwrap();
-    assert!(groups_before < 10, "{groups_before} groups went before");
-    world.settle();
-    assert_eq!(world.log.counters().groups.get(), 51);
-}
-
 // --- crashes -----------------------------------------------------------------------------------
 
 /// Members and control entries, over more files than there are. Gives the disk's operations

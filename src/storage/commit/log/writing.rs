@@ -88,6 +88,8 @@ struct Blocks<D: Disk> {
     buffer: Rc<Buffer<D>>,
     len: usize,
     entry_count: u32,
+    /// Nobody waits for references.
+    has_batches: bool,
 }
 
 impl<D: Disk> CommitLog<D> {
@@ -157,13 +159,12 @@ impl<D: Disk> CommitLog<D> {
     }
 
     async fn write_groups(self: &Rc<Self>, lane: Lane) -> io::Result<()> {
-        let mut is_awaited = false;
         loop {
             // What arrived during the last flush is written at once: the core works on the next batches meanwhile.
             let gathers = {
                 let state = self.state.borrow();
                 let own = state.lane(lane);
-                is_awaited || (own.in_flight.is_empty() && !own.has_arrivals)
+                own.in_flight.is_empty() && !own.has_arrivals
             };
             if gathers {
                 for _ in 0..GATHERING_TURNS {
@@ -174,9 +175,8 @@ impl<D: Disk> CommitLog<D> {
             self.state.borrow_mut().lane_mut(lane).is_forming = false;
             let Some(group) = group else { return Ok(()) };
             self.wake(lane);
-            is_awaited = false;
             if let Some(blocks) = group.blocks {
-                is_awaited = self.write_when_there_is_space(&blocks).await?;
+                self.write_when_there_is_space(&blocks).await?;
                 self.buffers.borrow_mut().push(blocks.buffer);
             }
             if !self.acknowledge(lane, group.ticket) {
@@ -249,6 +249,7 @@ impl<D: Disk> CommitLog<D> {
             position: state.lane(lane).position,
             answers: Answers::default(),
             newcomers: Vec::new(),
+            has_batches: false,
         };
         while lane == Lane::Commit
             && let Some((entry, done)) = state.controls.pop_front()
@@ -275,6 +276,7 @@ impl<D: Disk> CommitLog<D> {
             position,
             answers,
             mut newcomers,
+            has_batches,
             ..
         } = group;
         let entry_count = entries.entry_count();
@@ -299,6 +301,7 @@ impl<D: Disk> CommitLog<D> {
                     buffer,
                     len,
                     entry_count,
+                    has_batches,
                 })
             }
             None => {
@@ -368,7 +371,9 @@ impl<D: Disk> CommitLog<D> {
             }
             self.start_releasing();
             self.set_stalled(true);
+            let since = Instant::now();
             freed.await;
+            self.state.borrow_mut().full_time += since.elapsed();
             self.set_stalled(false);
         }
     }
@@ -407,14 +412,11 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Repeats a write that found no space at each [`retry`](Self::retry), from the first one until the log stops. That is
-    /// safe because nothing in these blocks was acknowledged. Returns whether readers waited for the write.
-    async fn write_when_there_is_space(&self, blocks: &Blocks<D>) -> io::Result<bool> {
+    /// safe because nothing in these blocks was acknowledged.
+    async fn write_when_there_is_space(&self, blocks: &Blocks<D>) -> io::Result<()> {
         let mut was_stuck = false;
         loop {
-            self.between_groups.close();
             let written = self.write(blocks).await;
-            let is_awaited = self.between_groups.waiters() > 0;
-            self.between_groups.open();
             let members: Vec<_> = {
                 let state = &mut *self.state.borrow_mut();
                 state.stuck_writes -= usize::from(was_stuck);
@@ -422,7 +424,7 @@ impl<D: Disk> CommitLog<D> {
                     && state.is_retried
                     && !(state.is_stopping || state.has_failed);
                 if !is_stuck {
-                    return written.map(|()| is_awaited);
+                    return written;
                 }
                 if !was_stuck && state.stuck_writes == 0 {
                     ringmain_base::log::warn!(
@@ -453,6 +455,9 @@ impl<D: Disk> CommitLog<D> {
         let (buffer, len) = (Rc::clone(&blocks.buffer), blocks.len);
         let took = blocks.file.write_durably_at(buffer, len, blocks.position);
         let took = took.await?;
+        if blocks.has_batches {
+            self.disk.scheduler().note_commit(len, took);
+        }
         add(&self.counters.write_time, took);
         add(&self.counters.groups, 1);
         add(&self.counters.entries, u64::from(blocks.entry_count));

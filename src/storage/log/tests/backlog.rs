@@ -138,29 +138,56 @@ fn under_overload_records_are_written_once_and_afterwards_reach_their_segments()
 
 #[test]
 #[ignore = "gate"]
-fn a_steady_load_throttles_the_write_back_of_an_idle_core() {
-    live_on(2, &SimDisk::new(1), 2, async |node| {
+fn a_backlog_drains_in_small_pieces_beside_a_steady_load() {
+    let disk = SimDisk::new(1);
+    live_on(2, &disk, 2, async |node| {
         let (busy, idle) = (&node.partitions[0], &node.storage(1).backlog);
         while idle.deferred_bytes.get() < 4 << 20 {
             load(node, 100).await;
         }
         node.force_overload(false);
-        for _ in 0..3 {
+        disk.set_piece_bytes(Some(8192));
+        for _ in 0..100 {
             for _ in 0..150 {
                 busy.append().unwrap();
                 let log = busy.log();
                 log.wait_durable(log.log_end_offset()).await.unwrap();
             }
             node.tick();
+            if usage(node) == BacklogUsage::default() {
+                break;
+            }
         }
-        for _ in 0..500_000 {
-            yield_now().await;
-        }
-        assert_eq!(idle.written_back_bytes.get() >> 20, 2);
-
-        pass_seconds(node, 30).await;
-        assert_eq!(idle.throttled_step_bytes(), None);
         assert_eq!(usage(node), BacklogUsage::default());
+        for held in &node.partitions {
+            held.check().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn logs_that_roll_together_under_overload_leave_the_commit_log_alone() {
+    live_on(1, &SimDisk::new(1), 8, async |node| {
+        let (storage, segments) = (node.storage(0), || {
+            node.partitions[0].log().segments().len()
+        });
+        let totals = || {
+            let appended: u64 = node.partitions.iter().map(|it| it.log().size_bytes()).sum();
+            let written = storage.segment_writes().bytes + storage.backlog.deferred_bytes.get();
+            [
+                storage.commit_log().unwrap().used_bytes(),
+                written,
+                appended,
+            ]
+        };
+        load(node, 30).await;
+        let (before, segments_before) = (totals(), segments());
+        while segments() < segments_before + 2 {
+            load(node, 10).await;
+        }
+        let [logged, written, appended] = [0, 1, 2].map(|it| totals()[it] - before[it]);
+        assert_eq!(logged, 0);
+        assert!(written < appended * 13 / 10, "{written} for {appended}");
     });
 }
 

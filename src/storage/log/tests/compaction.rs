@@ -286,37 +286,6 @@ fn old_segments_go_while_the_log_is_compacted() {
     }
 }
 
-/// Whoever waits for a small append does not wait for compaction's reads before.
-#[test]
-fn compaction_reads_while_no_group_is_written() {
-    let disk = SimDisk::new(3);
-    let mut life = Life::new(disk.clone(), 3);
-    life.commit_log_bytes = Some(4 << 20);
-    let executor = life.take_executor();
-    let finished = executor.run(async {
-        let log = filled(&mut life).await;
-        settle().await;
-        let gate = life.core.commit_log().unwrap().between_groups();
-        gate.close();
-        let compacting = async {
-            let (end, kept_ends) = (log.log_end_offset(), HashSet::new());
-            log.compact(&rules(1000), end, &kept_ends, NOW).await
-        };
-        let opening = async {
-            settle().await;
-            let reads = disk.reads();
-            settle().await;
-            assert_eq!(disk.reads(), reads);
-            gate.open();
-            reads
-        };
-        let (compacted, reads) = futures_lite::future::zip(compacting, opening).await;
-        assert!(compacted.unwrap().is_some());
-        assert!(disk.reads() > reads);
-    });
-    assert!(finished.is_some());
-}
-
 #[test]
 fn a_segment_whose_keys_were_noted_is_read_once() {
     let compacted = [false, true].map(|is_compacted| {
@@ -507,7 +476,7 @@ fn tombstones_stay_behind_a_batch_that_cannot_be_decoded() {
         }
         let mut left = Vec::new();
         for offset in [0, 2] {
-            let found = log.read_records(Offset(offset), 0, log.durable_offset(), true);
+            let found = log.read_records(Offset(offset), 0, log.durable_offset(), true.into());
             let bytes = bytes_of::<SimFile>(&found.await.unwrap()).await.unwrap();
             left.push(BatchView::whole(&bytes).unwrap().base_offset().0);
         }

@@ -80,7 +80,7 @@ async fn locate(log: &TestLog, offset: i64) {
         Offset(offset),
         100 * BATCH_BYTES,
         log.log_end_offset(),
-        true,
+        true.into(),
     );
     let found = found.await.unwrap();
     assert_eq!(
@@ -135,7 +135,7 @@ fn an_index_with_a_larger_interval_than_the_present_one_is_not_rebuilt() {
         add(&log, 10_001).await;
         log.set_config(dense);
         let log = reopened(life, log).await;
-        let read = log.read_records(Offset(9_990), 1, log.log_end_offset(), true);
+        let read = log.read_records(Offset(9_990), 1, log.log_end_offset(), true.into());
         // The 31 blocks behind the last entry. The segment has 313.
         assert!(blocks_read(life, read).await < 40);
     });

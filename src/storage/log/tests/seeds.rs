@@ -41,6 +41,7 @@ async fn work(node: &Node, disk: &SimDisk, random: &mut SimRandom, steps: u64) {
     for step in 0..steps {
         if step % 6 == 0 {
             node.force_overload(random.percent(overload_percent));
+            disk.set_piece_bytes([None, Some(4096), Some(8192)][(step / 6 % 3) as usize]);
         }
         let held = &node.partitions[random.below(node.partitions.len() as u64) as usize];
         match random.below(40) {

@@ -15,6 +15,7 @@ use ringmain_cluster::tier::manifest::{Meta, Object};
 use ringmain_cluster::tier::store::{Store, Upload};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_io::runtime::Runtime;
+use ringmain_io::scheduler::IoClass;
 use ringmain_storage::{BatchView, DerivedState};
 
 /// What the core reads and checks between two pauses.
@@ -118,6 +119,15 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 first.len() >= UNCOPIED_BYTES_MIN && ends_with_batch(first)
             }
             _ => false,
+        };
+        let in_files = extents
+            .iter()
+            .filter(|it| matches!(it, Extent::File { .. }));
+        let is_urgent = || self.replica.is_upload_urgent();
+        let account = (self.replica.log.scheduler()).account(IoClass::Uploads, &is_urgent);
+        let _turn = match in_files.map(Extent::len).sum::<u64>() {
+            0 => None,
+            bytes => Some(account.read(bytes as usize).await),
         };
         // A copy would fault in fresh memory on the core, and produces would wait for that.
         let bytes = match stands_alone {

@@ -1,0 +1,332 @@
+//! One I/O scheduler for each disk, which all cores share. It keeps background I/O from delaying small appends.
+//!
+//! Commits bypass it, and report how long they took. Background work asks for a [`Turn`] for each piece of I/O, and holds
+//! it until that is complete. Without small commits, every turn begins at once. Beside them, [`window`] decides how much
+//! may be in flight, and [`rules`] whose turn it is. Urgent work, which somebody waits for, is only counted.
+
+mod rules;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use tokio::sync::Notify;
+
+use super::device::Device;
+use super::executor;
+use super::ring::across_threads;
+pub use ringmain_base::io_class::{ClassUsage, IoClass, Shares};
+use rules::{Piece, Rules, Running, Start, Ticket};
+pub use window::PIECE_BYTES;
+
+/// How often a waiting piece asks whether it has become urgent.
+const URGENCY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// That of a node with one disk, which has no [`Device`].
+static ONLY_DISK: LazyLock<Shared> = LazyLock::new(Shared::default);
+static SHARES: OnceLock<Shares> = OnceLock::new();
+
+/// For all disks of the process. Only the first call counts.
+pub fn configure(shares: Shares) {
+    SHARES.get_or_init(|| shares);
+}
+
+#[derive(Debug)]
+pub(crate) struct Shared {
+    origin: Instant,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    rules: Rules,
+    bells: BTreeMap<Ticket, Arc<Notify>>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Self {
+            origin: Instant::now(),
+            state: Mutex::default(),
+        }
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Afterwards wakes the piece that is next.
+    fn change<T>(&self, change: impl FnOnce(&mut State, Duration) -> T) -> T {
+        let mut state = self.lock();
+        let now = self.origin.elapsed();
+        let result = change(&mut state, now);
+        let next = state.rules.take_next(now);
+        let bell = next.and_then(|it| state.bells.get(&it).cloned());
+        drop(state);
+        bell.inspect(|it| it.notify_one());
+        result
+    }
+
+    /// An append never waits for the lock: if another core has it, one event is not counted.
+    fn tell(&self, event: impl FnOnce(&mut Rules, Duration)) {
+        if let Ok(mut state) = self.state.try_lock() {
+            event(&mut state.rules, self.origin.elapsed());
+        }
+    }
+}
+
+/// A handle to a disk's scheduler. The default is that of a node's only disk.
+#[derive(Debug, Clone, Default)]
+pub struct Scheduler(Kind);
+
+#[derive(Debug, Clone, Default)]
+enum Kind {
+    #[default]
+    OnlyDisk,
+    Device(Arc<Device>),
+    /// With its piece size.
+    Fixed(Option<usize>),
+}
+
+impl PartialEq for Scheduler {
+    fn eq(&self, other: &Self) -> bool {
+        self.shared().map(std::ptr::from_ref) == other.shared().map(std::ptr::from_ref)
+    }
+}
+
+impl Scheduler {
+    pub fn of(device: Option<&Arc<Device>>) -> Self {
+        Self(device.cloned().map_or(Kind::OnlyDisk, Kind::Device))
+    }
+
+    /// One that makes nobody wait and reads no clock. With `piece_bytes`, it behaves as if small commits never ended.
+    pub fn fixed(piece_bytes: Option<usize>) -> Self {
+        Self(Kind::Fixed(piece_bytes))
+    }
+
+    fn shared(&self) -> Option<&Shared> {
+        match &self.0 {
+            Kind::OnlyDisk => Some(&ONLY_DISK),
+            Kind::Device(device) => Some(&device.scheduler),
+            Kind::Fixed(_) => None,
+        }
+    }
+
+    /// A commit group of so many bytes, with records in it, took so long with its fsync.
+    pub fn note_commit(&self, bytes: usize, took: Duration) {
+        if let Some(shared) = self.shared() {
+            shared.tell(|rules, now| rules.note_commit(now, bytes, took));
+        }
+    }
+
+    /// For all writes to the disk, scheduled or not.
+    pub fn note_written(&self, bytes: usize) {
+        if let Some(shared) = self.shared() {
+            shared.tell(|rules, _| rules.note_written(bytes));
+        }
+    }
+
+    /// The most that one background write should have, in whole blocks. `None` without small commits.
+    pub fn piece_bytes(&self) -> Option<usize> {
+        match (&self.0, self.shared()) {
+            (Kind::Fixed(bytes), _) => *bytes,
+            (_, shared) => shared.and_then(|it| {
+                let is_contended = it.lock().rules.is_contended(it.origin.elapsed());
+                is_contended.then_some(PIECE_BYTES)
+            }),
+        }
+    }
+
+    /// The same for a read. `None` also while large reads do not delay the commits.
+    pub fn read_bytes_max(&self) -> Option<usize> {
+        match self.shared() {
+            Some(it) => it.lock().rules.read_bytes_max(it.origin.elapsed()),
+            None => self.piece_bytes(),
+        }
+    }
+
+    /// Since startup, in the order of [`IoClass::ALL`].
+    pub fn usage(&self) -> Vec<ClassUsage> {
+        let usage = |it: &Shared| it.lock().rules.usage(it.origin.elapsed());
+        self.shared().map(usage).unwrap_or_default()
+    }
+
+    /// The most bytes of background writes that were in flight at once beside small commits.
+    pub fn peak_write_bytes(&self) -> u64 {
+        self.shared()
+            .map_or(0, |it| it.lock().rules.peak_write_bytes())
+    }
+
+    /// `is_urgent` says whether somebody waits for the work.
+    pub fn account<'a>(
+        &self,
+        class: IoClass,
+        is_urgent: &'a (dyn Fn() -> bool + 'a),
+    ) -> Account<'a> {
+        Account {
+            scheduler: self.clone(),
+            class,
+            is_urgent,
+        }
+    }
+
+    /// A reply gives up at a stall, and everything at a failure; the operation then says so.
+    fn is_troubled(&self) -> bool {
+        matches!(&self.0, Kind::Device(it) if it.is_stalled() || it.failure().is_some())
+    }
+}
+
+/// One job's use of a disk. Its waits and its turns must be polled until they end, since other cores wait behind them.
+#[derive(Clone)]
+pub struct Account<'a> {
+    scheduler: Scheduler,
+    class: IoClass,
+    is_urgent: &'a (dyn Fn() -> bool + 'a),
+}
+
+impl Account<'_> {
+    /// For work that no scheduler knows of.
+    pub fn unscheduled() -> Self {
+        Scheduler::fixed(None).account(IoClass::Recycling, &|| true)
+    }
+
+    /// [`Scheduler::piece_bytes`], unless the work is urgent.
+    pub fn piece_bytes(&self) -> Option<usize> {
+        self.scheduler.piece_bytes().filter(|_| !(self.is_urgent)())
+    }
+
+    /// [`Scheduler::read_bytes_max`], unless the work is urgent.
+    pub fn read_bytes_max(&self) -> Option<usize> {
+        (self.scheduler.read_bytes_max()).filter(|_| !(self.is_urgent)())
+    }
+
+    pub async fn read(&self, bytes: usize) -> Turn {
+        self.turn(bytes, false).await
+    }
+
+    pub async fn write(&self, bytes: usize) -> Turn {
+        self.turn(bytes, true).await
+    }
+
+    /// For an fsync, or anything else that changes the disk and has no size.
+    pub async fn flush(&self) -> Turn {
+        self.turn(0, true).await
+    }
+
+    /// A turn that begins at once, and for which nobody waits. So it may be left unpolled.
+    pub fn bypass(&self, bytes: usize, is_write: bool) -> Turn {
+        let piece = self.piece(bytes, is_write);
+        let start = |it: &Shared| it.change(|state, now| state.rules.bypass(now, piece));
+        self.begun(self.scheduler.shared().map(start))
+    }
+
+    /// [`write`](Self::write) for a thread that is no executor. Nothing interrupts its sleep, so that is short.
+    pub(crate) fn write_blocking(&self, bytes: usize) -> Turn {
+        let sleep = async |pause: Duration| std::thread::sleep(pause.min(Duration::from_millis(1)));
+        futures_lite::future::block_on(self.wait(bytes, true, sleep))
+    }
+
+    async fn turn(&self, bytes: usize, is_write: bool) -> Turn {
+        let Some(shared) = self.scheduler.shared() else {
+            return self.begun(None);
+        };
+        let piece = self.piece(bytes, is_write);
+        let at_once = shared.change(|state, now| {
+            (!state.rules.is_contended(now)).then(|| state.rules.bypass(now, piece))
+        });
+        match at_once {
+            Some(running) => self.begun(Some(running)),
+            // Boxed, so that the callers' futures stay small.
+            None => Box::pin(self.wait(bytes, is_write, executor::sleep)).await,
+        }
+    }
+
+    async fn wait(&self, bytes: usize, is_write: bool, sleep: impl AsyncFn(Duration)) -> Turn {
+        let Some(shared) = self.scheduler.shared() else {
+            return self.begun(None);
+        };
+        let mut place: Option<Place<'_>> = None;
+        while !(self.is_urgent)() && !self.scheduler.is_troubled() {
+            let (ticket, bell, start) = shared.change(|state, now| {
+                let ticket = place.as_ref().map(|it| it.ticket);
+                let shares = SHARES.get().copied().unwrap_or_default();
+                let enqueue = || {
+                    state
+                        .rules
+                        .enqueue(now, self.piece(bytes, is_write), shares)
+                };
+                let ticket = ticket.unwrap_or_else(enqueue);
+                let bell = Arc::clone(state.bells.entry(ticket).or_default());
+                (ticket, bell, state.rules.start(now, ticket))
+            });
+            place.get_or_insert_with(|| Place { shared, ticket });
+            let pause = match start {
+                Start::Now(running) => return self.begun(Some(running)),
+                Start::After(pause) => pause.min(URGENCY_INTERVAL),
+                Start::Behind => URGENCY_INTERVAL,
+            };
+            or(across_threads(bell.notified()), sleep(pause)).await;
+        }
+        drop(place);
+        self.bypass(bytes, is_write)
+    }
+
+    fn piece(&self, bytes: usize, is_write: bool) -> Piece {
+        Piece {
+            class: self.class,
+            bytes,
+            is_write,
+        }
+    }
+
+    fn begun(&self, running: Option<Running>) -> Turn {
+        Turn(running.map(|it| (self.scheduler.clone(), it)))
+    }
+}
+
+/// A place in the queue, which ends with this.
+struct Place<'a> {
+    shared: &'a Shared,
+    ticket: Ticket,
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.shared.change(|state, now| {
+            state.bells.remove(&self.ticket);
+            state.rules.dequeue(now, self.ticket);
+        });
+    }
+}
+
+/// A piece of I/O counts as in flight until this is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct Turn(Option<(Scheduler, Running)>);
+
+impl Turn {
+    /// False if it has begun at once, for an idle disk or for urgent work.
+    pub fn is_scheduled(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.1.is_scheduled)
+    }
+
+    pub async fn during<T>(self, operation: impl Future<Output = T>) -> T {
+        operation.await
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        if let Some((scheduler, running)) = self.0.take()
+            && let Some(shared) = scheduler.shared()
+        {
+            shared.change(|state, now| state.rules.finish(now, &running));
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Which piece of background I/O may start. Pure: the time is an argument.
+//!
+//! Each class has a queue and a virtual time: the time that its pieces took, divided by its share. The waiting class with
+//! the lowest goes next, so none starves.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::window::{PIECE_BYTES, Window};
+use ringmain_base::io_class::{ClassUsage, IoClass, Shares};
+use ringmain_base::limits::PIPE_BYTES;
+
+/// Of scheduled writes in flight beside small commits, whatever the window: each commit's fsync flushes them too.
+const WRITE_BYTES_MAX: usize = 2 * PIECE_BYTES;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Piece {
+    pub class: IoClass,
+    /// 0 for an fsync. Of a deletion, what it frees.
+    pub bytes: usize,
+    pub is_write: bool,
+}
+
+impl Piece {
+    /// What it takes of the window.
+    fn weight(self) -> usize {
+        match self.bytes == 0 || self.class == IoClass::Deletion {
+            true => PIECE_BYTES,
+            false => self.bytes,
+        }
+    }
+
+    fn write_weight(self) -> usize {
+        if self.is_write { self.weight() } else { 0 }
+    }
+}
+
+/// A piece that waits. Later ones of its class are greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(IoClass, u64);
+
+#[derive(Debug)]
+pub(super) struct Running {
+    pub piece: Piece,
+    since: Duration,
+    /// It counts against the window.
+    pub is_scheduled: bool,
+    /// What it adds to the writes in flight beside small commits, urgent ones too.
+    contending_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) enum Start {
+    Now(Running),
+    /// It is next, after this pause.
+    After(Duration),
+    /// Until [`Rules::take_next`] names it.
+    Behind,
+}
+
+#[derive(Debug, Default)]
+struct Class {
+    waiting: VecDeque<(Ticket, Piece)>,
+    running_count: usize,
+    share: u32,
+    virtual_time: Duration,
+    usage: ClassUsage,
+    /// Up to when `usage` is counted.
+    counted_until: Duration,
+}
+
+impl Class {
+    fn usage(&self, now: Duration) -> ClassUsage {
+        let passed = now.saturating_sub(self.counted_until);
+        ClassUsage {
+            bytes: self.usage.bytes,
+            busy: self.usage.busy + passed * u32::from(self.running_count > 0),
+            waited: self.usage.waited + passed * u32::from(!self.waiting.is_empty()),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rules {
+    window: Window,
+    classes: [Class; IoClass::ALL.len()],
+    ticket_count: u64,
+    /// Of the class that was served last.
+    virtual_time: Duration,
+    /// The weights of the scheduled pieces in flight, and of the writes among them.
+    in_flight: usize,
+    writes_in_flight: usize,
+    /// See [`Running::contending_bytes`].
+    contending_bytes: usize,
+    peak_writes: usize,
+    /// Since when scheduled pieces are in flight without a break, and the weight of all since then.
+    burst: (Duration, usize),
+    resume_at: Duration,
+    /// When a piece of any kind last ended.
+    last_end: Duration,
+    /// The piece that knows that it is next.
+    told: Option<Ticket>,
+}
+
+impl Rules {
+    pub(super) fn is_contended(&self, now: Duration) -> bool {
+        self.window.is_contended(now)
+    }
+
+    /// Two reads fit the window, so that one's successor is ready when it ends.
+    pub(super) fn read_bytes_max(&self, now: Duration) -> Option<usize> {
+        let bytes = 1 << (self.window.bytes() / 2).max(PIECE_BYTES).ilog2();
+        (self.is_contended(now) && bytes < PIPE_BYTES).then_some(bytes)
+    }
+
+    pub(super) fn usage(&self, now: Duration) -> Vec<ClassUsage> {
+        self.classes.iter().map(|it| it.usage(now)).collect()
+    }
+
+    pub(super) fn peak_write_bytes(&self) -> u64 {
+        self.peak_writes as u64
+    }
+
+    pub(super) fn note_commit(&mut self, now: Duration, bytes: usize, took: Duration) {
+        let is_idle = self.classes.iter().all(|it| it.running_count == 0);
+        let was_alone = is_idle && self.last_end + took <= now;
+        self.window.note_commit(now, bytes, took, was_alone);
+    }
+
+    pub(super) fn note_written(&mut self, bytes: usize) {
+        self.window.interval.written_bytes += bytes as u64;
+    }
+
+    pub(super) fn enqueue(&mut self, now: Duration, piece: Piece, shares: Shares) -> Ticket {
+        self.ticket_count += 1;
+        let (ticket, virtual_time) = (Ticket(piece.class, self.ticket_count), self.virtual_time);
+        let class = self.class(now, piece.class);
+        class.share = shares.0[piece.class as usize];
+        // A class saves nothing up while it is idle.
+        class.virtual_time = class.virtual_time.max(virtual_time);
+        class.waiting.push_back((ticket, piece));
+        ticket
+    }
+
+    /// Returns its piece, unless that has started.
+    pub(super) fn dequeue(&mut self, now: Duration, ticket: Ticket) -> Option<Piece> {
+        let waiting = &mut self.class(now, ticket.0).waiting;
+        let at = waiting.binary_search_by_key(&ticket, |it| it.0).ok()?;
+        waiting.remove(at).map(|it| it.1)
+    }
+
+    pub(super) fn start(&mut self, now: Duration, ticket: Ticket) -> Start {
+        let is_contended = self.is_contended(now);
+        if is_contended && self.next(now) != Some(ticket) {
+            self.told.take_if(|it| *it == ticket);
+            return Start::Behind;
+        }
+        if is_contended && now < self.resume_at {
+            (self.told, self.window.interval.was_limiting) = (Some(ticket), true);
+            return Start::After(self.resume_at - now);
+        }
+        let Some(piece) = self.dequeue(now, ticket) else {
+            return Start::Behind;
+        };
+        let mut running = self.bypass(now, piece);
+        if is_contended {
+            running.is_scheduled = true;
+            self.virtual_time = self.classes[piece.class as usize].virtual_time;
+            if self.in_flight == 0 {
+                self.burst = (now, 0);
+            }
+            self.burst.1 += piece.weight();
+            self.in_flight += piece.weight();
+            self.writes_in_flight += piece.write_weight();
+            // A reader without read-ahead never waits for more, but would ask for larger pieces.
+            self.window.interval.was_limiting |= 4 * self.in_flight > self.window.bytes();
+        }
+        Start::Now(running)
+    }
+
+    pub(super) fn bypass(&mut self, now: Duration, piece: Piece) -> Running {
+        let (class, bytes) = (self.class(now, piece.class), piece.bytes as u64);
+        class.running_count += 1;
+        class.usage.bytes += bytes;
+        let interval = &mut self.window.interval;
+        let (is_deletion, weight) = (piece.class == IoClass::Deletion, piece.weight() as u64);
+        interval.scheduled_write_bytes += bytes * u64::from(piece.is_write && !is_deletion);
+        interval.background_bytes += weight * u64::from(piece.class != IoClass::Recycling);
+        let contending_bytes = piece.write_weight() * usize::from(self.is_contended(now));
+        self.contending_bytes += contending_bytes;
+        self.peak_writes = self.peak_writes.max(self.contending_bytes);
+        Running {
+            contending_bytes,
+            piece,
+            since: now,
+            is_scheduled: false,
+        }
+    }
+
+    pub(super) fn finish(&mut self, now: Duration, running: &Running) {
+        self.last_end = now;
+        self.contending_bytes -= running.contending_bytes;
+        let class = self.class(now, running.piece.class);
+        class.running_count -= 1;
+        if running.is_scheduled {
+            class.virtual_time += now.saturating_sub(running.since) / class.share.max(1);
+            self.in_flight -= running.piece.weight();
+            self.writes_in_flight -= running.piece.write_weight();
+            if self.in_flight == 0 {
+                self.resume_at = now + self.window.pause(now.saturating_sub(self.burst.0));
+            }
+        }
+    }
+
+    /// The piece that is to ask again, unless it knows.
+    pub(super) fn take_next(&mut self, now: Duration) -> Option<Ticket> {
+        let next = self.next(now);
+        next.filter(|_| std::mem::replace(&mut self.told, next) != next)
+    }
+
+    /// A piece that does not fit is not passed by smaller ones, except that reads pass a write which waits for writes.
+    fn next(&self, now: Duration) -> Option<Ticket> {
+        let first_of = |is_wanted: &dyn Fn(Piece) -> bool| {
+            let firsts = self.classes.iter().filter_map(|class| {
+                let (ticket, piece) = *class.waiting.front()?;
+                is_wanted(piece).then_some((class.virtual_time, ticket, piece))
+            });
+            firsts.min_by_key(|it| (it.0, it.1.1))
+        };
+        let (_, mut ticket, mut piece) = first_of(&|_| true)?;
+        if !self.is_contended(now) {
+            return Some(ticket);
+        }
+        let writes = self.writes_in_flight;
+        if piece.is_write && writes > 0 && writes + piece.weight() > WRITE_BYTES_MAX {
+            (_, ticket, piece) = first_of(&|it| !it.is_write)?;
+        }
+        // Below one piece, the disk must become idle for the pause to begin.
+        let (used, bytes_max) = match self.window.bytes() {
+            bytes if bytes < PIECE_BYTES => (self.burst.1, PIECE_BYTES),
+            bytes => (self.in_flight, bytes),
+        };
+        (self.in_flight == 0 || used + piece.weight() <= bytes_max).then_some(ticket)
+    }
+
+    /// With its usage counted up to now.
+    fn class(&mut self, now: Duration, class: IoClass) -> &mut Class {
+        let class = &mut self.classes[class as usize];
+        (class.usage, class.counted_until) = (class.usage(now), now);
+        class
+    }
+}

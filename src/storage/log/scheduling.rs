@@ -1,0 +1,93 @@
+//! When a log's background I/O waits for the [disk's scheduler](ringmain_io::scheduler), and when it is urgent.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use futures_lite::future::or;
+
+use super::{Condition, Log, LogInner};
+use crate::derived::DerivedState;
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Permit;
+use ringmain_io::scheduler::{IoClass, Scheduler, Turn};
+
+/// Pending batches pin memory, so a log may fall only so many writes behind.
+const PENDING_WRITES_MAX: usize = 8;
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    #[doc(hidden)]
+    pub fn scheduler(&self) -> Scheduler {
+        self.inner.core.disk.scheduler()
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// Whether a stop, a move, a truncation or a removal waits for the log's background work.
+    pub(super) fn is_awaited(&self) -> bool {
+        let state = self.state.borrow();
+        state.drains
+            || state.condition != Condition::Open
+            || self.is_truncating()
+            || self.maintenance.waiters() > 0
+    }
+
+    /// Whether the writer does more than recycling, or appends may come to wait for it.
+    fn is_writer_urgent(&self) -> bool {
+        let (state, commit_log) = (self.state.borrow(), self.core.commit_log());
+        !state.is_staging(commit_log.is_some())
+            || state.written.segment_base != state.active().base
+            || state.commit.stages_all
+            || state.flushed.offset < state.flush_awaited
+            || state.pending_bytes > PENDING_WRITES_MAX * state.config.stage_bytes_min
+            || self.core.capacity_changed.waiters() > 0
+            || commit_log.is_some_and(|it| it.is_recycling_urgent())
+            || self.is_awaited()
+    }
+
+    /// Many logs have enough to stage at the same moment. Unless the scheduler paces them, they go a few at a time, so that
+    /// the commit log's fsyncs need not wait behind all of them. Acknowledgements wait for rolls, which have permits of their own.
+    pub(super) async fn staging_permit(&self) -> Option<Permit> {
+        let is_staging = self.state.borrow().is_staging(self.has_commit_log());
+        if !is_staging || self.recycling_piece_bytes().is_some() {
+            return None;
+        }
+        let rolls = poll_fn(|context| {
+            let state = &mut *self.state.borrow_mut();
+            if state.commit.deferring.is_rolling {
+                return Poll::Ready(None);
+            }
+            state.writer_waker = Some(context.waker().clone());
+            Poll::Pending
+        });
+        match or(rolls, async { Some(self.core.staging.acquire(1).await) }).await {
+            None => Some(self.core.rolling.acquire(1).await),
+            permit => permit,
+        }
+    }
+
+    /// The most that the writer's next write may have, if that waits for its turn.
+    pub(super) fn recycling_piece_bytes(&self) -> Option<usize> {
+        if self.is_writer_urgent() {
+            return None;
+        }
+        self.core.disk.scheduler().piece_bytes()
+    }
+
+    /// For the writer's write of so many bytes, or 0 for its fsync. `None` unless it is recycling.
+    pub(super) async fn recycling_turn(&self, bytes: usize) -> Option<Turn> {
+        if !self.state.borrow().is_staging(self.has_commit_log()) {
+            return None;
+        }
+        let is_urgent = || self.is_writer_urgent();
+        let account = (self.core.disk.scheduler()).account(IoClass::Recycling, &is_urgent);
+        // The scheduler asks only now and then, and a large append must not wait for that.
+        let promoted = poll_fn(|context| {
+            if is_urgent() {
+                return Poll::Ready(account.bypass(bytes, true));
+            }
+            self.state.borrow_mut().writer_waker = Some(context.waker().clone());
+            Poll::Pending
+        });
+        Some(or(promoted, account.write(bytes)).await)
+    }
+}
