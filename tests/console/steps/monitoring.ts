@@ -58,6 +58,9 @@ export const monitoring: Steps = {
   async "the heat map takes 64 cores and measured limits"(tab) {
     const { nodes } = await tab.api<Cores>("/v1/cores");
     for (const node of nodes) {
+      for (const disk of node.disks) {
+        disk.background = [{ class: "write_back", bytes_per_second: 2e7, busy: 0.125, waiting: 0.8 }];
+      }
       const real = node.cores;
       node.cores = Array.from({ length: 64 }, (_, core) => ({
         ...(real[core % real.length] as (typeof real)[0]),
@@ -77,6 +80,7 @@ export const monitoring: Steps = {
     await tab.page.locator("button.heat-row").first().press("End");
     await tab.page.keyboard.press("ArrowUp");
     assert.match(tab.page.url(), /node=1&core=62/);
+    await tab.page.getByText("Backlog write-back").first().waitFor();
     await tab.screenshot("cores-64");
     await tab.go("/groups");
     await tab.page.unroute("**/v1/cores");

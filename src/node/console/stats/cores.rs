@@ -7,6 +7,7 @@ use crate::console::{ApiError, Json, Session};
 use ringmain_security::acl::{Operation, ResourceType};
 use ringmain_services::admin::MovedPartition;
 use ringmain_services::admin::placement::{CoresInUse, PoolStatus};
+use ringmain_services::admin::stats::io_classes::IoClassStats;
 use ringmain_services::admin::stats::limits::{self, Resource, Source};
 use ringmain_services::admin::stats::query::{CoreStats, NodeCores};
 use ringmain_services::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
@@ -44,6 +45,7 @@ struct Node {
 struct Disk {
     path: String,
     is_offline: bool,
+    background: Vec<IoClassStats>,
     #[serde(flatten)]
     limit: Limit,
 }
@@ -115,6 +117,7 @@ impl Node {
         let disks = node.disks.iter().take(DISKS_MAX).map(|it| Disk {
             path: it.path.clone(),
             is_offline: it.is_offline,
+            background: it.background.clone(),
             limit: Limit {
                 command: Resource::Disk.command(&it.path),
                 ..limit(Resource::Disk, it.bytes_per_second, it.limit)

@@ -232,7 +232,9 @@ fn cores(state: &AdminState, topic: Option<&str>) -> NodeCores {
             dir.absolute_path(),
             samples.dir_writes.latest(RECENT_SAMPLES),
         );
+        let io: Vec<_> = samples.dir_io.latest(RECENT_SAMPLES).collect();
         DiskStats {
+            background: super::io_classes::rates(io.iter().filter_map(|it| it.get(&index.0))),
             path: path.to_string_lossy().into_owned(),
             is_offline: dir.failure().is_some(),
             bytes_per_second: mean(recent.map(|it| it.get(&index.0).copied().unwrap_or(0.0))),

@@ -9,6 +9,7 @@
 mod answer;
 mod hardware;
 mod hot;
+pub mod io_classes;
 mod lag;
 pub mod limits;
 pub mod query;
@@ -59,6 +60,7 @@ struct Samples {
     lag: LagHistory,
     /// Bytes written per second, by the position of the directory in `log.dirs`.
     dir_writes: Series<BTreeMap<u16, f32>, RECENT_SAMPLES>,
+    dir_io: Series<BTreeMap<u16, io_classes::IoSample>, RECENT_SAMPLES>,
     hardware: Hardware,
     data_dir: String,
 }

@@ -181,6 +181,7 @@ pub struct DiskStats {
     pub is_offline: bool,
     pub bytes_per_second: f64,
     pub limit: Option<Limit>,
+    pub background: Vec<super::io_classes::IoClassStats>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -92,6 +92,12 @@ impl Sampler {
                 *dir_writes.entry(*dir).or_default() += rate;
             }
             samples.dir_writes.push(began_ms, dir_writes);
+            let dir_io = snapshots.iter().flat_map(|shard| {
+                let schedulers = shard.schedulers.iter();
+                schedulers
+                    .filter_map(|it| Some((it.dir_index, (shard.taken_at?, it.classes.clone()))))
+            });
+            samples.dir_io.push(began_ms, dir_io.collect());
         }
         if self.ticks.is_multiple_of(RECENT_SAMPLES) {
             let image = state.image();

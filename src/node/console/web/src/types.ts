@@ -124,6 +124,14 @@ export interface Limit {
   command: string;
 }
 
+/** What a class of background work uses of a disk. `busy` and `waiting` are shares of the time. */
+export interface IoClass {
+  class: string;
+  bytes_per_second: number;
+  busy: number;
+  waiting: number;
+}
+
 /** GET /v1/cores: the last two minutes. */
 export interface Cores {
   nodes: {
@@ -133,7 +141,7 @@ export interface Cores {
     cores: Core[];
     /** All disks together. */
     disk: Limit | null;
-    disks: (Limit & { path: string; is_offline: boolean })[];
+    disks: (Limit & { path: string; is_offline: boolean; background: IoClass[] })[];
     network: Limit | null;
     /** Whether only clients on the node's own host can reach it. */
     is_loopback: boolean;

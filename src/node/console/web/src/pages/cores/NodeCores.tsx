@@ -5,6 +5,7 @@ import type { Core, Cores } from "../../types";
 import { Card } from "../../ui/Card";
 import { Empty } from "../../ui/Notice";
 import { Prose } from "../../ui/Prose";
+import { BackgroundIo } from "./BackgroundIo";
 import { Gauge } from "./Gauge";
 import { HeatMap } from "./HeatMap";
 import { Hottest } from "./Hottest";
@@ -91,6 +92,7 @@ export function NodeCores({
           <Gauge title={node.is_loopback ? "Network (clients on loopback)" : "Network"} limit={node.network} />
         )}
       </div>
+      <BackgroundIo disks={node.disks} />
     </Card>
   );
 }
