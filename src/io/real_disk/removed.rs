@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use crate::scheduler::{IoClass, Scheduler};
+use crate::scheduler::{Account, IoClass, Scheduler};
 use ringmain_base::limits::REMOVED_FILES_MAX;
 
 /// Files up to this size are freed by whoever removes them.
@@ -114,27 +114,25 @@ impl Removed {
         thread.queue().map_or(Ok(()), |it| it.push(self, scheduler))
     }
 
-    /// For a file that has no name and no other user. The rest goes when it is closed.
-    fn shrink(&self, scheduler: &Scheduler, queue: &Queue) -> io::Result<()> {
-        let is_urgent = || {
-            let space = rustix::fs::fstatvfs(&self.file);
-            queue.len.load(Relaxed) > REMOVED_FILES_MAX / 2
-                || !space.is_ok_and(|it| it.f_bavail > it.f_blocks / FREE_PART_MIN)
-        };
-        let account = scheduler.account(IoClass::Deletion, &is_urgent);
+    fn is_space_short(&self) -> bool {
+        let space = rustix::fs::fstatvfs(&self.file);
+        !space.is_ok_and(|it| it.f_bavail > it.f_blocks / FREE_PART_MIN)
+    }
+
+    /// For a file that has no name and no other user.
+    fn shrink_and_close(self, account: &Account<'_>) -> io::Result<()> {
         let step_bytes = step_bytes();
         let mut size_bytes = self.file.metadata()?.len();
-        while size_bytes > 0 {
-            let is_paced = account.piece_bytes().is_some();
-            let rest = u64::from(is_paced) * ((size_bytes - 1) / step_bytes * step_bytes);
+        while size_bytes > step_bytes && account.piece_bytes().is_some() {
+            let rest = (size_bytes - 1) / step_bytes * step_bytes;
             let _turn = account.write_blocking((size_bytes - rest) as usize);
             self.file.set_len(rest)?;
-            if is_paced {
-                // Otherwise the next commit of the journal would discard many steps at once.
-                self.file.sync_data()?;
-            }
+            // Otherwise the next commit of the journal would discard many steps at once.
+            self.file.sync_data()?;
             size_bytes = rest;
         }
+        let _turn = account.write_blocking(size_bytes as usize);
+        drop(self);
         Ok(())
     }
 
@@ -172,8 +170,13 @@ fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
                 // Without room it goes when its last reader is done.
                 let _ = queue.push(file, scheduler);
             }
-            // After an error, closing it frees the rest.
-            Some(Ok(false)) => drop(file.shrink(&scheduler, queue)),
+            Some(Ok(false)) => {
+                let is_space_short = file.is_space_short();
+                let is_urgent =
+                    || is_space_short || queue.len.load(Relaxed) > REMOVED_FILES_MAX / 2;
+                // After an error, the close frees the rest.
+                let _ = file.shrink_and_close(&scheduler.account(IoClass::Deletion, &is_urgent));
+            }
             None | Some(Err(_)) => {}
         }
     }
@@ -201,9 +204,10 @@ mod tests {
         drop(writer);
         let removed = Removed::open(&path).unwrap();
         std::fs::remove_file(&path).unwrap();
-        let queue = FreeSpaceThread::new().queue().unwrap().clone();
-        (removed.shrink(&Scheduler::fixed(Some(4096)), &queue)).unwrap();
-        assert_eq!(removed.file.metadata().unwrap().len(), 0);
+        let account = Scheduler::fixed(Some(4096)).account(IoClass::Deletion, &|| false);
+        let file = removed.file.try_clone().unwrap();
+        removed.shrink_and_close(&account).unwrap();
+        assert_eq!(file.metadata().unwrap().len(), step);
         let mut held = Vec::new();
         File::from(reader).read_to_end(&mut held).unwrap();
         assert!(held == [7; 4 * 8192]);
