@@ -3,16 +3,13 @@
 import contextlib
 import functools
 import os
-import subprocess
-import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 
 import device
 import workloads
+from cold_reader import ColdReader
 from lineup import SYSTEMS, Lineup, Variant
-from measuring import Machine
 from producers import LEAD_IN_SECONDS, Producers, without_compiler
 from read_tables import BESIDE, CATCH_UP, FIO, catch_up_cell
 from results import Run
@@ -73,7 +70,7 @@ class CatchUp:
     def warm_jvm(self, system: System) -> None:
         """Small fetches from the page cache make the most calls."""
         limit = ("--seconds", str(WARM_UP_RUN_SECONDS))
-        read = functools.partial(self.consume, system, min(self.options.fetch_mib), *limit)
+        read = functools.partial(self.reader(system, min(self.options.fetch_mib)).read, *limit)
         self.lineup.warm_jvm(system, lambda: without_compiler(system, read), CPU)
 
     def disk_turn(self) -> None:
@@ -128,36 +125,15 @@ class CatchUp:
         return run | {key: (it - before[key]) / run["consumed_bytes"] for key, it in counters().items()}
 
     def read_alone(self, system: System, fetch_mib: int) -> Run:
-        run = without_compiler(system, lambda: self.consume(system, fetch_mib, "--loops", "1"))
+        run = without_compiler(system, lambda: self.reader(system, fetch_mib).read("--loops", "1"))
         return run | {"consumed_bytes": run["bytes"]}
 
     def read_beside(self, system: System, fetch_mib: int) -> Run:
-        """The producer's run, with what the consumer got meanwhile."""
-        started, before, spent = time.monotonic(), Machine.read(), system.server.cpu_seconds()
-        deadline = started + LEAD_IN_SECONDS + self.options.seconds
-        with ThreadPoolExecutor(1) as pool:
-            reader = pool.submit(self.read_until, system, fetch_mib, deadline)
-            run = self.produce(system)
-        consumed, after = reader.result(), Machine.read()
-        run |= after.noise_since(
-            before, after.children - before.children + system.server.cpu_seconds() - spent
-        )
-        rate = consumed / 1e6 / (time.monotonic() - started)
-        return run | {"consumed_bytes": consumed, "consumed_megabytes_per_second": rate}
+        seconds = LEAD_IN_SECONDS + self.options.seconds
+        return self.reader(system, fetch_mib).beside(lambda: self.produce(system), seconds)
 
-    def read_until(self, system: System, fetch_mib: int, deadline: float) -> int:
-        """Gives its thread idle priority on the load's core, to delay the producer only in the broker."""
-        subprocess.check_output(["taskset", "-cp", self.options.load_core, str(threading.get_native_id())])
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-        consumed = 0
-        while (left := deadline - time.monotonic()) > 0.01:
-            consumed += self.consume(system, fetch_mib, "--loops", "1", "--seconds", f"{left:.3f}")["bytes"]
-            system.drop_clean_pages()
-        return consumed
-
-    def consume(self, system: System, fetch_mib: int, *limits: str) -> Run:
-        shape = ("--fetch-bytes", f"{fetch_mib}MiB", "--in-flight", "1")
-        return self.producers.load.bench(system, "consume", COLD_TOPIC, *shape, *limits)
+    def reader(self, system: System, fetch_mib: int) -> ColdReader:
+        return ColdReader(self.producers.load, system, COLD_TOPIC, fetch_mib)
 
     def produce(self, system: System) -> Run:
         return self.producers.generate(system, PACED_TOPIC, PACED, self.options.seconds)

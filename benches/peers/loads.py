@@ -26,6 +26,7 @@ class Load:
     """Programs on the load's core."""
 
     def __init__(self, core: str):
+        self.core = core
         self.pinned = ["taskset", "-c", core]
 
     def bench(self, system: System, kind: str, topic: str, *words: str) -> dict:

@@ -28,6 +28,7 @@ KAFKA_JVM = """-Xmx6g -Xms6g -XX:MetaspaceSize=96m -XX:+UseG1GC -XX:MaxGCPauseMi
 # What its start script says where nothing else is asked for.
 KAFKA_JVM_SHIPPED = """-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20
     -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent""".split()
+WRITE_BACK_SECONDS_MAX = 180
 EPOLL = {"ringmain.io.backend": '"epoll"'}
 KAFKA_SETTINGS = {
     # As in the config/server.properties that it ships.
@@ -266,11 +267,24 @@ class System:
         os.sync()
         self.drop_clean_pages()
 
-    def drop_clean_pages(self) -> None:
-        for path in self.server.directory.rglob("*.log"):
+    def drop_clean_pages(self, topic: str | None = None) -> None:
+        """Of all logs, or of one topic and the backlog. It also starts the writeback of their dirty pages."""
+        home = self.server.directory
+        for path in [*self.segments(topic), *home.glob("backlog/*.log")] if topic else home.rglob("*.log"):
             # A backlog file is removed once it is written back.
             with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def segments(self, topic: str) -> Iterator[Path]:
+        return self.server.directory.glob(f"{topic}-[0-9]*/*.log")
+
+    def await_write_back(self) -> None:
+        """Until Ringmain's backlog is empty."""
+        deadline = time.monotonic() + WRITE_BACK_SECONDS_MAX
+        while any(sum(it.metrics().get("backlog_bytes", [])) for it in self.servers()):
+            if time.monotonic() > deadline:
+                raise Failed(f"{self.name}: the backlog is not empty after {WRITE_BACK_SECONDS_MAX} s")
+            time.sleep(0.5)
 
 
 def start_systems(tools: Tools, core: str, directory: Path, names: list[str]) -> Iterator[System]:
