@@ -28,7 +28,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  *
  * <pre>
  * open BOOTSTRAP TOPIC PARTITIONS CLIENTS RATE IS_SPREAD   see Shape in java_clients.py
- * send SECONDS                                             answers with JSON once each record has arrived
+ * send SECONDS [LAG_SECONDS_MAX]                           answers with JSON once each record sent has arrived;
+ *                                                          stops sending if the consumers are further behind schedule
  * close
  * </pre>
  */
@@ -45,6 +46,7 @@ public final class Application {
     private final List<KafkaConsumer<byte[], byte[]>> consumers = new ArrayList<>();
     private final List<Thread> readers = new ArrayList<>();
     private final List<Metric> fetchCounters = new ArrayList<>();
+    private final long opened = System.nanoTime();
     private volatile Arrivals arrivals;
 
     public static void main(String[] arguments) throws Exception {
@@ -62,7 +64,8 @@ public final class Application {
             var answer = "done";
             switch (words[0]) {
                 case "open" -> application = new Application(settings, words);
-                case "send" -> answer = application.send(Double.parseDouble(words[1]));
+                case "send" -> answer = application.send(Double.parseDouble(words[1]),
+                    words.length > 2 ? Double.parseDouble(words[2]) : Double.POSITIVE_INFINITY);
                 case "close" -> application.close();
                 default -> throw new IllegalArgumentException(line);
             }
@@ -99,7 +102,7 @@ public final class Application {
         });
         var reader = new Thread(() -> {
             try {
-                while (true) consumer.poll(Duration.ofSeconds(1)).forEach(record -> arrivals.add(record.value()));
+                while (true) consumer.poll(Duration.ofSeconds(1)).forEach(record -> receive(record.value()));
             } catch (WakeupException closing) {
                 consumer.close();
             }
@@ -109,15 +112,26 @@ public final class Application {
         reader.start();
     }
 
-    private String send(double seconds) throws InterruptedException {
-        int records = (int) Math.ceil(rate * seconds);
+    private void receive(byte[] value) {
+        var fields = ByteBuffer.wrap(value);
+        int number = fields.getInt();
+        long due = fields.getLong();
+        // A broker may still append what a failed process had sent.
+        if (due >= opened) arrivals.add(number, due);
+    }
+
+    private String send(double seconds, double lagSecondsMax) throws InterruptedException {
+        int planned = (int) Math.ceil(rate * seconds);
         var filler = new byte[RECORD_BYTES];
         // A virtual disk may skip zeros.
         new Random(0).nextBytes(filler);
-        arrivals = new Arrivals(new AtomicLongArray(records), new CountDownLatch(records));
+        arrivals = new Arrivals(new AtomicLongArray(planned), new CountDownLatch(planned));
         double fetchesBefore = fetches();
         long started = System.nanoTime();
-        for (int number = 0; number < records; number++) {
+        int number = 0;
+        for (; number < planned; number++) {
+            double lagSeconds = (System.nanoTime() - started) / 1e9 - (double) arrivals.count() / rate;
+            if (number > 0 && lagSeconds > lagSecondsMax) break;
             long due = started + number * 1_000_000_000L / rate;
             while (System.nanoTime() < due) LockSupport.parkNanos(PAUSE_NANOS);
             var key = ByteBuffer.allocate(Integer.BYTES).putInt(number).array();
@@ -127,12 +141,15 @@ public final class Application {
                 if (error != null) fail(error);
             });
         }
-        arrivals.await();
+        int records = number;
+        arrivals.await(records);
         double took = (System.nanoTime() - started) / 1e9;
         var sorted = IntStream.range(0, records).mapToLong(arrivals.latencyNanos()::get).sorted().toArray();
         return String.format(Locale.ROOT,
-            "{\"records\": %d, \"seconds\": %f, \"fetches\": %.0f, \"latency_ms\": {\"p50\": %f, \"p99\": %f}}",
-            records, took, fetches() - fetchesBefore, sorted[records / 2] / 1e6, sorted[(int) (records * 0.99)] / 1e6);
+            "{\"records\": %d, \"is_cut_short\": %b, \"seconds\": %f, \"fetches\": %.0f, "
+                + "\"latency_ms\": {\"p50\": %f, \"p99\": %f}}",
+            records, records < planned, took, fetches() - fetchesBefore,
+            sorted[records / 2] / 1e6, sorted[(int) (records * 0.99)] / 1e6);
     }
 
     private double fetches() {
@@ -152,20 +169,23 @@ public final class Application {
 
     /** The records of one `send`. A latency runs from the scheduled send, and is 0 until the record arrives. */
     private record Arrivals(AtomicLongArray latencyNanos, CountDownLatch missing) {
-        void add(byte[] value) {
-            var fields = ByteBuffer.wrap(value);
-            int number = fields.getInt();
-            if (!latencyNanos.compareAndSet(number, 0, System.nanoTime() - fields.getLong())) {
+        void add(int number, long due) {
+            if (!latencyNanos.compareAndSet(number, 0, System.nanoTime() - due)) {
                 throw new IllegalStateException("record " + number + " was consumed twice");
             }
             missing.countDown();
         }
 
-        void await() throws InterruptedException {
+        long count() {
+            return latencyNanos.length() - missing.getCount();
+        }
+
+        void await(int sent) throws InterruptedException {
+            for (int unsent = sent; unsent < latencyNanos.length(); unsent++) missing.countDown();
             long before = missing.getCount();
             while (!missing.await(STALL_SECONDS_MAX, TimeUnit.SECONDS)) {
                 if (missing.getCount() == before) {
-                    throw new IllegalStateException(before + " of " + latencyNanos.length() + " records were not consumed");
+                    throw new IllegalStateException(before + " of " + sent + " records were not consumed");
                 }
                 before = missing.getCount();
             }

@@ -3,6 +3,9 @@
 import contextlib
 import dataclasses
 import os
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 
 from java_clients import TOPIC, JavaClients, Shape
 from lineup import SYSTEMS, Lineup, Variant, counted
@@ -25,13 +28,22 @@ def ordinary(lineup: Lineup) -> None:
     options = lineup.options
     variants = lineup.variants(SYSTEMS, [1, 8] if options.is_release else [1, 8, 32])
     shapes = [Shape(PARTITIONS, CLIENTS, rate, is_spread=True) for rate in options.rates or RATES]
+
+    def measure(clients: JavaClients, replicas: int, setup: str) -> None:
+        cells = {f"{it.rate:,} records/s, {setup}": it for it in shapes}
+        compare(lineup, APPLICATION, clients, variants, replicas, cells)
+
+    each_setup(lineup, measure)
+
+
+def each_setup(lineup: Lineup, measure: Callable[[JavaClients, int, str], None]) -> None:
+    """Calls `measure` for each protocol and number of replicas, with the name of that setup."""
+    options = lineup.options
     for protocol in dict.fromkeys(options.protocols):
-        tls = Tls(lineup.directory) if protocol == "tls" else None
+        tls = Tls(Path(tempfile.mkdtemp(dir=lineup.directory))) if protocol == "tls" else None
         with contextlib.closing(JavaClients(options, lineup.tools, tls)) as clients:
             for replicas in options.replicas:
-                setup = f"{counted(replicas, 'replica')}, {'TLS' if tls else 'plain'}"
-                cells = {f"{it.rate:,} records/s, {setup}": it for it in shapes}
-                compare(lineup, APPLICATION, clients, variants, replicas, cells)
+                measure(clients, replicas, f"{counted(replicas, 'replica')}, {'TLS' if tls else 'plain'}")
 
 
 def session(lineup: Lineup) -> None:
@@ -54,12 +66,7 @@ def compare(
     replicas: int,
     cells: dict[str, Shape],
 ) -> None:
-    with contextlib.ExitStack() as stack:
-        systems = []
-        for variant in variants:
-            with lineup.attempt(part, f"{next(iter(cells))}; preparing {variant.name}"):
-                system = stack.enter_context(lineup.running(variant, replicas, clients.tls))
-                systems += prepare(lineup, clients, system, list(cells.values()))
+    with prepared(lineup, part, clients, variants, replicas, cells) as systems:
         for cell, shape in cells.items():
             for system in lineup.turns(systems):
                 with lineup.attempt(part, f"{cell}; {system.name}"), system.awake():
@@ -68,6 +75,26 @@ def compare(
                     lineup.record(part, cell, system, run, shown)
                 # Kafka's dirty pages are not to be written during the next run.
                 os.sync()
+
+
+@contextlib.contextmanager
+def prepared(
+    lineup: Lineup,
+    part: str,
+    clients: JavaClients,
+    variants: list[Variant],
+    replicas: int,
+    cells: dict[str, Shape],
+    ringmain_settings: Mapping[str, int] | None = None,
+) -> Iterator[list[System]]:
+    """The systems that could be started and warmed up."""
+    with contextlib.ExitStack() as stack:
+        systems = []
+        for variant in variants:
+            with lineup.attempt(part, f"{next(iter(cells))}; preparing {variant.name}"):
+                running = lineup.running(variant, replicas, clients.tls, ringmain_settings)
+                systems += prepare(lineup, clients, stack.enter_context(running), list(cells.values()))
+        yield systems
 
 
 def prepare(lineup: Lineup, clients: JavaClients, system: System, shapes: list[Shape]) -> list[System]:

@@ -4,12 +4,15 @@ import argparse
 import contextlib
 import dataclasses
 import json
+import os
 import signal
+import statistics
 from collections import defaultdict
 from collections.abc import Iterator
+from pathlib import Path
 
 import jvm
-from measuring import Driven, Machine, io_backend
+from measuring import TICKS_PER_SECOND, Driven, Machine, Server, io_backend
 from results import Run
 from systems import System, Tools
 from tls import Tls
@@ -53,14 +56,16 @@ class JavaClients:
         self.command += [str(tls.client_file)] if tls else []
         self.load: Driven | None = None
 
-    def run(self, system: System, shape: Shape, seconds: float) -> Run:
+    def run(self, system: System, shape: Shape, seconds: float, lag_seconds_max: float | None = None) -> Run:
+        """A run that falls `lag_seconds_max` behind its schedule stops sending, and `is_cut_short`."""
+        limit = f" {lag_seconds_max}" if lag_seconds_max else ""
         self.load = self.load or Driven(self.command)
         try:
             words = (system.server.address, TOPIC, *dataclasses.astuple(shape))
             with topic_settings(system):
                 self.load.answer(f"open {' '.join(map(str, words))}\n")
-                self.load.answer(f"send {self.lead_in}\n")
-                run = measure(self.load, system, seconds)
+                self.load.answer(f"send {self.lead_in}{limit}\n")
+                run = measure(self.load, system, f"send {seconds}{limit}\n")
                 self.load.answer("close\n")
         except BaseException:
             self.close()
@@ -73,11 +78,15 @@ class JavaClients:
             self.load = None
 
 
-def measure(load: Driven, system: System, seconds: float) -> Run:
+def measure(load: Driven, system: System, command: str) -> Run:
     # A scrape costs CPU time and wakeups, so it stays outside their readings.
     before = scraped(system) | process_counters(load, system)
     machine = Machine.read()
-    run: Run = json.loads(load.answer(f"send {seconds}\n"))
+    sides = {"broker": system.server, "client": load}
+    idle = {side: idle_seconds(it) for side, it in sides.items()}
+    run: Run = json.loads(load.answer(command))
+    for side, it in sides.items():
+        run[f"{side}_core_share"] = max(1 - (idle_seconds(it) - idle[side]) / run["seconds"], 0)
     machine_after = Machine.read()
     after = process_counters(load, system) | scraped(system)
     used = {name: it - before[name] for name, it in after.items()}
@@ -89,6 +98,13 @@ def measure(load: Driven, system: System, seconds: float) -> Run:
     run |= {"broker_share": brokers / run["seconds"], "client_share": clients / run["seconds"]}
     run["compiler_share"] = compiler / brokers
     return run | machine_after.noise_since(machine, brokers + clients)
+
+
+def idle_seconds(process: Server) -> float:
+    """The mean of the process's cores. The kernel or a JIT compiler can fill what the process leaves."""
+    cores = {f"cpu{it}" for it in os.sched_getaffinity(process.pid)}
+    lines = map(str.split, Path("/proc/stat").read_text(encoding="ascii").splitlines())
+    return statistics.fmean(int(it[4]) + int(it[5]) for it in lines if it[0] in cores) / TICKS_PER_SECOND
 
 
 def scraped(system: System) -> dict[str, float]:

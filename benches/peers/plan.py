@@ -3,21 +3,27 @@
 import argparse
 import dataclasses
 import functools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
+import busy_latency
 import workloads
+from busy_latency import BusyLatency
 from producers import LEAD_IN_SECONDS, RUN_BYTES_MAX, Producers, Run, sustained_seconds
+from steady_tables import BUSY_LATENCY, LONG_RETENTION
 from systems import System
+from testbed import Testbed
 from workloads import Workload
 
-PARTS = ("produce", "latency", "perf-test", "e2e-latency", "disk", "sustained")
+PARTS = ("produce", "latency", "perf-test", "e2e-latency", "disk", "sustained", LONG_RETENTION, BUSY_LATENCY)
 # The order within a round. Ringmain runs between the two systems that it is compared with most.
 BROKERS = ("kafka-flush", "kafka", "epoll", "ringmain", "baseline", "ringmain-relaxed")
 ORDER = (*BROKERS, "floor-direct", "floor")
 # 7 to 10 GB for 100 partitions: more than the dirty data that Linux allows on a small machine.
 RETENTION = (f"segment.bytes={32 << 20}", f"retention.bytes={64 << 20}")
 SUSTAINED_BYTES = 16 << 30
+# Per partition. It only bounds the disk space: records that expire in the backlog are never written back.
+LONG_RETENTION_BYTES = 256 << 20
 # Of a sustained run's length, for fio in each round.
 DISK_TEST_SHARE = 1 / 6
 MANY_PARTITIONS = 1000
@@ -28,6 +34,7 @@ RUN_OVERHEAD_SECONDS = 0.15
 CLEANUP_SECONDS = 4.0
 KAFKA_SECONDS_PER_PARTITION = 0.035
 JAVA_CLIENT_START_SECONDS = 3.0
+FILL_SECONDS_PER_BYTE = 1 / 200e6
 # The JVM's first warm-up, in units of --warm-up.
 FIRST_WARM_UP = 16
 
@@ -53,6 +60,11 @@ class Step:
     disk_seconds: float = 0
     # Unmeasured runs against Kafka, for a client whose requests differ from those of `warm_up`.
     rehearsals: int = 0
+    # Each run has a new topic, and the disk to itself.
+    is_long: bool = False
+    # Writes what the runs need to new topics, once for each system.
+    fill: Callable[[Producers, Testbed, System, str], None] | None = None
+    ringmain_settings: Mapping[str, int] = dataclasses.field(default_factory=dict)
 
     def seconds(self, rounds: int) -> float:
         return self.setup_seconds + rounds * self.round_seconds
@@ -88,11 +100,15 @@ class Plan:
         if is_first:
             yield from self.kafka_tools(cores)
             yield from self.librdkafka(cores)
-            sustained = list(self.sustained(cores))
+            brokers = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
+            sustained = [self.sustained(it, cores, brokers) for it in workloads.SUSTAINED]
             # One sustained round without the brokers.
             disk = dataclasses.replace(sustained[0], part="disk", name="write limit", systems=(), rounds=1)
-            yield dataclasses.replace(disk, setup_seconds=CLEANUP_SECONDS, round_seconds=disk.disk_seconds)
+            yield dataclasses.replace(
+                disk, setup_seconds=CLEANUP_SECONDS, round_seconds=disk.disk_seconds, is_long=False
+            )
             yield from sustained
+            yield from self.sizing(cores, brokers)
 
     def systems(self, *default: str) -> tuple[str, ...]:
         """Systems that --systems names take part in everything."""
@@ -172,13 +188,52 @@ class Plan:
             name = workloads.with_partitions(label, load.partitions)
             yield self.step("clients", name, cores, systems, load, measure, seconds + 2, self.rounds(cores))
 
-    def sustained(self, cores: int) -> Iterator[Step]:
+    def sustained(self, load: Workload, cores: int, systems: tuple[str, ...]) -> Step:
         seconds, rounds = self.options.sustained_seconds, self.options.sustained_repeats
-        systems = tuple(it for it in self.systems("ringmain", "kafka") if it in BROKERS)
         setup = CLEANUP_SECONDS + self.options.warm_up + len(systems) * self.options.seconds
         each = sum(sustained_seconds(it, seconds) + 2 * CLEANUP_SECONDS for it in systems)
         each += DISK_TEST_SHARE * seconds
-        for load in workloads.SUSTAINED:
-            measure = functools.partial(Producers.sustain, workload=load, seconds=seconds)
-            shape = (load.partitions, measure, load, RETENTION, DISK_TEST_SHARE * seconds)
-            yield Step("sustained", load.name, cores, systems, rounds, setup, each, SUSTAINED_BYTES, *shape)
+        measure = functools.partial(Producers.sustain, workload=load, seconds=seconds)
+        shape = (SUSTAINED_BYTES, load.partitions, measure, load, RETENTION, DISK_TEST_SHARE * seconds)
+        return Step("sustained", load.name, cores, systems, rounds, setup, each, *shape, is_long=True)
+
+    def sizing(self, cores: int, systems: tuple[str, ...]) -> Iterator[Step]:
+        """busy-latency takes Kafka's rate from long-retention, or else from one such run of its own."""
+        busy = BusyLatency(self.options)
+        yield self.long_retention(cores, systems, busy)
+        if systems and (LONG_RETENTION not in self.options.only or "kafka" not in systems):
+            kafka = self.long_retention(cores, ("kafka",), busy)
+            yield dataclasses.replace(kafka, part=BUSY_LATENCY, rounds=1)
+        yield self.busy_latency(cores, systems, busy)
+
+    def long_retention(self, cores: int, systems: tuple[str, ...], busy: BusyLatency) -> Step:
+        segment_bytes, backlog_bytes = self.options.segment_mib << 20, self.options.backlog_mib << 20
+        return dataclasses.replace(
+            self.sustained(busy_latency.LOAD, cores, systems),
+            part=LONG_RETENTION,
+            measure=busy.sustain,
+            bytes_max=busy_latency.LOAD.partitions * (LONG_RETENTION_BYTES + segment_bytes) + backlog_bytes,
+            topic_settings=(f"segment.bytes={segment_bytes}", f"retention.bytes={LONG_RETENTION_BYTES}"),
+            ringmain_settings={"ringmain.backlog.bytes": backlog_bytes},
+        )
+
+    def busy_latency(self, cores: int, systems: tuple[str, ...], busy: BusyLatency) -> Step:
+        load = busy_latency.LOAD
+        filled = len(systems) * (busy.filled_bytes + (self.options.cold_mib << 20))
+        rehearsal = busy.run_seconds * ("kafka" in systems)
+        return Step(
+            BUSY_LATENCY,
+            f"{load.name}, {busy_latency.RATE_SHARE * 100:.0f} % of Kafka's rate",
+            cores,
+            systems,
+            self.rounds(cores),
+            setup_seconds=self.options.warm_up + filled * FILL_SECONDS_PER_BYTE + rehearsal,
+            round_seconds=len(systems) * (busy.run_seconds + CLEANUP_SECONDS),
+            bytes_max=2 * filled,
+            partitions=load.partitions,
+            measure=busy.measure,
+            warm_up=load,
+            topic_settings=busy.topic_settings,
+            rehearsals=1,
+            fill=busy.fill,
+        )

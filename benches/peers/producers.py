@@ -37,13 +37,15 @@ class Producers:
         """A short run of `ringmain bench produce`."""
         limits = ["--bytes", str(RUN_BYTES_MAX)]
         if workload.rate:
-            # On the same connections, since their first requests would set the tail latency.
-            run = self.bench(system, topic, workload, seconds, "--warm-up-seconds", str(LEAD_IN_SECONDS))
-            lead_in = run["bytes"] / run["seconds"] * LEAD_IN_SECONDS
-            return run | {"lead_in_bytes": lead_in, "rate": workload.rate}
+            return self.pace(system, topic, workload, seconds, LEAD_IN_SECONDS)
         # Separately, since write amplification needs its exact size.
         lead_in = self.bench(system, topic, workload, LEAD_IN_SECONDS, *limits)["bytes"]
         return self.bench(system, topic, workload, seconds, *limits) | {"lead_in_bytes": lead_in}
+
+    def pace(self, system: System, topic: str, workload: Workload, seconds: float, lead_in: float) -> Run:
+        """The lead-in is on the same connections, since their first requests would set the tail latency."""
+        run = self.bench(system, topic, workload, seconds, "--warm-up-seconds", f"{lead_in:g}")
+        return run | {"lead_in_bytes": run["bytes"] / run["seconds"] * lead_in, "rate": workload.rate}
 
     def warm(self, system: System, topic: str, workload: Workload, seconds: float) -> Run:
         return self.bench(system, topic, workload, seconds, "--bytes", str(RUN_BYTES_MAX))
@@ -52,7 +54,8 @@ class Producers:
         """A long run, measured after a lead-in that fills the caches."""
         seconds = sustained_seconds(system.name, seconds)
         lead_in = self.bench(system, topic, workload, seconds * device.LEAD_IN_SHARE)
-        run = self.bench(system, topic, workload, seconds * (1 - device.LEAD_IN_SHARE))
+        rest = seconds * (1 - device.LEAD_IN_SHARE)
+        run = with_deferred_writes(system, lambda: self.bench(system, topic, workload, rest))
         return run | {"lead_in_bytes": lead_in["bytes"], "lead_in_seconds": lead_in["seconds"]}
 
     def bench(self, system: System, topic: str, workload: Workload, seconds: float, *limits: str) -> Run:
@@ -154,6 +157,23 @@ def without_compiler(system: System, measure: Callable[[], Run]) -> Run:
     for cost in ("cpu_seconds_per_gigabyte", "cpu_seconds_per_million_records"):
         run[cost] *= 1 - share
     return run | {"compiler_share": share}
+
+
+def with_deferred_writes(system: System, measure: Callable[[], Run]) -> Run:
+    """Adds what shows a steady state: the disk's writes during the run, and what the backlog kept."""
+    before, written = system.server.metrics(), device.bytes_written(system.tools.target)
+    run = measure()
+    written_after, after = device.bytes_written(system.tools.target), system.server.metrics()
+    if written is not None and written_after is not None:
+        run["concurrent_write_amplification"] = (written_after - written) / run["bytes"]
+    if "backlog_bytes" in after:
+        growth, deferred, written_back = (
+            sum(after[name]) - sum(before[name])
+            for name in ("backlog_bytes", "backlog_deferred_bytes_total", "backlog_written_back_bytes_total")
+        )
+        run |= {"backlog_bytes": sum(after["backlog_bytes"]), "backlog_growth_share": growth / run["bytes"]}
+        run["not_written_back_share"] = (deferred - written_back) / run["bytes"]
+    return run
 
 
 def with_disk_writes(system: System, measure: Callable[[], Run]) -> Run:

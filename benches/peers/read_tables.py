@@ -1,11 +1,16 @@
-"""The Markdown tables of the parts application, session and catch-up."""
+"""The Markdown tables of the parts application, highest-rate, session and catch-up."""
 
+from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
+from results import Run
 from tables import CPU, RATE, Runs, heading, median, middle
 
 APPLICATION, SESSION, CATCH_UP, BESIDE = "application", "session", "catch-up", "beside-catch-up"
+HIGHEST_RATE = "highest-rate"
+P99_MS_MAX = 100
+SATURATED_SHARE = 0.9
 FIO = "fio"
 RECORD_CPU = "cpu_us_per_record"
 P99 = "latency_ms.p99"
@@ -63,6 +68,40 @@ def application(row: Row) -> dict[str, str]:
     }
 
 
+def highest_rate(row: Row) -> dict[str, str]:
+    kafka = Row(row.runs, row.part, row.cell, "kafka")
+    is_low, is_high = (any(row.values(key)) for key in ("is_lower_bound", "is_upper_bound"))
+    is_kafka_low, is_kafka_high = (any(kafka.values(key)) for key in ("is_lower_bound", "is_upper_bound"))
+    limits = Counter(map(limit, row.runs.rounds(row.part, row.cell, row.system).values()))
+    shares = (row.percent(f"missed.{side}_core_share") for side in ("broker", "client"))
+    return {
+        "Records/s": bound(row.figure("rate"), is_low, is_high),
+        "x Kafka (aim with 3 replicas: 2)": bound(
+            row.ratio("rate", "kafka"), is_low or is_kafka_high, is_high or is_kafka_low
+        ),
+        "x baseline": row.to_baseline("rate"),
+        "p99, ms": row.figure(P99),
+        "Lowest rate that missed": row.figure("missed.rate"),
+        "There: brokers'; clients' core, % busy": "; ".join(shares),
+        "Limit (rounds)": ", ".join(f"{name} ({rounds})" for name, rounds in limits.most_common()),
+    }
+
+
+def limit(run: Run) -> str:
+    if run["is_upper_bound"]:
+        return "missed at every rate"
+    is_broker_full = run["missed"]["broker_core_share"] > SATURATED_SHARE
+    if run["is_lower_bound"]:
+        return "**both cores**" if is_broker_full else "**clients' core**"
+    return "brokers' core" if is_broker_full else "neither core"
+
+
+def bound(figure: str, is_lower: bool, is_upper: bool) -> str:
+    if figure == "-" or not (is_lower or is_upper):
+        return figure
+    return f"{figure}, inconclusive" if is_lower and is_upper else f"{'≥' if is_lower else '≤'} {figure}"
+
+
 def session(row: Row) -> dict[str, str]:
     smallest = min(run["partitions"] for run in row.runs.all() if run["part"] == SESSION)
     return {
@@ -101,6 +140,7 @@ def sources(row: Row) -> dict[str, str]:
 
 TABLES = {
     APPLICATION: ("An ordinary application, per record", application),
+    HIGHEST_RATE: (f"Highest rate with an end-to-end p99 under {P99_MS_MAX} ms", highest_rate),
     SESSION: ("One active partition, per record", session),
     CATCH_UP: ("One consumer from the disk", catch_up),
     BESIDE: ("Consumer beside a producer", beside),
@@ -119,6 +159,8 @@ def table(runs: Runs, part: str) -> str:
     lines = [f"| {' | '.join(it)} |" for it in cells]
     if cold := [it.cell for it in rows if not all(it.values("is_warm"))]:
         lines.append(f"\nKafka's warm-up had not settled, so raise --jvm-warm-up: {'; '.join(cold)}.")
+    if any(any(it.values("is_lower_bound")) for it in rows):
+        lines.append("\nWhere the clients' core was full, the broker's rate is only a lower bound.")
     if part == SESSION and any(min(it.values(FETCHES)) < SESSION_FETCHES_MIN for it in rows):
         lines.append("\nRecords shared fetches, which hides the cost of a session: lower --rates.")
     return "\n".join(lines)

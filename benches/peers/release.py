@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import cluster_table
-from read_tables import APPLICATION, CATCH_UP, FIO, RECORD_CPU
+from read_tables import APPLICATION, CATCH_UP, FIO, RECORD_CPU, SATURATED_SHARE
 from results import Results, Run, value
 from steady_tables import AMPLIFICATION, NONE, P50, P99, introduction, table
 from tables import CPU, MEMORY, RATE, Runs, middle, short
@@ -21,7 +21,6 @@ OPTIONS = (
 )
 # Ringmain notices a killed process by its closed port. Only a hang makes both systems wait for a timeout.
 FAULTS = {"pause": "Failover, a broker hangs", "kill-controller": "Failover, the controller's node is killed"}
-SATURATED_SHARE = 0.9
 HEAD = ["Ringmain", "Kafka", "Ratio", "Kafka with fsync", "Ratio"]
 
 # Runs by system and round.

@@ -68,18 +68,18 @@ class SteadyState:
         self.say(f"{step.part} on {step.cores} core(s): {step.name}")
         both = f"{self.options.broker_core},{self.options.load_core}"
         self.testbed.use_cores(self.options.broker_core if step.cores == 1 else both)
+        self.testbed.use_ringmain_settings(step.ringmain_settings)
         self.producers = Producers(self.options.load_core if step.cores == 1 else both)
         # Deleting files may pause the disk, so only long runs have it between them: each needs the space.
-        is_long = step.part == "sustained"
         if self.testbed.topics and (
-            is_long or self.testbed.free_bytes() < step.bytes_max + 2 * FREE_BYTES_MIN
+            step.is_long or step.fill or self.testbed.free_bytes() < step.bytes_max + 2 * FREE_BYTES_MIN
         ):
             self.clear(step)
         ready = []
         for name in sorted(step.systems, key=lambda it: it != "kafka"):
             with self.attempt(step, name):
                 ready.append(self.prepare(step, name))
-        if is_long:
+        if step.is_long:
             self.clear(step)
         ready.sort(key=lambda it: step.systems.index(it.name))
         for number in range(1, step.rounds + 1):
@@ -87,7 +87,7 @@ class SteadyState:
             for system in ready if number % 2 else reversed(ready):
                 with self.attempt(step, system.name):
                     self.record(step, system.name, number, self.measure(step, system))
-                if is_long:
+                if step.is_long:
                     self.clear(step)
             if step.disk_seconds:
                 with self.attempt(step, "disk"):
@@ -114,6 +114,8 @@ class SteadyState:
                 self.warm_jvm(step, system, topic, step.warm_up, self.options.warm_up)
             else:
                 self.producers.warm(system, topic, step.warm_up, self.options.seconds / 2)
+            if step.fill:
+                step.fill(self.producers, self.testbed, system, topic)
             if name == "kafka":
                 with jvm.compiler_first(system.server.pid, os.sched_getaffinity(0)):
                     for _ in range(step.rehearsals):

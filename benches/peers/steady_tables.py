@@ -1,14 +1,20 @@
 """The Markdown tables of the steady-state comparison."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
-from results import NAMES, Cell, Figure, Results
+from results import KEPT_RATE_SHARE, NAMES, Cell, Figure, Results, Run
 from tables import CPU, MEMORY, RATE, middle, short
 
 P50, P99, P99_9 = (f"latency_ms.{point}" for point in ("p50", "p99", "p99_9"))
 AMPLIFICATION = "write_amplification"
 BASELINE_TOLERANCE = 0.05
 NONE = "-"
+LONG_RETENTION, BUSY_LATENCY = "long-retention", "busy-latency"
+CONCURRENT_AMPLIFICATION = "concurrent_write_amplification"
+# The backlog changes by whole files, and one is about 1 % of a run.
+BACKLOG_SHARE_MAX = 0.02
+WRITTEN_SHARE_MIN = 0.9
+DISK_READ_SHARE_MIN = 0.5
 
 
 def markdown(results: Results) -> str:
@@ -20,7 +26,9 @@ def markdown(results: Results) -> str:
         ("At equal durability", like_for_like(results)),
         ("Throughput and disk use", absolute(results)),
         ("Sustained load", sustained(results)),
+        ("Sustained load with a long retention", long_retention(results)),
         ("Latency at a fixed rate", latencies(results)),
+        ("Produce latency beside rolls, deletions and a catch-up read", busy_latency(results)),
         ("Ringmain / the baseline", against(results, "ringmain", "baseline")),
         ("Ringmain on epoll / on its default backend", against(results, "epoll", "ringmain")),
     ):
@@ -86,7 +94,9 @@ def compare(results: Results, cell: Cell, ours: str, other: str, tolerance: floa
 
 
 def short_runs(results: Results) -> list[Cell]:
-    cells = [cell for cell in results.cells if cell.part not in ("disk", "sustained")]
+    cells = [
+        cell for cell in results.cells if cell.part not in ("disk", "sustained", LONG_RETENTION, BUSY_LATENCY)
+    ]
     return sorted(cells, key=lambda cell: (cell.cores, results.rate(cell)))
 
 
@@ -162,6 +172,111 @@ def sustained(results: Results) -> list[str]:
     if limit := next(limits, None):
         lines = [f"The disk's sustained limit was {show(limit)} MB/s.", *([""] if lines else []), *lines]
     return lines
+
+
+def show_range(figure: Figure | None, unit: float = 1) -> str:
+    return middle([it / unit for it in figure.values]) + "†" * figure.is_disturbed if figure else NONE
+
+
+def to_kafka(results: Results, cell: Cell, system: str, key: str) -> str:
+    ratio = results.ratio(cell, system, "kafka", key) if system != "kafka" else None
+    return show_ratio(ratio, lambda it: it < 1 if key == RATE else it > 1, has_range=True)
+
+
+def faults(
+    results: Results, cells: list[Cell], check: Callable[[Run], Iterator[str]], passed: str
+) -> list[str]:
+    """What `check` finds in the brokers' runs, or else `passed`."""
+    found = [
+        f"- **{NAMES[system]}, round {at.rpartition('#')[2]}: {fault}.**"
+        for cell in cells
+        for system in NAMES
+        for at, run in results.runs(cell, system).items()
+        for fault in check(run)
+    ]
+    return ["", *(found or [passed])]
+
+
+def long_retention(results: Results) -> list[str]:
+    """With the run in which busy-latency found Kafka's rate."""
+
+    def row(cell: Cell, system: str) -> list[str]:
+        def figure(key: str) -> Figure | None:
+            return results.figure(cell, system, key)
+
+        written = figure(CONCURRENT_AMPLIFICATION)
+        return [
+            *(cell.name, NAMES[system], show_range(figure(RATE)), to_kafka(results, cell, system, RATE)),
+            *(show(figure("bytes"), 1e9), show(figure(CPU)), middle(written.values if written else [], 2)),
+            *(show(figure("backlog_bytes"), 1e9), show_range(figure("backlog_growth_share"), 0.01)),
+            show(results.figure(cell, "disk", RATE)) if figure(RATE) else NONE,
+        ]
+
+    cells = [it for it in results.cells if it.part in (LONG_RETENTION, BUSY_LATENCY) and not results.rate(it)]
+    head = ["Load", "System", "MB/s", "x Kafka (aim: 1.2)", "Measured, GB", "CPU-s/GB"]
+    head += ["Bytes written per byte", "Backlog at the end, GB", "Its growth, % of the bytes", "fio, MB/s"]
+    lines = table(head, (row(cell, system) for cell in cells for system in NAMES))
+    passed = "In no measured period did the backlog grow, or the page cache absorb the writes."
+    return lines and lines + faults(results, cells, deferred_writes, passed)
+
+
+def deferred_writes(run: Run) -> Iterator[str]:
+    if (share := run.get("backlog_growth_share", 0)) > BACKLOG_SHARE_MAX:
+        yield f"the backlog still grew, by {100 * share:.0f} % of the bytes; raise --sustained-seconds"
+    elif (share := run.get("not_written_back_share", 0)) > BACKLOG_SHARE_MAX:
+        yield f"{100 * share:.0f} % of the bytes were not written back; lower --backlog-mib"
+    if CONCURRENT_AMPLIFICATION not in run:
+        yield "the disk's writes could not be counted"
+    elif (share := run[CONCURRENT_AMPLIFICATION]) < WRITTEN_SHARE_MIN:
+        yield f"the page cache absorbed {100 * (1 - share):.0f} % of the bytes; raise --sustained-seconds"
+
+
+def busy_latency(results: Results) -> list[str]:
+    def row(cell: Cell, system: str) -> list[str]:
+        def figure(key: str) -> Figure | None:
+            return results.figure(cell, system, key)
+
+        tails = [(show_range(figure(key)), to_kafka(results, cell, system, key)) for key in (P99, P99_9)]
+        activity = ["rolled_segments", "deleted_segments", "consumed_megabytes_per_second"]
+        activity += ["disk_read_megabytes_per_second", AMPLIFICATION]
+        return [
+            *(cell.name, NAMES[system], show(figure(RATE)), show(figure(P50)), *tails[0], *tails[1]),
+            *(show(figure(key)) for key in activity),
+        ]
+
+    cells = [it for it in results.cells if it.part == BUSY_LATENCY and results.rate(it)]
+    if not cells:
+        return []
+    head = ["Load", "System", "MB/s", "p50, ms", "p99, ms", "x Kafka (aim: 0.5)", "p99.9, ms", "x Kafka"]
+    head += ["Segments rolled, at least", "Deleted, at least", "Consumer, MB/s", "Disk reads, MB/s"]
+    head += ["Bytes written per byte"]
+    runs = (run for cell in cells for system in NAMES for run in results.runs(cell, system).values())
+    passed = "Every run kept the rate, and had rolls, deletions and disk reads in its measured period."
+    return [
+        *dict.fromkeys(map(rate_origin, runs)),
+        "",
+        *table(head, (row(cell, system) for cell in cells for system in NAMES)),
+        *faults(results, cells, missing_work, passed),
+    ]
+
+
+def rate_origin(run: Run) -> str:
+    kafka = run["kafka_sustained"]
+    return (
+        f"Kafka sustained {short(kafka[RATE])} MB/s over {short(kafka['bytes'] / 1e9)} GB, after a lead-in "
+        f"of {short(kafka['lead_in_bytes'] / 1e9)} GB. The fixed rate is {run['rate']:,} records/s."
+    )
+
+
+def missing_work(run: Run) -> Iterator[str]:
+    if (share := run["records_per_second"] / run["rate"]) < KEPT_RATE_SHARE:
+        yield f"it took only {100 * share:.0f} % of the rate, so its latency is that of a growing queue"
+    for work in ("rolled", "deleted"):
+        if not run[f"{work}_segments"]:
+            yield f"no segment was {work}; raise --busy-seconds or lower --segment-mib"
+    read, consumed = run["disk_read_megabytes_per_second"], run["consumed_megabytes_per_second"]
+    if not consumed or read < DISK_READ_SHARE_MIN * consumed:
+        yield f"the consumer got {short(consumed)} MB/s, and {short(read)} MB/s came from the disk"
 
 
 def latencies(results: Results) -> list[str]:

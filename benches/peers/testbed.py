@@ -8,6 +8,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
 from measuring import Broker, Failed, progress
@@ -35,6 +36,7 @@ class Testbed:
         self.tools, self.baseline = tools, baseline
         self.directory = Path(tempfile.mkdtemp(dir=directory))
         self.cores = ""
+        self.ringmain_settings: Mapping[str, int] = {}
         self.servers: dict[str, Process] = {}
         self.topics: dict[Process, list[str]] = {}
 
@@ -48,6 +50,13 @@ class Testbed:
                 self.remove(name)
             else:
                 subprocess.run(["taskset", "-acp", cores, str(server.pid)], check=True, capture_output=True)
+
+    def use_ringmain_settings(self, settings: Mapping[str, int]) -> None:
+        """Ringmain starts anew if they differ."""
+        if settings != self.ringmain_settings:
+            self.ringmain_settings = settings
+            for name in [name for name, it in self.servers.items() if isinstance(it, Broker)]:
+                self.remove(name)
 
     def system(self, name: str) -> System:
         # Both kinds of Kafka topic share one JVM, which needs warming only once.
@@ -68,7 +77,9 @@ class Testbed:
             return Floor(self.tools, self.cores, self.directory / name, mode)
         binary = self.baseline if name == "baseline" and self.baseline else self.tools.ringmain
         backend = EPOLL if name == "epoll" else {}
-        return Broker(binary, self.directory / name, self.cores, SETTINGS | backend)
+        return Broker(
+            binary, self.directory / name, self.cores, {**SETTINGS, **backend, **self.ringmain_settings}
+        )
 
     def topic(self, system: System, partitions: int, settings: tuple[str, ...] = ()) -> str:
         """A topic with records in every partition, kept until `clear`. The system must be awake."""
