@@ -126,8 +126,7 @@ fn every_catch_up_step_reads_from_the_disk_whichever_directory_is_measured() {
     };
     let steps = list(&load["steps"]).iter().chain(list(&load["samples"]));
     let measured: f64 = steps.map(megabytes).sum();
-    // Pages that a socket still holds cannot be dropped. With none dropped, one of at least five steps reads the disk.
-    assert!(read > 0.6 * measured, "{read} of {measured} MB: {load}");
+    assert!(read > 0.8 * measured, "{read} of {measured} MB: {load}");
 }
 
 #[test]

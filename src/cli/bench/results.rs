@@ -76,6 +76,8 @@ pub(super) struct Disk {
     /// Only of a disk whose write rate fell after a burst.
     pub sustained_write_megabytes_per_second: Option<f64>,
     pub durable_write_megabytes_per_second: Option<f64>,
+    /// Of the write that filled the scratch file. The other rates are those of overwrites.
+    pub new_block_write_megabytes_per_second: Option<f64>,
     pub read_megabytes_per_second: Option<f64>,
     /// Repeats the read limit, for programs that read the JSON of earlier releases.
     pub huge_page_read_megabytes_per_second: Option<f64>,

@@ -147,6 +147,8 @@ pub(super) fn measure(
             write_megabytes_per_second: Some(limit.write),
             sustained_write_megabytes_per_second: limit.has_burst.then_some(limit.sustained_write),
             durable_write_megabytes_per_second: Some(limit.durable_write),
+            new_block_write_megabytes_per_second: report
+                .number("/sequential_write_megabytes_per_second"),
             read_megabytes_per_second: Some(limit.read),
             huge_page_read_megabytes_per_second: Some(limit.huge_page_read),
             fsyncs_per_second: Some(limit.fsyncs_per_second),

@@ -33,6 +33,7 @@ const RECORD_BYTES: u64 = 1 << 10;
 const TAIL_FETCH_BYTES: u64 = 1 << 20;
 /// Larger, since a partition is read by one fetch at a time.
 const CATCH_UP_FETCH_BYTES: u64 = 4 << 20;
+const SOCKET_CLOSE_TIME: Duration = Duration::from_millis(200);
 
 /// Tail reads repeat at most so much of each partition. It should not fit a CPU's cache.
 const TAIL_BYTES_MAX: u64 = 8 << 20;
@@ -213,6 +214,8 @@ impl Bench<'_> {
 
     /// Drops the topic's pages, or waits until a Ringmain node whose files we cannot open has done so itself.
     fn empty_page_caches(&self, topic: &str) {
+        // The pages in the last step's sockets cannot be dropped until the broker has closed those.
+        std::thread::sleep(SOCKET_CLOSE_TIME);
         for dir in self.given_dirs {
             drop_pages(dir, topic);
         }

@@ -214,13 +214,21 @@ impl Step<'_> {
     }
 
     /// The lowest limit that held. Ringmain fsyncs before it acknowledges, but writes back without, and
-    /// other brokers need not fsync at all. A disk's burst may or may not be over.
+    /// other brokers need not fsync at all. A disk's burst may or may not be over. Appends go to new blocks, which are
+    /// slower on thinly provisioned disks; small batches mostly overwrite the commit log.
     fn write_limit(&self, disk: &Disk, used: &DiskUse) -> Option<f64> {
         let written = self.written(disk, used);
         let durable = disk
             .durable_write_megabytes_per_second
             .filter(|_| self.setup.is_durable());
-        let lower = [durable, disk.sustained_write_megabytes_per_second];
+        let new_blocks = disk
+            .new_block_write_megabytes_per_second
+            .filter(|_| self.kind != Kind::Small);
+        let lower = [
+            durable,
+            new_blocks,
+            disk.sustained_write_megabytes_per_second,
+        ];
         let held = lower
             .into_iter()
             .flatten()

@@ -112,6 +112,11 @@ fn disk_limits(disk: &Disk, has_owners: bool) -> String {
             disk.durable_write_megabytes_per_second,
             "MB/s",
         ),
+        (
+            "on new blocks",
+            disk.new_block_write_megabytes_per_second,
+            "MB/s",
+        ),
         ("reads", disk.read_megabytes_per_second, "MB/s"),
         ("fsyncs", disk.fsyncs_per_second, "a second"),
     ];

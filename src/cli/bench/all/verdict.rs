@@ -67,8 +67,10 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
         .or_else(|| full(&found).map(|it| with_runner_up(it, &found)))
         .or_else(|| full(&heavier).map(at_heaviest))
         .or_else(|| crowded(&found))
-        .or_else(|| case.by_waiting())
-        .or_else(|| case.by_busy_disk())
+        .or_else(|| {
+            let waited = case.by_waiting().or_else(|| case.by_busy_disk());
+            waited.map(|it| with_disk_use(it, &found))
+        })
         .or_else(|| nearest(&found))
         .unwrap_or_else(|| case.unknown());
     let shares: Vec<Share> = found.into_iter().map(|it| it.share).collect();
@@ -137,6 +139,23 @@ fn with_runner_up(first: &Finding, found: &[Finding]) -> Verdict {
             share.label,
             percent(share.share)
         );
+    }
+    verdict
+}
+
+/// Requests may wait for a disk that has most of its capacity to spare. Another one would not shorten that wait.
+fn with_disk_use(mut verdict: Verdict, found: &[Finding]) -> Verdict {
+    let fullest = highest(found, |it, _| it.share.resource == Bound::Disk);
+    if let Some(Finding { share, .. }) = fullest
+        && verdict.bound == Bound::Disk
+        && share.share < NEAREST_MIN
+    {
+        verdict.text += &format!(
+            " No disk was above {} of a limit, so the wait is its latency.",
+            percent(share.share)
+        );
+        "Keep more requests in flight (more partitions and clients, or larger batches), or use a disk with a lower latency."
+            .clone_into(&mut verdict.next_step);
     }
     verdict
 }

@@ -134,6 +134,10 @@ fn disk_limits(disk: &Disk) -> String {
         (disk.write_megabytes_per_second, "MB/s writes"),
         (disk.sustained_write_megabytes_per_second, "MB/s sustained"),
         (disk.durable_write_megabytes_per_second, "MB/s with fsync"),
+        (
+            disk.new_block_write_megabytes_per_second,
+            "MB/s on new blocks",
+        ),
         (disk.read_megabytes_per_second, "MB/s reads"),
         (disk.fsyncs_per_second, "fsyncs/s"),
         (disk.write_iops, "write IOPS"),

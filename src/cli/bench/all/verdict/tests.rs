@@ -457,3 +457,29 @@ fn doubtful_figures_get_a_warning() {
         );
     }
 }
+
+#[test]
+fn appends_are_compared_with_the_rate_on_new_blocks() {
+    let verdict =
+        judged(|it| it.setup.disks[0].new_block_write_megabytes_per_second = Some(105.0)).verdict;
+    assert!(
+        verdict.text.contains("95 % of its limit of 105 MB/s"),
+        "{verdict:?}"
+    );
+}
+
+#[test]
+fn a_disk_with_capacity_to_spare_gets_no_advice_to_add_one() {
+    let waits: [fn(&mut World); 2] = [
+        |it| it.disk().busy = Some(0.99),
+        |it| it.stages(90.0, 80.0, 0.0),
+    ];
+    for wait in waits {
+        let verdict = judged(wait).verdict;
+        assert_eq!(verdict.bound, Bound::Disk);
+        assert!(
+            verdict.next_step.starts_with("Keep more requests"),
+            "{verdict:?}"
+        );
+    }
+}
