@@ -4,8 +4,8 @@
 //! each request. Many connections of one partition can overload its owner with their sockets and TLS, so a connection
 //! avoids a busy core, and returns from a saturated one to the core that accepted it.
 //!
-//! On a [packed](super::packing) node, one with several owners goes to the host of the core that accepted it, and back when
-//! the node spreads.
+//! On a [packed](super::packing) node, a new connection starts on the host of the core that accepted it, and an older one
+//! with several owners goes there. Both go back when the node spreads. Only packing judges a host's load.
 //!
 //! All of that happens within a core pool, or among the ordinary cores. A pooled listener's connections never leave their
 //! pool. Any other connection is a *guest* of a pool for as long as all of its bytes are that pool's.
@@ -84,6 +84,8 @@ pub struct Affinity {
     is_guest: bool,
     /// Where packing has put it.
     packed_on: Option<ShardId>,
+    /// It is there because the accepting core was that one's guest.
+    is_on_host: bool,
     /// In the last window.
     packed_cores: usize,
     evicted_at: Option<Duration>,
@@ -99,9 +101,38 @@ impl Affinity {
             attempted_at: now,
             is_guest: false,
             packed_on: None,
+            is_on_host: false,
             packed_cores: 0,
             evicted_at: None,
         }
+    }
+
+    /// For a connection that a packed core has passed to its host.
+    pub fn on_host(accepted_by: ShardId, host: ShardId, now: Duration) -> Self {
+        Self {
+            packed_on: Some(host),
+            is_on_host: true,
+            ..Self::new(accepted_by, now)
+        }
+    }
+
+    /// Asked before each request. Once the accepting core has left this host, so does the connection: the budgets go too.
+    pub fn follow_guest(&mut self, at: Position<'_>) -> Option<ShardId> {
+        if !self.is_on_host {
+            return None;
+        }
+        let (to, is_there) = (
+            at.layout.host_of(self.accepted_by),
+            self.packed_on == Some(at.here),
+        );
+        self.is_on_host = is_there && to == at.here;
+        if !is_there || to == at.here || at.layout.pool_of_shard(to) != at.pool() {
+            return None;
+        }
+        if to != self.accepted_by {
+            (self.packed_on, self.is_on_host) = (Some(to), true);
+        }
+        Some(to)
     }
 
     /// Asked before each request, with the window's bytes so far by owner.
@@ -149,6 +180,8 @@ impl Affinity {
         self.window_start = now;
         if at.layout.has_guests(at.here) {
             self.packed_on = Some(at.here);
+            self.is_on_host =
+                self.accepted_by != at.here && at.layout.host_of(self.accepted_by) == at.here;
         }
         let former = std::mem::replace(&mut self.packed_cores, at.layout.hosts().len());
         if now >= self.attempted_at + BACKOFF_RESET || former != self.packed_cores {
@@ -188,7 +221,7 @@ impl Affinity {
         }
         let is_in_reach = |shard| at.layout.pool_of_shard(shard) == at.pool();
         let busy_here = busy_percent(at.here);
-        if busy_here >= SATURATED_PERCENT {
+        if busy_here >= SATURATED_PERCENT && !at.layout.has_guests(at.here) {
             // A guest was accepted outside its pool.
             let shards = at.layout.shards_of(at.pool()).iter().copied();
             let back = Some(self.accepted_by).filter(|it| is_in_reach(*it));
@@ -201,14 +234,13 @@ impl Affinity {
             && (self.packed_on == Some(at.here) || at.layout.host_of(at.here) != at.here)
         {
             let to = at.layout.host_of(self.accepted_by);
-            let has_capacity = !at.layout.has_guests(to) || busy_percent(to) < BUSY_PERCENT;
-            return (to != at.here && is_in_reach(to) && has_capacity)
-                .then_some((to, 1 << self.attempts));
+            return (to != at.here && is_in_reach(to)).then_some((to, 1 << self.attempts));
         }
         let owner = main_owner(bytes).filter(|it| *it != at.here && is_in_reach(*it))?;
         let busy = busy_percent(owner);
-        let has_capacity =
-            busy < BUSY_PERCENT || busy.saturating_sub(busy_here) <= EVEN_GAP_PERCENT;
+        let has_capacity = at.layout.has_guests(owner)
+            || busy < BUSY_PERCENT
+            || busy.saturating_sub(busy_here) <= EVEN_GAP_PERCENT;
         has_capacity.then_some((owner, WINDOWS_MIN << self.attempts))
     }
 }
@@ -248,6 +280,29 @@ mod tests {
         ] {
             let found = affinity.end_window(at(layout, ShardId(here)), &bytes, |_| 30, WINDOW_MIN);
             assert_eq!(found, to.map(ShardId));
+        }
+    }
+
+    #[test]
+    fn a_host_that_seems_busy_takes_and_keeps_connections_until_the_node_spreads() {
+        let spread = layout(&[]);
+        let packed = layout(&[]).with_hosts([(ShardId(2), ShardId(0))].into());
+        let (host, guest, busy) = (ShardId(0), ShardId(2), |it: ShardId| {
+            [100, 0, 0][usize::from(it.0)]
+        });
+        let window =
+            |it: &mut Affinity, here| it.end_window(at(&packed, here), &[1], busy, WINDOW_MIN);
+        let mut older = Affinity::new(guest, Duration::ZERO);
+        assert_eq!(
+            [guest; 2].map(|it| window(&mut older, it)),
+            [None, Some(host)]
+        );
+        assert_eq!([host; 8].map(|it| window(&mut older, it)), [None; 8]);
+        for mut it in [older, Affinity::on_host(guest, host, Duration::ZERO)] {
+            assert_eq!(it.follow_guest(at(&packed, host)), None);
+            assert_eq!(it.follow_guest(at(&spread, host)), Some(guest));
+            // A move that fails is not tried at each request.
+            assert_eq!(it.follow_guest(at(&spread, host)), None);
         }
     }
 

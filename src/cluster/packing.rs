@@ -3,6 +3,8 @@
 //! Each core that a request touches adds a wakeup, a write and an fsync. So a lightly loaded core becomes the *guest* of
 //! another, its *host*, which runs the guest's partitions too. A node starts spread, packs after a whole window of low
 //! load, and spreads at once. If it has to spread again and again, the window grows until it contains the bursts.
+//!
+//! A host gets its guests' budgets, but not their CPUs, commit logs or disk threads. So those make up a [`Load`].
 
 #[cfg(test)]
 mod tests;
@@ -26,15 +28,33 @@ const PACKING_WINDOWS: u32 = 4;
 const RECURRENCE_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Cores are packed if their peaks add up to no more than this. Packed, they need less than their sum.
-const PACKED_MAX: Load = Load {
+const PACKED_MAX: Limit = Limit {
     cpu: 0.6,
     memory: 0.25,
+    disk: 0.25,
+    recycling: 0.1,
 };
 /// Above this, a host and its guests are split.
-const KEPT_MAX: Load = Load {
+const KEPT_MAX: Limit = Limit {
     cpu: 0.75,
     memory: 0.5,
+    disk: 0.6,
+    recycling: 0.2,
 };
+/// The last two groups of a class are packed on trial up to this CPU time, since one group has no messages between cores.
+const TRIED_CPU_MAX: f64 = 0.8;
+/// At the end of its first window, the trial fails above this. Nearer to [`KEPT_MAX`], noise would end it some day.
+const PASSED_CPU_MAX: f64 = 0.68;
+/// After a group was too busy, the next trial needs a load that is lower by this factor.
+const RETRY_FACTOR: f64 = 0.9;
+
+/// A host that waits for its CPU for this share of the time is contended, if other processes use that CPU more than a
+/// guest's by [`NEIGHBOURS_GAP`].
+const CONTENDED_DELAY: f64 = 0.1;
+const NEIGHBOURS_GAP: f64 = 0.3;
+
+/// With fewer commits a second, recycling is compared with this rate: a few fsyncs cost nothing.
+const COMMITS_MIN: f64 = 10.0;
 
 /// A host with so many saturated probes in a row gives up all guests: nothing tells how much more load there is.
 const SATURATED_PROBES: u32 = 3;
@@ -46,25 +66,76 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A host that also waits for fsyncs may never reach [`SATURATED_CPU`]. When its load jumps by this factor, [`KEPT_MAX`] applies.
 const BURST_FACTOR: f64 = 2.0;
 
+/// Of each part of a [`Load`].
+#[derive(Debug, Clone, Copy)]
+struct Limit {
+    cpu: f64,
+    memory: f64,
+    disk: f64,
+    recycling: f64,
+}
+
 /// Shares of what one core has.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Load {
     pub cpu: f64,
     /// Of the fullest budget. The tail cache counts as full if it holds one second of writes.
     pub memory: f64,
+    /// Of the fsyncs that a core can have in flight for large batches. At least 1 if its commit log is behind.
+    pub disk: f64,
+    pub log: LogLoad,
+}
+
+/// A commit log's work. Each recycling costs an fsync for each partition, so with the bytes and the partitions of eight
+/// cores, one log needs eight times the fsyncs of eight logs.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct LogLoad {
+    pub partitions: f64,
+    /// Per second, for the entries alone.
+    pub recyclings: f64,
+    /// Per second.
+    pub commits: f64,
+    /// For its padding, at most.
+    pub recyclings_per_commit: f64,
+}
+
+impl LogLoad {
+    /// The fsyncs of recycling for each one of a commit.
+    pub fn recycling(self) -> f64 {
+        let recyclings = self.recyclings + self.commits * self.recyclings_per_commit;
+        self.partitions * recyclings / self.commits.max(COMMITS_MIN)
+    }
 }
 
 impl Load {
     /// Above 1 if it exceeds `limit`.
-    fn over(self, limit: Self) -> f64 {
-        (self.cpu / limit.cpu).max(self.memory / limit.memory)
+    fn over(self, limit: Limit) -> f64 {
+        (self.cpu / limit.cpu)
+            .max(self.memory / limit.memory)
+            .max(self.disk / limit.disk)
+            .max(self.log.recycling() / limit.recycling)
+    }
+
+    /// Packed, cores share their commits, so the count of those is never added.
+    fn combine(self, other: Self, by: fn(f64, f64) -> f64) -> Self {
+        let (log, other_log) = (self.log, other.log);
+        Self {
+            cpu: by(self.cpu, other.cpu),
+            memory: by(self.memory, other.memory),
+            disk: by(self.disk, other.disk),
+            log: LogLoad {
+                partitions: by(log.partitions, other_log.partitions),
+                recyclings: by(log.recyclings, other_log.recyclings),
+                commits: log.commits.max(other_log.commits),
+                recyclings_per_commit: log
+                    .recyclings_per_commit
+                    .max(other_log.recyclings_per_commit),
+            },
+        }
     }
 
     fn max(self, other: Self) -> Self {
-        Self {
-            cpu: self.cpu.max(other.cpu),
-            memory: self.memory.max(other.memory),
-        }
+        self.combine(other, f64::max)
     }
 }
 
@@ -72,14 +143,11 @@ impl Add for Load {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        Self {
-            cpu: self.cpu + other.cpu,
-            memory: self.memory + other.memory,
-        }
+        self.combine(other, f64::add)
     }
 }
 
-/// A host since its last probe.
+/// A core since its last probe or round.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Probe {
     pub load: Load,
@@ -87,6 +155,10 @@ pub struct Probe {
     pub runnable: f64,
     /// How long the probe waited for the core.
     pub wait: Duration,
+    /// The share of the time in which it waited for a CPU.
+    pub delay: f64,
+    /// The share of its CPU that others have used. Known only in a round, and only for a pinned core.
+    pub neighbours: f64,
 }
 
 /// Why the cores in use have changed.
@@ -97,6 +169,8 @@ pub enum Change {
     /// With the load of the host and its guests.
     Split(ShardId, Load),
     Saturated(ShardId),
+    /// Other processes delay the host, while a guest's CPU has time.
+    Contended(ShardId),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -105,6 +179,8 @@ pub struct Limits {
     pub classes: Vec<usize>,
     pub in_use_min: usize,
     pub window_min: Duration,
+    /// Among equal cores, the first from this one on becomes the host. Nodes that may share a machine differ in it.
+    pub first_host: usize,
 }
 
 /// A host, which comes first, and its guests.
@@ -115,7 +191,11 @@ struct Group {
     peak: Load,
     /// In the last round.
     cpu: f64,
+    /// Of the host, likewise.
+    neighbours: f64,
     saturated_probes: u32,
+    /// The sum of its parts' peaks, if it is on trial.
+    tried_cpu: Option<f64>,
 }
 
 impl Group {
@@ -124,7 +204,9 @@ impl Group {
             cores,
             peak: Load::default(),
             cpu: KEPT_MAX.cpu,
+            neighbours: 0.0,
             saturated_probes: 0,
+            tried_cpu: None,
         }
     }
 
@@ -153,6 +235,7 @@ pub struct Packing {
     /// Of the last spread that followed a pack.
     spread_at: Option<Duration>,
     has_packed: bool,
+    tried_cpu_max: f64,
 }
 
 impl Packing {
@@ -164,6 +247,7 @@ impl Packing {
             window: limits.window_min,
             limits,
             window_start: now,
+            tried_cpu_max: TRIED_CPU_MAX,
             ..Self::default()
         }
     }
@@ -198,13 +282,15 @@ impl Packing {
             } else {
                 SATURATED_CPU
             };
-        group.saturated_probes = if is_saturated {
+        let is_held_back = probe.load.disk > KEPT_MAX.disk;
+        group.saturated_probes = if is_saturated || is_held_back {
             group.saturated_probes + 1
         } else {
             0
         };
         let change = match group.saturated_probes >= SATURATED_PROBES {
-            true => Change::Saturated(host),
+            true if is_saturated => Change::Saturated(host),
+            true => Change::Split(host, probe.load),
             false if probe.load.memory > KEPT_MAX.memory => Change::Split(host, probe.load),
             false => return None,
         };
@@ -213,31 +299,52 @@ impl Packing {
         Some(change)
     }
 
-    /// `loads` are by shard, since the last round.
-    pub fn round(&mut self, loads: &[Load], now: Duration) -> Round {
-        let (load_of, mut overloaded) = (|it: &ShardId| loads[usize::from(it.0)], Vec::new());
+    /// `cores` are by shard, since the last round.
+    pub fn round(&mut self, cores: &[Probe], now: Duration) -> Round {
+        let of = |it: &ShardId| cores[usize::from(it.0)];
+        let (mut overloaded, mut contended) = (Vec::new(), Vec::new());
         for (host, group) in &mut self.groups {
-            let load = group
-                .cores
-                .iter()
-                .map(load_of)
-                .fold(Load::default(), Load::add);
+            let loads = group.cores.iter().map(|it| of(it).load);
+            // The guests' logs still count partitions that have left.
+            let load = Load {
+                log: of(host).load.log,
+                ..loads.fold(Load::default(), Load::add)
+            };
             group.peak = group.peak.max(load);
-            group.cpu = load.cpu;
-            if group.cores.len() > 1 && load.over(KEPT_MAX) > 1.0 {
+            (group.cpu, group.neighbours) = (load.cpu, of(host).neighbours);
+            let limit = match group.tried_cpu {
+                Some(_) if now >= self.window_start + self.window => Limit {
+                    cpu: PASSED_CPU_MAX,
+                    ..KEPT_MAX
+                },
+                _ => KEPT_MAX,
+            };
+            let has_time = |it| of(it).neighbours + NEIGHBOURS_GAP < group.neighbours;
+            if of(host).delay >= CONTENDED_DELAY && group.cores.iter().any(has_time) {
+                contended.push(*host);
+            } else if group.cores.len() > 1 && load.over(limit) > 1.0 {
                 overloaded.push((*host, load));
             }
         }
         let mut round = Round::default();
+        for host in contended {
+            self.split(host, usize::MAX, now);
+            self.back_off(now);
+            round.change = Some(Change::Contended(host));
+        }
         for (host, load) in overloaded {
+            if load.cpu > KEPT_MAX.cpu {
+                self.tried_cpu_max = self.tried_cpu_max.min(RETRY_FACTOR * KEPT_MAX.cpu);
+            }
             self.split(host, load.over(PACKED_MAX).ceil() as usize, now);
             // Otherwise the load is of partitions that are still on the guests, and the split costs nothing.
-            if load_of(&host).over(KEPT_MAX) > 0.7 * load.over(KEPT_MAX) {
+            if of(&host).load.over(KEPT_MAX) > 0.7 * load.over(KEPT_MAX) {
                 self.back_off(now);
             }
             round.change = Some(Change::Split(host, load));
         }
         if now >= self.window_start + self.window {
+            self.groups.values_mut().for_each(|it| it.tried_cpu = None);
             round = Round {
                 change: self.pack(),
                 is_calm: true,
@@ -254,17 +361,21 @@ impl Packing {
 
     fn start_window(&mut self, now: Duration) {
         self.window_start = now;
-        self.groups
-            .values_mut()
-            .for_each(|it| it.peak = Load::default());
+        for group in self.groups.values_mut() {
+            group.peak = Load::default();
+        }
     }
 
     fn split(&mut self, host: ShardId, parts: usize, now: Duration) {
-        let cores = self
-            .groups
-            .remove(&host)
-            .map(|it| it.cores)
-            .unwrap_or_default();
+        let Some(Group {
+            cores, tried_cpu, ..
+        }) = self.groups.remove(&host)
+        else {
+            return;
+        };
+        if let Some(cpu) = tried_cpu {
+            self.tried_cpu_max = self.tried_cpu_max.min(RETRY_FACTOR * cpu);
+        }
         for first in 0..parts.min(cores.len()) {
             let part = cores[first..].iter().copied().step_by(parts);
             self.groups.insert(cores[first], Group::new(part.collect()));
@@ -289,13 +400,18 @@ impl Packing {
         while self.groups.len() > self.limits.in_use_min
             && let Some((one, other)) = self.lightest_pair()
         {
-            // The lower one is the host, so that nodes which are alike choose the same.
-            let guests = self.groups.remove(&one.max(other))?;
-            let group = self.groups.get_mut(&one.min(other))?;
+            let (host, guest) = self.host_first(one, other);
+            let guests = self.groups.remove(&guest)?;
+            let is_last = self.count_of_class(host) == 1;
+            let group = self.groups.get_mut(&host)?;
             group.peak = group.peak + guests.peak;
             group.cpu += guests.cpu;
             group.cores.extend(guests.cores);
-            group.cores.sort_compact();
+            group.cores[1..].sort_compact();
+            group.tried_cpu = Some(group.peak.cpu).filter(|it| *it > PACKED_MAX.cpu);
+            if is_last && group.tried_cpu.is_none() {
+                self.tried_cpu_max = TRIED_CPU_MAX;
+            }
             self.has_packed = true;
         }
         let peak = self
@@ -306,14 +422,44 @@ impl Packing {
         (self.groups.len() < before).then_some(Change::Packed(peak))
     }
 
+    fn class(&self, shard: ShardId) -> usize {
+        self.limits.classes[usize::from(shard.0)]
+    }
+
+    /// The groups.
+    fn count_of_class(&self, shard: ShardId) -> usize {
+        let hosts = self.groups.keys();
+        hosts
+            .filter(|it| self.class(**it) == self.class(shard))
+            .count()
+    }
+
+    fn host_first(&self, one: ShardId, other: ShardId) -> (ShardId, ShardId) {
+        let count = self.limits.classes.len();
+        let rank =
+            |it: ShardId| (usize::from(it.0) + count - self.limits.first_host % count) % count;
+        let gap = self.groups[&other].neighbours - self.groups[&one].neighbours;
+        match gap > NEIGHBOURS_GAP || (gap >= -NEIGHBOURS_GAP && rank(one) < rank(other)) {
+            true => (one, other),
+            false => (other, one),
+        }
+    }
+
     /// The hosts of two groups that fit one core.
     fn lightest_pair(&self) -> Option<(ShardId, ShardId)> {
         let mut by_weight: Vec<&Group> = self.groups.values().collect();
         by_weight.sort_compact_by(|a, b| a.weight().total_cmp(&b.weight()));
-        let class = |it: &Group| self.limits.classes[usize::from(it.cores[0].0)];
         by_weight.iter().enumerate().find_map(|(place, one)| {
+            let limit = Limit {
+                cpu: match self.count_of_class(one.cores[0]) {
+                    2 => self.tried_cpu_max.max(PACKED_MAX.cpu),
+                    _ => PACKED_MAX.cpu,
+                },
+                ..PACKED_MAX
+            };
             let other = by_weight[..place].iter().find(|it| {
-                class(it) == class(one) && (it.peak + one.peak).over(PACKED_MAX) <= 1.0
+                self.class(it.cores[0]) == self.class(one.cores[0])
+                    && (it.peak + one.peak).over(limit) <= 1.0
             })?;
             Some((one.cores[0], other.cores[0]))
         })

@@ -42,6 +42,7 @@ impl ShardSnapshot {
 #[derive(Debug, Clone, Default)]
 pub struct PartitionSnapshots {
     all: SharedMap<PartitionKey, PartitionSnapshot>,
+    count: usize,
     with_losses_count: usize,
 }
 
@@ -53,12 +54,18 @@ impl PartitionSnapshots {
         };
         self.with_losses_count += usize::from(snapshot.has_losses());
         let former = self.all.insert(key, snapshot);
+        self.count += usize::from(former.is_none());
         self.with_losses_count -= usize::from(former.is_some_and(|it| it.has_losses()));
     }
 
     pub fn remove(&mut self, key: PartitionKey) {
         let former = self.all.remove(&key);
+        self.count -= usize::from(former.is_some());
         self.with_losses_count -= usize::from(former.is_some_and(|it| it.has_losses()));
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
     }
 
     /// Those with a missing or damaged segment. Without any, nothing is walked.

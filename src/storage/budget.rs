@@ -105,8 +105,8 @@ impl Budget {
         self.max.get()
     }
 
-    #[cfg(test)]
-    pub(crate) fn set_max(&self, max: usize) {
+    #[doc(hidden)]
+    pub fn set_max(&self, max: usize) {
         self.max.set(max);
         self.make_room();
     }

@@ -161,6 +161,7 @@ pub struct CoreStorage<D: Disk> {
     /// What its logs have added to the inventory.
     announced: RefCell<Vec<(PartitionKey, super::inventory::InventoryEntry)>>,
     segment_writes: RefCell<DiskWrites>,
+    direct_fsync_time: Cell<std::time::Duration>,
     /// What stored batches decompressed to on the executor since that last yielded for it.
     expanded_bytes: Cell<usize>,
     direct_bytes_min: Cell<usize>,
@@ -237,6 +238,7 @@ impl<D: Disk> CoreStorage<D> {
             has_new_gap: Cell::new(false),
             announced: RefCell::default(),
             segment_writes: RefCell::default(),
+            direct_fsync_time: Cell::default(),
             expanded_bytes: Cell::new(0),
             direct_bytes_min: Cell::new(DIRECT_BYTES_MIN),
             reserve: Reserve::default(),
@@ -285,6 +287,12 @@ impl<D: Disk> CoreStorage<D> {
     #[doc(hidden)]
     pub fn segment_writes(&self) -> DiskWrites {
         *self.segment_writes.borrow()
+    }
+
+    /// The part of their fsyncs' time for which producers have waited.
+    #[doc(hidden)]
+    pub fn direct_fsync_time(&self) -> std::time::Duration {
+        self.direct_fsync_time.get()
     }
 
     /// Of batches that are in no segment yet: they stay in memory, whatever the budget says.

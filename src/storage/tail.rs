@@ -168,6 +168,11 @@ impl TailCache {
         self.evict();
     }
 
+    #[doc(hidden)]
+    pub fn budget_bytes(&self) -> usize {
+        self.budget_bytes.get()
+    }
+
     /// Memory for blocks that are written.
     pub fn pool(&self) -> &BlockPool {
         &self.pool

@@ -1,5 +1,7 @@
 //! A node uses as many cores as its load needs.
 
+mod limits;
+
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,10 +27,21 @@ struct Application {
     leaders: Vec<(Wire, Vec<i32>)>,
     consumer: BaseConsumer,
     rounds: i32,
+    /// Of a value, at least.
+    value_bytes: usize,
 }
 
 impl Application {
     fn start(nodes: i32, shards: u32, more: &[(&str, &str)]) -> Self {
+        Self::start_with(nodes, shards, more, |_| ())
+    }
+
+    fn start_with(
+        nodes: i32,
+        shards: u32,
+        more: &[(&str, &str)],
+        prepare: impl FnOnce(&mut Cluster),
+    ) -> Self {
         let shards = shards.to_string();
         let settings = [
             ("ringmain.shards", &*shards),
@@ -37,6 +50,7 @@ impl Application {
             ("replica.lag.time.max.ms", "30000"),
         ];
         let mut cluster = Cluster::configure(nodes, None, &[&settings, more].concat());
+        prepare(&mut cluster);
         cluster.revive();
         cluster.run(&format!(
             "topic create t -p {PARTITIONS} -r {nodes} --config min.insync.replicas=1"
@@ -55,12 +69,13 @@ impl Application {
             consumer: clients::consumer(&cluster.bootstrap(), "t", PARTITIONS),
             cluster,
             rounds: 0,
+            value_bytes: 0,
         }
     }
 
     /// One record for each partition.
     fn round(&mut self) {
-        let value = self.rounds.to_string();
+        let value = self.rounds.to_string() + &" ".repeat(self.value_bytes);
         let batch = Batch::of(&[&value]).producer(1, 0, self.rounds).build();
         for (wire, partitions) in &mut self.leaders {
             let mut request = produce_request("t", 0, -1, batch.clone());
@@ -143,6 +158,12 @@ fn packs_and_spreads(nodes: i32, shards: u32) {
         "{fsyncs} against {fsyncs_alone}"
     );
     assert!(wakeups <= 1.0, "{wakeups}");
+    // A new connection starts on the host.
+    for _ in 0..2 {
+        application.leaders[0].0 = application.cluster[1].wire();
+        application.round();
+        assert_eq!(application.count("cross_core_messages_total"), 0.0);
+    }
     let node = &application.cluster[1];
     assert_eq!(
         status(&application.cluster, 1)["cores_in_use"]["cores"],

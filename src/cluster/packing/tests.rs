@@ -1,4 +1,6 @@
-//! The policy on a simulated node of 64 cores.
+//! The policy on a simulated node of 64 cores. [`machine`] adds a disk, memory and neighbours.
+
+mod machine;
 
 use std::f64::consts::TAU;
 
@@ -29,6 +31,7 @@ impl Node {
             classes: (0..CORES).map(class).collect(),
             in_use_min,
             window_min: WINDOW_MIN,
+            first_host: 0,
         };
         Self {
             packing: Packing::new(limits, Duration::ZERO),
@@ -49,7 +52,7 @@ impl Node {
         let probes = ROUND_INTERVAL.div_duration_f64(PROBE_INTERVAL).round();
         let mut overload = Duration::ZERO;
         for _ in 0..seconds / ROUND_INTERVAL.as_secs() {
-            let mut loads = [Load::default(); CORES];
+            let mut loads = [Probe::default(); CORES];
             for _ in 0..probes as usize {
                 self.now += PROBE_INTERVAL;
                 let (each, mut hosts) = (cores(self.now.as_secs_f64()) / CORES as f64, Vec::new());
@@ -61,7 +64,7 @@ impl Node {
                     };
                     let noise = 0.8 + self.random.below(400) as f64 / 1000.0;
                     let work = noise * (OVERHEAD + hot + each * cores.len() as f64);
-                    loads[usize::from(host.0)].cpu += work.min(1.0) / probes;
+                    loads[usize::from(host.0)].load.cpu += work.min(1.0) / probes;
                     if cores.len() > 1 {
                         hosts.push((*host, work));
                     }
@@ -106,9 +109,14 @@ impl Node {
 
 fn probe(cpu: f64, memory: f64, wait_ms: u64) -> Probe {
     Probe {
-        load: Load { cpu, memory },
+        load: Load {
+            cpu,
+            memory,
+            ..Load::default()
+        },
         runnable: cpu,
         wait: Duration::from_millis(wait_ms),
+        ..Probe::default()
     }
 }
 
@@ -177,7 +185,7 @@ fn a_burst_each_minute_keeps_its_cores_until_the_bursts_end() {
         // New partitions do not wait for the end of a long window.
         let mut rounds = (1..=5).map(|it| {
             node.packing
-                .round(&[Load::default(); CORES], node.now + it * ROUND_INTERVAL)
+                .round(&[Probe::default(); CORES], node.now + it * ROUND_INTERVAL)
         });
         assert!(rounds.any(|it| it.is_calm));
     }
@@ -244,12 +252,6 @@ fn waiting_work_and_a_filling_budget_spread_a_host() {
         assert_eq!(node.in_use(), in_use, "{probe:?}");
     }
     let mut node = Node::new();
-    node.packing.round(
-        &[Load {
-            cpu: 0.0,
-            memory: 0.1,
-        }; CORES],
-        WINDOW_MIN,
-    );
+    node.packing.round(&[probe(0.0, 0.1, 0); CORES], WINDOW_MIN);
     assert_eq!(node.in_use(), CORES / 2);
 }

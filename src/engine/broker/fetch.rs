@@ -127,6 +127,7 @@ impl Fetch {
         };
         let view = session_view(&image, request, version, access.fetcher);
         let mut sessions = broker.fetch_sessions.borrow_mut();
+        sessions.set_cores(broker.shard.connection_cores());
         let kept = || KeptSessions::take(charge.usage());
         let mut open = sessions.open(view, kept, TimestampMs::now())?;
         resolution::resolve(

@@ -175,6 +175,8 @@ pub struct FetchSessionCache {
     slots: usize,
     partitions: usize,
     partitions_max: usize,
+    /// Both limits count so many times.
+    cores: usize,
     ids: std::ops::Range<i32>,
     evictions: u64,
 }
@@ -191,6 +193,7 @@ impl FetchSessionCache {
             slots: slots.div_ceil(usize::from(shard_count)),
             partitions: 0,
             partitions_max: FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
+            cores: 1,
             ids: first.max(1)..first.saturating_add(ids_per_shard),
             evictions: 0,
         }
@@ -201,6 +204,11 @@ impl FetchSessionCache {
             partitions_max,
             ..self
         }
+    }
+
+    /// A host has its guests' shares too.
+    pub(super) fn set_cores(&mut self, cores: usize) {
+        self.cores = cores;
     }
 
     /// How many sessions there are.
@@ -244,7 +252,9 @@ impl FetchSessionCache {
             return None;
         }
         for (earlier, (_, session)) in sessions.iter().enumerate() {
-            if self.sessions.len() + earlier >= self.slots && !self.evict_for(session, now) {
+            if self.sessions.len() + earlier >= self.slots * self.cores
+                && !self.evict_for(session, now)
+            {
                 return None;
             }
         }
@@ -360,7 +370,7 @@ impl FetchSessionCache {
         let is_admitted = wants_id
             && self.slots > 0
             && self.make_room(size, now)
-            && (self.sessions.len() < self.slots || self.evict_for(&session, now));
+            && (self.sessions.len() < self.slots * self.cores || self.evict_for(&session, now));
         let Some(id) = is_admitted.then(|| self.free_id(random)).flatten() else {
             return (NO_SESSION, Some(session));
         };
@@ -396,7 +406,7 @@ impl FetchSessionCache {
 
     /// Whether so many more partitions fit. Nothing else ends the session of a consumer that was killed.
     fn make_room(&mut self, partitions: usize, now: TimestampMs) -> bool {
-        while self.partitions + partitions > self.partitions_max {
+        while self.partitions + partitions > self.partitions_max * self.cores {
             if !self.evict_unused(now) {
                 return false;
             }

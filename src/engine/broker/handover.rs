@@ -50,6 +50,7 @@ impl Broker {
         state: &mut ServiceState,
     ) -> bool {
         let mut cache = self.fetch_sessions.borrow_mut();
+        cache.set_cores(self.shard.connection_cores());
         let sessions = state.downcast_mut::<DetachedSessions>();
         let ids = sessions.and_then(|sessions| cache.attach(sessions, TimestampMs::now()));
         ids.map(|ids| usage.fetch_sessions.replace(ids)).is_some()

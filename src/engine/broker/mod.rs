@@ -115,7 +115,8 @@ impl Broker {
     pub fn new(shard: Rc<Shard>, control: ControlHandle) -> Self {
         shard.shares().control.get_or_init(|| control.clone());
         let slots = shard.replicas().config().fetch_session_slots;
-        let partitions_max = fetch_session::partitions_max(shard.unsent().full_bytes());
+        let partitions_max =
+            fetch_session::partitions_max(shard.unsent().full_bytes() / shard.connection_cores());
         let sessions = FetchSessionCache::new(slots, shard.id(), shard.shard_count())
             .with_partitions_max(partitions_max);
         Self {

@@ -98,6 +98,10 @@ impl Admission {
         }
     }
 
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.lock().policy.is_half_full()
+    }
+
     fn try_admit(
         self: &Arc<Self>,
         address: IpAddr,

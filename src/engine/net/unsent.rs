@@ -29,10 +29,13 @@ pub(super) enum Bounded {
     Repeatable,
 }
 
+/// The parts of a core's limit that [`CoreUnsent::turns`] have.
+const TURN_PARTS: [usize; 2] = [8, 4];
+
 /// The unsent replies of a core.
 #[derive(Debug)]
 pub struct CoreUnsent {
-    bytes_max: usize,
+    bytes_max: Cell<usize>,
     held_bytes: Cell<usize>,
     /// Rings when [`is_over`](Self::is_over) or [`is_full`](Self::is_full) changes.
     fullness_changed: Notify,
@@ -61,12 +64,12 @@ impl CoreUnsent {
     #[doc(hidden)]
     pub fn new(bytes_max: usize) -> Self {
         Self {
-            bytes_max,
+            bytes_max: Cell::new(bytes_max),
             held_bytes: Cell::new(0),
             fullness_changed: Notify::new(),
             reads: Semaphore::new(REPLY_READS_PER_CORE_MAX),
             records: Records::default(),
-            turns: [8, 4].map(|part| Semaphore::new(bytes_max / part)),
+            turns: TURN_PARTS.map(|part| Semaphore::new(bytes_max / part)),
             resuming: Semaphore::new(1),
             read_ahead_bytes: Cell::new(0),
             repeatable_bytes: Cell::new(0),
@@ -75,10 +78,23 @@ impl CoreUnsent {
         }
     }
 
+    pub(crate) fn set_bytes_max(&self, bytes_max: usize) {
+        if self.bytes_max.replace(bytes_max) == bytes_max {
+            return;
+        }
+        for (turns, part) in self.turns.iter().zip(TURN_PARTS) {
+            turns.set_capacity(bytes_max / part);
+        }
+        self.exhausted_since
+            .set(self.is_exhausted().then(Instant::now));
+        self.fullness_changed.notify_all();
+        self.records.released.notify_all();
+    }
+
     /// With so much, the core [is full](Self::is_full).
     #[doc(hidden)]
     pub fn full_bytes(&self) -> usize {
-        self.bytes_max * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
+        self.bytes_max.get() * (UNSENT_REPLY_BYTES_PER_CORE_END / UNSENT_REPLY_BYTES_PER_CORE_MAX)
     }
 
     /// Bytes in memory of all replies that are there and not sent.
@@ -88,12 +104,12 @@ impl CoreUnsent {
 
     /// Responses should stay in their files, so that slow readers never bring the core [over](Self::is_over) its limit.
     pub(crate) fn is_short(&self) -> bool {
-        self.held_bytes.get() - self.records.reserved_bytes.get() >= self.bytes_max / 2
+        self.held_bytes.get() - self.records.reserved_bytes.get() >= self.bytes_max.get() / 2
     }
 
     /// There is too much: requests should bring little.
     pub fn is_over(&self) -> bool {
-        self.held_bytes.get() >= self.bytes_max
+        self.held_bytes.get() >= self.bytes_max.get()
     }
 
     /// No large request may start, except Produce.
@@ -394,7 +410,7 @@ impl ReplyCharge {
         let core = &self.connection.core;
         let mut own = self.connection.bulk_sender.borrow_mut();
         let senders = own.get_or_insert_with(|| Rc::clone(&core.bulk_senders));
-        let bytes = core.bytes_max / 4 / Rc::strong_count(senders);
+        let bytes = core.bytes_max.get() / 4 / Rc::strong_count(senders);
         // A power of two, so that it seldom changes.
         1 << bytes
             .clamp(SEND_QUEUE_BYTES_MIN, SEND_QUEUE_BYTES_MAX)

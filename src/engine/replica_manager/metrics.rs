@@ -4,6 +4,7 @@ use std::sync::MutexGuard;
 
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::{
@@ -161,8 +162,27 @@ impl<R: Runtime> ReplicaManager<R> {
         snapshot
     }
 
-    pub fn memory(&self, index_cache_bytes: usize) -> [MemoryUse; 4] {
-        let config = self.core_config();
+    /// Since the start, of all stores.
+    pub(crate) fn disk_use(&self) -> DiskUse {
+        let mut all = DiskUse::default();
+        for storage in self.stores().iter().map(|it| &it.storage) {
+            all.direct_fsync_time += storage.direct_fsync_time();
+            if let Some(log) = storage.commit_log() {
+                let usage = log.usage();
+                all.log_full_time += log.full_time();
+                all.is_overloaded |= log.is_overloaded();
+                all.commits += usage.groups;
+                all.recyclings += usage.entry_bytes as f64 / usage.recycled_bytes as f64;
+                all.recyclings_per_commit = DISK_BLOCK_BYTES as f64 / usage.recycled_bytes as f64;
+                all.log_members = all.log_members.max(usage.members);
+            }
+        }
+        all
+    }
+
+    /// The caches have the limits in force, and producer state that of one core.
+    pub fn memory(&self) -> [MemoryUse; 4] {
+        let budgets = self.budgets();
         let sum =
             |of: fn(&Store<R>) -> usize| -> usize { self.stores().iter().map(|it| of(it)).sum() };
         let producer_state_bytes = self.admission().used_bytes();
@@ -170,21 +190,33 @@ impl<R: Runtime> ReplicaManager<R> {
             MemoryUse::new(
                 "tail_cache",
                 sum(|it| it.storage.tail.used_bytes()),
-                Some(config.tail_cache_bytes),
+                Some(budgets.tail_cache),
             ),
             MemoryUse::new(
                 "index_cache",
                 sum(|it| it.storage.indexes.used()),
-                Some(index_cache_bytes),
+                Some(budgets.index_cache),
             ),
             MemoryUse::new("unwritten", sum(|it| it.storage.unwritten_bytes()), None),
             MemoryUse::new(
                 "producer_state",
                 producer_state_bytes,
-                Some(config.producer_state_bytes),
+                Some(self.own_budgets().producer_state),
             ),
         ]
     }
+}
+
+/// The counters behind the disk's part of a [load](ringmain_cluster::packing::Load).
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DiskUse {
+    pub direct_fsync_time: std::time::Duration,
+    pub log_full_time: std::time::Duration,
+    pub is_overloaded: bool,
+    pub commits: u64,
+    pub recyclings: f64,
+    pub recyclings_per_commit: f64,
+    pub log_members: usize,
 }
 
 impl<R: Runtime> Store<R> {

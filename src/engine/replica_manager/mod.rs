@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`core`], [`hooks`] | what it needs of whoever runs it |
 //! | [`sweep`], [`unfinished_moves`], [`startup`], [`store`] | from the folders on disk to open logs |
+//! | `budgets` | the core's memory and descriptors, which packing lends |
 //! | `opening`, `roles`, `dropping`, `settings`, `postponed`, `catching_up` | following the metadata |
 //! | `maintenance`, `replication`, [`removal`], [`compaction`], `repair`, `tiered`, `producers`, `high_watermarks` | background work |
 //! | `failure`, `space` | disks that stall, fail or fill up |
@@ -15,6 +16,7 @@
 //! Deliberately absent: threads, mailboxes and sockets. Log lines keep the logger names that operators know, below
 //! `ringmain::shard`.
 
+pub(crate) mod budgets;
 mod catching_up;
 pub mod compaction;
 pub mod coordinators;
@@ -27,7 +29,7 @@ mod failure;
 mod high_watermarks;
 pub mod hooks;
 mod maintenance;
-mod metrics;
+pub(crate) mod metrics;
 mod moving;
 mod offsets_file;
 mod opening;
@@ -62,6 +64,7 @@ use ringmain_base::{PartitionKey, ShardId};
 use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::reports::Incarnation;
 use ringmain_cluster::{MetadataImage, TopicImage};
+use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_config::{BrokerConfig, TopicConfig};
 use ringmain_io::disk::Disk;
@@ -112,8 +115,9 @@ pub struct ManagerParts {
 
 struct Inner<R: Runtime> {
     core_config: Cell<CoreConfig>,
-    /// Itself, and the cores whose partitions are packed onto it.
-    hosted_cores: Cell<usize>,
+    /// Those that are no settings, and the count of open segments.
+    fixed_budgets: Cell<(InternalBudgets, usize)>,
+    lending: Cell<budgets::Lending>,
     commit_log_bytes: usize,
     dirs: Arc<LogDirs>,
     stores: StoreList<R>,
@@ -172,6 +176,7 @@ impl<R: Runtime> ReplicaManager<R> {
             incarnation,
         } = parts;
         let core_config = config.of_core(metrics.core());
+        let open_segment_count = stores.iter().map(|it| it.storage.files.max()).sum();
         let mut admission = Admission::default();
         admission.update(0, core_config.producer_state_bytes, R::timestamp());
         Self(Rc::new(Inner {
@@ -185,7 +190,8 @@ impl<R: Runtime> ReplicaManager<R> {
             rebuild_count: Cell::new(0),
             is_catching_up: Cell::new(false),
             core_config: Cell::new(core_config),
-            hosted_cores: Cell::new(1),
+            fixed_budgets: Cell::new((config.internal_budgets(1), open_segment_count)),
+            lending: Cell::default(),
             commit_log_bytes: config.commit_log_bytes as usize,
             config: RefCell::new(Arc::new(config.clone())),
             image: RefCell::new(MetadataImage::empty("")),
@@ -295,7 +301,7 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Resolves when the logs have room in memory for more. What the commit log has may wait for its segments;
     /// beyond that, producers are faster than the device. Only the stores for which `is_used` holds are waited for.
     pub(crate) async fn wait_for_room(&self, is_used: impl Fn(&Store<R>) -> bool) {
-        let bytes_max = || self.core_config().network_in_bytes + self.0.commit_log_bytes;
+        let bytes_max = || self.budgets().requests + self.0.commit_log_bytes;
         let is_behind = |store: &Rc<Store<R>>| {
             let storage = &store.storage;
             storage.unwritten_bytes() > bytes_max()

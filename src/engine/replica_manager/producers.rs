@@ -38,16 +38,10 @@ impl<R: Runtime> ReplicaManager<R> {
         &self.0.admission
     }
 
-    fn producer_budget_bytes(&self) -> usize {
-        self.core_config()
-            .producer_state_bytes
-            .saturating_mul(self.hosted_cores())
-    }
-
     pub(super) fn producer_budget(&self) -> ProducerBudget {
         let config = self.config();
         ProducerBudget {
-            count_max: self.producer_budget_bytes() / PRODUCER_STATE_BYTES,
+            count_max: self.budgets().producer_state / PRODUCER_STATE_BYTES,
             idle_ms: config
                 .producer_id_expiration_ms
                 .min(PRODUCER_EVICTION_IDLE_MS_MIN),
@@ -109,7 +103,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Recounts the producers, evicts long-idle ones if there are too many or newcomers were refused, and reports both.
     pub(super) fn check_producer_budget(&self, now: TimestampMs) {
-        let budget_bytes = self.producer_budget_bytes();
+        let budget_bytes = self.budgets().producer_state;
         self.admission()
             .update(self.count_producers(), budget_bytes, now);
         self.make_room_for_producers(now);

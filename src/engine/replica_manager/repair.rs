@@ -119,7 +119,8 @@ impl<R: Runtime> ReplicaManager<R> {
         let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
         let rate = config.scrub_bytes_per_second() as f64 / stores as f64;
         if rate > 0.0 {
-            let pace = async |bytes| paced::<R>(rate * self.hosted_cores() as f64)(bytes).await;
+            let cores = || 1.0 + self.lending().with_partitions as f64;
+            let pace = async |bytes| paced::<R>(rate * cores())(bytes).await;
             loop {
                 store.repairs.scrub(&pace).await;
                 let next_at = R::now().saturating_add(config.scrub_interval());

@@ -11,23 +11,10 @@ use ringmain_config::per_core::CoreConfig;
 use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
 use ringmain_io::runtime::Runtime;
 
-/// How much of the tail cache is evicted between two yields.
-const EVICTION_STEP_BYTES: usize = 8 << 20;
-
 impl<R: Runtime> ReplicaManager<R> {
     /// The settings in force on this core.
     pub(crate) fn core_config(&self) -> CoreConfig {
         self.0.core_config.get()
-    }
-
-    pub(crate) fn hosted_cores(&self) -> usize {
-        self.0.hosted_cores.get()
-    }
-
-    pub(crate) fn set_hosted_cores(&self, cores: usize) {
-        if self.0.hosted_cores.replace(cores) != cores {
-            self.check_producer_budget(R::timestamp());
-        }
     }
 
     /// Takes over what was set for the broker while it runs. True where that changed.
@@ -55,8 +42,8 @@ impl<R: Runtime> ReplicaManager<R> {
     /// To be called when the broker's settings have changed.
     pub(super) async fn follow_core_config(&self) {
         let config = self.config().of_core(self.0.metrics.core());
+        let former_budgets = self.budgets();
         let former = self.0.core_config.replace(config);
-        (self.stores().iter()).for_each(|it| it.storage.capacity_changed.notify_all());
         if config.direct_bytes != former.direct_bytes {
             for store in self.stores() {
                 store.storage.set_direct_bytes_min(config.direct_bytes);
@@ -65,21 +52,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 partition.log().set_direct_bytes_min(config.direct_bytes);
             }
         }
-        if config.producer_state_bytes != former.producer_state_bytes {
-            self.check_producer_budget(R::timestamp());
-        }
-        if config.tail_cache_bytes != former.tail_cache_bytes {
-            let share_bytes = config.tail_cache_bytes / self.stores().len();
-            for tail in self.stores().iter().map(|it| &it.storage.tail) {
-                let mut budget_bytes = tail.used_bytes();
-                while budget_bytes > share_bytes + EVICTION_STEP_BYTES {
-                    budget_bytes -= EVICTION_STEP_BYTES;
-                    tail.resize(budget_bytes);
-                    R::yield_if_needed().await;
-                }
-                tail.resize(share_bytes);
-            }
-        }
+        self.follow_budgets(former_budgets).await;
     }
 }
 

@@ -154,6 +154,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let (stores, mut found) = readers.open_stores(setup.clone()).await?;
         let this = Self::new(parts, stores, &setup.config);
         let image = std::mem::replace(&mut setup.image, Arc::new(MetadataImage::empty("")));
+        (this.0.fixed_budgets).set((setup.budgets, setup.open_segments_max));
         this.0.store_setup.get_or_init(|| setup);
         for logged in found.iter_mut().map(|it| &mut it.logged.partitions) {
             logged.retain(|(topic_id, _), _| !deleted.contains(topic_id));

@@ -207,8 +207,7 @@ impl<R: Runtime> ReplicaManager<R> {
         let others = list.stores.iter().filter(|it| it.dir != store.dir);
         let mut stores: Vec<_> = others.cloned().collect();
         stores.push(store);
-        let share_bytes = self.core_config().tail_cache_bytes / stores.len();
-        (stores.iter()).for_each(|it| it.storage.tail.resize(share_bytes));
+        self.divide_budgets(&stores);
         list.next.get_or_init(|| Box::new(StoreList::new(stores)));
         self.0.stores_changed.notify_all();
     }

@@ -1,10 +1,10 @@
 //! The shard itself: what it owns, and how requests reach coordinators.
 
-use std::cell::{OnceCell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::future::{Future, ready};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::appends::AppendQueues;
 use super::calls::{Jobs, Lane, Pending};
@@ -29,7 +29,6 @@ use crate::replica_manager::share::Shares;
 use ringmain_base::{ShardId, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::image::recent::RecentChanges;
-use ringmain_config::memory::InternalBudgets;
 use ringmain_coordinator::messages::ConsumerHeartbeat;
 use ringmain_coordinator::transaction::{self, TransactionError};
 use ringmain_coordinator::{Caller, GroupError, MemoryBudget, Reply, Request};
@@ -72,7 +71,8 @@ pub struct Shard {
     coordinator_budget: Rc<MemoryBudget>,
     unsent: Rc<CoreUnsent>,
     offsets_commit_timeout: Duration,
-    budgets: InternalBudgets,
+    /// Since when it keeps the budgets for connections of former guests.
+    pub(super) overdue_since: Cell<Option<Instant>>,
 }
 
 impl Shard {
@@ -126,7 +126,7 @@ impl Shard {
             coordinator_budget: budget,
             unsent: Rc::new(CoreUnsent::new(budgets.unsent_replies)),
             offsets_commit_timeout: config.offsets_commit_timeout(),
-            budgets,
+            overdue_since: Cell::new(None),
         });
         shard.update_layout();
         shard.start_jobs();
@@ -264,26 +264,23 @@ impl Shard {
         self.partitions.apply(image, &mut Found::default()).await;
         let config = self.replicas().core_config();
         if config != former {
-            self.request_budget.resize(config.network_in_bytes);
             self.resize_budgets();
         }
     }
 
-    /// Those that refuse work when they are full grow with the core's guests.
+    /// Follows the [budgets in force](crate::replica_manager::budgets).
     pub(super) fn resize_budgets(&self) {
-        let (cores, config) = (
-            self.replicas().hosted_cores(),
-            self.replicas().core_config(),
-        );
-        self.coordinator_budget
-            .resize(config.coordinator_bytes.saturating_mul(cores));
-        self.append_queues
-            .resize(self.budgets.queued_batches * cores);
-        self.peers.set_hosted_cores(cores);
+        let budgets = self.replicas().budgets();
+        self.request_budget.resize(budgets.requests);
+        self.unsent.set_bytes_max(budgets.responses);
+        self.coordinator_budget.resize(budgets.coordinator);
+        self.append_queues.resize(budgets.queued_batches);
+        self.peers.set_hosted_cores(self.connection_cores());
     }
 
-    pub(super) fn budgets(&self) -> &InternalBudgets {
-        &self.budgets
+    /// Its own, and those whose limits for connections it has.
+    pub(crate) fn connection_cores(&self) -> usize {
+        1 + self.replicas().lending().with_connections
     }
 
     /// Has requests see the new picture. **Invariant:** all shards have opened their partitions: a producer that

@@ -6,10 +6,16 @@ use std::time::{Duration, Instant};
 
 use super::ShardsHandle;
 use super::core::Shard;
+use crate::replica_manager::budgets::Lending;
+use crate::replica_manager::metrics::DiskUse;
 use ringmain_base::ShardId;
+use ringmain_base::limits::DISK_THREADS_PER_EXECUTOR_MIN;
 use ringmain_base::sync::lock;
-use ringmain_cluster::packing::{Load, Probe};
+use ringmain_cluster::packing::{Load, LogLoad, Probe};
 use ringmain_io::{executor, workers};
+
+/// A former host keeps its guests' budgets for connections so long at most, which is the clients' request timeout.
+const OVERDUE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The cores whose partitions run on others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,8 +35,10 @@ pub struct Reading {
     /// How long it has waited for a CPU. A dormant core saves that system call.
     delay: Option<Duration>,
     memory: f64,
-    /// When it was last counted, and how many tail caches the writes since its start would fill.
-    written: Option<(Instant, f64)>,
+    /// When it was last counted, and the bytes of the writes since its start.
+    written: Option<(Instant, u64)>,
+    tail_cache_bytes: usize,
+    disk: DiskUse,
     /// From the executor's account: it includes blocking calls, but is up to half a second old.
     runnable: f64,
     wait: Duration,
@@ -44,14 +52,26 @@ impl Reading {
             .zip(former.written)
             .filter(|(new, old)| new.0 > old.0);
         let written = written.map_or(0.0, |(new, old)| {
-            (new.1 - old.1) / (new.0 - old.0).as_secs_f64()
+            let caches = new.1.saturating_sub(old.1) as f64 / self.tail_cache_bytes.max(1) as f64;
+            caches / (new.0 - old.0).as_secs_f64()
         });
+        let (disk, before, seconds) = (self.disk, former.disk, elapsed.as_secs_f64());
+        let fsyncs = (disk.direct_fsync_time).saturating_sub(before.direct_fsync_time);
+        let is_held_back = disk.is_overloaded || disk.log_full_time > before.log_full_time;
         let load = Load {
             cpu: self
                 .cpu_time
                 .saturating_sub(former.cpu_time)
                 .div_duration_f64(elapsed),
             memory: self.memory.max(written),
+            disk: (fsyncs.div_duration_f64(elapsed) / DISK_THREADS_PER_EXECUTOR_MIN as f64)
+                .max(f64::from(is_held_back)),
+            log: LogLoad {
+                partitions: disk.log_members as f64,
+                recyclings: (disk.recyclings - before.recyclings).max(0.0) / seconds,
+                commits: disk.commits.saturating_sub(before.commits) as f64 / seconds,
+                recyclings_per_commit: disk.recyclings_per_commit,
+            },
         };
         let delay = (self.delay.zip(former.delay))
             .map_or(Duration::ZERO, |(new, old)| new.saturating_sub(old));
@@ -61,6 +81,8 @@ impl Reading {
                 .runnable
                 .max(load.cpu + delay.div_duration_f64(elapsed)),
             wait: self.wait,
+            delay: delay.div_duration_f64(elapsed),
+            neighbours: 0.0,
         }
     }
 }
@@ -75,15 +97,16 @@ impl Shard {
         let shares = budgets.filter_map(|it| Some(it.bytes as f64 / it.limit_bytes?.max(1) as f64));
         let snapshot = self.metrics().snapshots().latest();
         let bytes = snapshot.traffic.in_bytes + snapshot.traffic.replication_in_bytes;
-        let cache_bytes = self.replicas().core_config().tail_cache_bytes.max(1);
+        let mut disk = self.replicas().disk_use();
+        disk.log_members = disk.log_members.min(snapshot.partitions.count());
         Reading {
             at: Instant::now(),
             cpu_time: executor::thread_cpu_time() + workers::occupied_time(),
             delay: (!executor::is_dormant()).then(executor::thread_delay),
             memory: shares.fold(0.0, f64::max),
-            written: snapshot
-                .taken_at
-                .map(|at| (at, bytes as f64 / cache_bytes as f64)),
+            written: snapshot.taken_at.map(|at| (at, bytes)),
+            tail_cache_bytes: self.replicas().own_budgets().tail_cache,
+            disk,
             runnable: f64::from(self.router().address(self.id()).busy_percent()) / 100.0,
             wait: asked_at.elapsed(),
         }
@@ -95,11 +118,38 @@ impl Shard {
         *lock(&self.router().address(self.id()).dormant_load) = reading;
     }
 
-    fn follow_hosting(&self, hosting: Hosting) {
-        self.replicas()
-            .set_hosted_cores(1 + hosting.guest_counts.get(&self.id()).unwrap_or(&0));
+    async fn follow_hosting(&self, hosting: Hosting) {
+        let (replicas, id) = (self.replicas(), self.id());
+        let with_partitions = hosting.guest_counts.get(&id).copied().unwrap_or(0);
+        let former = replicas.budgets();
+        replicas.set_lending(Lending {
+            is_guest: hosting.hosts.contains_key(&id),
+            guests: hosting.hosts.values().filter(|it| **it == id).count(),
+            with_partitions,
+            with_connections: with_partitions.max(replicas.lending().with_connections),
+        });
         self.resize_budgets();
         self.set_hosts(hosting.hosts);
+        replicas.follow_budgets(former).await;
+    }
+
+    /// Due once a second. The connections of a former guest leave only between two requests.
+    pub(super) fn return_connection_budgets(&self) {
+        let mut lending = self.replicas().lending();
+        let since = self.overdue_since.take();
+        if lending.with_connections == lending.with_partitions {
+            return;
+        }
+        let (own, cores) = (self.replicas().own_budgets(), 1 + lending.with_partitions);
+        let are_needed = self.request_budget().used_bytes() / cores > own.requests / 2
+            || self.unsent().held_bytes() / cores > own.responses / 2;
+        let since = since.unwrap_or_else(Instant::now);
+        if are_needed && since.elapsed() < OVERDUE_TIME_MAX {
+            return self.overdue_since.set(Some(since));
+        }
+        lending.with_connections = lending.with_partitions;
+        self.replicas().set_lending(lending);
+        self.resize_budgets();
     }
 }
 
@@ -142,7 +192,7 @@ impl ShardsHandle {
         for shard in 0..self.shard_count() {
             let hosting = hosting.clone();
             told.push(self.spawn_on(ShardId(shard), |it| {
-                Box::pin(async move { it.follow_hosting(hosting) })
+                Box::pin(async move { it.follow_hosting(hosting).await })
             }));
         }
         for done in told {
@@ -165,6 +215,8 @@ mod tests {
             delay: delay.map(ms),
             memory: 0.0,
             written: None,
+            tail_cache_bytes: 0,
+            disk: DiskUse::default(),
             runnable: 0.1,
             wait: Duration::ZERO,
         };

@@ -31,6 +31,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
         };
         metrics.snapshots().publish(snapshot);
         shard.publish_dormant_load();
+        shard.return_connection_budgets();
         executor::tick(INTERVAL).await;
     }
 }
@@ -38,31 +39,32 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
 impl Shard {
     /// With the core's own budgets, without those of its guests.
     pub(super) fn memory_use(&self) -> Vec<MemoryUse> {
-        let (partitions, metrics, budgets) = (self.replicas(), self.metrics(), self.budgets());
+        let (partitions, metrics) = (self.replicas(), self.metrics());
+        let (own, cores) = (partitions.own_budgets(), self.connection_cores());
         let (requests, responses) = (self.request_budget(), self.unsent());
         let mut memory = vec![
             MemoryUse::new(
                 "requests",
                 requests.used_bytes(),
-                Some(requests.capacity_bytes()),
+                Some(requests.capacity_bytes() / cores),
             ),
             MemoryUse::new(
                 "responses",
                 responses.held_bytes(),
-                Some(responses.full_bytes()),
+                Some(responses.full_bytes() / cores),
             ),
             MemoryUse::new(
                 "append_queue",
                 self.append_queues().used_bytes(),
-                Some(budgets.queued_batches),
+                Some(own.queued_batches),
             ),
             MemoryUse::new(
                 "coordinator",
                 metrics.coordinator_bytes(),
-                Some(partitions.core_config().coordinator_bytes),
+                Some(own.coordinator),
             ),
         ];
-        memory.extend(partitions.memory(budgets.index_cache));
+        memory.extend(partitions.memory());
         memory.extend(self.tiering().map(|it| {
             MemoryUse::new(
                 "tier_cache",

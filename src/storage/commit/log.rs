@@ -189,6 +189,8 @@ struct State<D: Disk> {
     writers: usize,
     /// In which groups have waited for a free file.
     full_time: Duration,
+    /// Of the commit lane, without padding.
+    entry_bytes: u64,
     is_releasing: bool,
     /// The part of the full files' members that is done, while they are emptied.
     released_part: f64,
@@ -296,6 +298,7 @@ impl<D: Disk> CommitLog<D> {
                 backlog: BacklogFiles::new(),
                 writers: 0,
                 full_time: Duration::ZERO,
+                entry_bytes: 0,
                 is_releasing: false,
                 released_part: 0.0,
                 release_failed: false,

@@ -160,7 +160,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         flush_once(written.file.file()).await?;
         let mut writes = self.core.segment_writes.borrow_mut();
         writes.flushes += 1;
-        writes.flush_time += started.elapsed();
+        let took = started.elapsed();
+        writes.flush_time += took;
+        if written.reference.is_some() {
+            self.core.direct_fsync_time.update(|it| it + took);
+        }
         Ok(())
     }
 

@@ -1,12 +1,12 @@
 //! Whether other programs or the hypervisor disturb the measurements.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::choice::summary;
 use ringmain_config::cores::core_list;
+use ringmain_io::cpu_use::CpuUse;
 
 const SAMPLE: Duration = Duration::from_millis(500);
 /// Of one core's time, before the first run.
@@ -27,15 +27,8 @@ pub fn before_start(cores: &[usize]) -> Option<String> {
 
 /// Takes two texts of `/proc/stat`.
 pub fn between(before: &str, after: &str, cores: &[usize]) -> Option<String> {
-    let (before, after) = (ticks(before), ticks(after));
-    let share = |core: &usize| {
-        let (before, after) = (before.get(core)?, after.get(core)?);
-        let total = after.1.checked_sub(before.1).filter(|total| *total > 0)?;
-        Some((
-            *core,
-            after.0.saturating_sub(before.0) as f64 / total as f64,
-        ))
-    };
+    let (before, after) = (CpuUse::parse(before), CpuUse::parse(after));
+    let share = |core: &usize| Some((*core, after.busy_share(&before, *core)?));
     let shares = cores.iter().filter_map(share);
     let (busy, shares): (Vec<usize>, Vec<f64>) = shares.filter(|it| it.1 > CORE_SHARE_MAX).unzip();
     (!busy.is_empty()).then(|| {
@@ -43,25 +36,6 @@ pub fn between(before: &str, after: &str, cores: &[usize]) -> Option<String> {
         let busy = core_list(&busy);
         format!("the host is busy: other programs use {percent:.0} % of {busy}, {ADVICE}")
     })
-}
-
-/// Busy and total ticks by core.
-fn ticks(stat: &str) -> BTreeMap<usize, (u64, u64)> {
-    let parse = |line: &str| {
-        let (core, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
-        // User, nice, system, idle, iowait, irq, softirq, steal.
-        let fields: Vec<u64> = fields
-            .split_whitespace()
-            .take(8)
-            .flat_map(str::parse)
-            .collect();
-        let total: u64 = fields.iter().sum();
-        Some((
-            core.parse().ok()?,
-            (total - fields.get(3)? - fields.get(4)?, total),
-        ))
-    };
-    stat.lines().filter_map(parse).collect()
 }
 
 /// What the load generator saw of the host in each run.

@@ -49,7 +49,10 @@ impl Fetch {
         let (session_id, without_id) =
             (broker.fetch_sessions.borrow_mut()).close(self.open, TimestampMs::now(), rand::random);
         match without_id {
-            Some(session) => broker.kept_sessions.keep(charge.usage(), session),
+            Some(session) => {
+                let cores = broker.shard.connection_cores();
+                broker.kept_sessions.keep(charge.usage(), session, cores);
+            }
             None => broker.record_fetch_session(charge.usage(), session_id),
         }
         let codes = topics.iter().flat_map(|topic| {

@@ -35,9 +35,9 @@ impl KeptSessions {
         }
     }
 
-    /// Drops the session if there is no room for it.
-    pub fn keep(&self, usage: &ConnectionUsage, session: Box<Session>) {
-        if self.partitions.get() + session.len() <= self.partitions_max {
+    /// Drops the session if there is no room for it in the shares of so many `cores`.
+    pub fn keep(&self, usage: &ConnectionUsage, session: Box<Session>, cores: usize) {
+        if self.partitions.get() + session.len() <= self.partitions_max * cores {
             self.partitions.update(|it| it + session.len());
             let _counted = Counted(Rc::clone(&self.partitions), session.len());
             (usage.last_fetch).replace(Some(Box::new(Kept { session, _counted })));

@@ -53,6 +53,10 @@ impl Policy {
         }
     }
 
+    pub fn is_half_full(&self) -> bool {
+        self.connections.len() >= self.capacity / 2
+    }
+
     pub fn is_full(&self) -> bool {
         self.connections.len() >= self.capacity
     }

@@ -128,8 +128,8 @@ impl CoreUnsent {
     fn admits(&self, bytes: usize) -> bool {
         // Slow readers of other responses must not stop the fetches.
         let of_fetches = self.records.bytes.get() + self.read_ahead_bytes.get();
-        let held = self.held_bytes().min(of_fetches + self.bytes_max);
-        held + bytes <= self.records_end() || held <= self.bytes_max / 4
+        let held = self.held_bytes().min(of_fetches + self.bytes_max.get());
+        held + bytes <= self.records_end() || held <= self.bytes_max.get() / 4
     }
 
     pub(super) fn has_waiting_fetches(&self) -> bool {
@@ -140,11 +140,12 @@ impl CoreUnsent {
     pub(crate) fn allowance(&self) -> usize {
         let free = |end: usize| end.saturating_sub(self.held_bytes());
         let scarce = free(self.records_end()) / SCARCE_DIVISOR;
-        (free(self.bytes_max) / 2).max(scarce.clamp(FETCH_BYTES_SCARCE, FETCH_BYTES_OVER_LIMIT))
+        (free(self.bytes_max.get()) / 2)
+            .max(scarce.clamp(FETCH_BYTES_SCARCE, FETCH_BYTES_OVER_LIMIT))
     }
 
     pub(super) fn records_end(&self) -> usize {
-        self.bytes_max.midpoint(self.full_bytes())
+        self.bytes_max.get().midpoint(self.full_bytes())
     }
 
     fn resize_records(&self, before: usize, after: usize) {

@@ -14,6 +14,7 @@ use crate::net::admission::{Admission, Eviction, Ticket};
 use crate::net::frame_reader::FrameReader;
 use crate::net::{ConnectionContext, ConnectionUnsent, RequestBudget, Service, console_link, peer};
 use crate::shard::replication::accept_peer;
+use ringmain_base::ShardId;
 use ringmain_base::time::monotonic_now;
 use ringmain_cluster::affinity::Affinity;
 use ringmain_config::security::SecurityProtocol;
@@ -33,7 +34,7 @@ pub(in crate::shard) struct Acceptor<S> {
     pub(super) service: Rc<S>,
     pub(super) security: Arc<ListenerSecurity>,
     /// Of the connections that have not shown who they are yet.
-    admission: Arc<Admission>,
+    pub(super) admission: Arc<Admission>,
     /// Held by the TLS handshake that is the next to go to the workers.
     next_handshake: Semaphore,
     login_budget: RequestBudget,
@@ -72,8 +73,8 @@ impl<S: Service<File>> Acceptor<S> {
             match listener.accept().await {
                 Ok(socket) => {
                     turn = turn.wrapping_add(1);
-                    if !self.pass_to_own_cores(&socket, turn).await {
-                        Rc::clone(&self).open(Rc::new(socket)).await;
+                    if !self.pass_on(&socket, turn).await {
+                        Rc::clone(&self).open(Rc::new(socket), None).await;
                     }
                     // Others have their turn while a thousand connect.
                     executor::yield_if_needed().await;
@@ -92,16 +93,17 @@ impl<S: Service<File>> Acceptor<S> {
         }
     }
 
-    /// Begins to serve a socket that nothing was read from. Waits while the limits ask for it.
-    pub(super) async fn open(self: Rc<Self>, socket: Rc<Socket>) {
+    /// Begins to serve a socket that nothing was read from. Waits while the limits ask for it. `guest` has accepted it
+    /// for this core, its host.
+    pub(super) async fn open(self: Rc<Self>, socket: Rc<Socket>, guest: Option<ShardId>) {
         if self.takes_peers {
             let ticket = self.admit(&socket).await;
-            executor::spawn_local(self.accept_peer_or_client(socket, ticket)).detach();
+            executor::spawn_local(self.accept_peer_or_client(socket, ticket, guest)).detach();
         } else if self.security.protocol() != SecurityProtocol::Plaintext {
             let ticket = self.admit(&socket).await;
-            self.accept_client(socket, None, Some(ticket)).await;
+            self.accept_client(socket, None, Some(ticket), guest).await;
         } else {
-            self.accept_client(socket, None, None).await;
+            self.accept_client(socket, None, None, guest).await;
         }
     }
 
@@ -113,7 +115,12 @@ impl<S: Service<File>> Acceptor<S> {
     }
 
     /// The clients' limits must not keep a broker out, so a client that they would keep waiting is closed.
-    async fn accept_peer_or_client(self: Rc<Self>, socket: Rc<Socket>, ticket: Ticket) {
+    async fn accept_peer_or_client(
+        self: Rc<Self>,
+        socket: Rc<Socket>,
+        ticket: Ticket,
+        guest: Option<ShardId>,
+    ) {
         let shard = Rc::clone(&self.connections.shard);
         let identified = Box::pin(self.accept_unless_client(&socket, &ticket));
         let established = match ticket.eviction.or(identified).await {
@@ -121,7 +128,7 @@ impl<S: Service<File>> Acceptor<S> {
             Some(None) => return,
             None => return socket.shutdown(),
         };
-        let accepted = self.accept_client(socket, Some(established), Some(ticket));
+        let accepted = self.accept_client(socket, Some(established), Some(ticket), guest);
         if executor::timeout(UNDECIDED_TIME_MAX, accepted)
             .await
             .is_err()
@@ -180,6 +187,7 @@ impl<S: Service<File>> Acceptor<S> {
         socket: Rc<Socket>,
         established: Option<Established>,
         ticket: Option<Ticket>,
+        guest: Option<ShardId>,
     ) {
         let connections = Rc::clone(&self.connections);
         let Some(permit) = connections
@@ -210,7 +218,10 @@ impl<S: Service<File>> Acceptor<S> {
                 context,
                 session: Rc::new(session),
                 unsent,
-                affinity: Affinity::new(connections.shard.id(), monotonic_now()),
+                affinity: match (guest, connections.shard.id()) {
+                    (Some(guest), host) => Affinity::on_host(guest, host, monotonic_now()),
+                    (None, here) => Affinity::new(here, monotonic_now()),
+                },
             };
             // A task of its own, so that the connection keeps no room for the log-in's state.
             executor::spawn_local(self.serve(client)).detach();

@@ -5,7 +5,7 @@
 //! it sends it back, and one that has stopped drops it, which closes it.
 //!
 //! Every core accepts on every listener. One that a listener may not use, because of the core pools, passes the socket
-//! on before anything is read from it.
+//! on before anything is read from it. So does a packed core, to its host.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -71,8 +71,8 @@ pub(super) trait Adopt {
     /// Returns the connection if it is refused.
     fn adopt(self: Rc<Self>, moving: Box<Moving>) -> Option<Box<Moving>>;
 
-    /// As [`Acceptor::open`].
-    fn open_passed(self: Rc<Self>, socket: Socket) -> Pending<()>;
+    /// As [`Acceptor::open`]. False if the guest has to keep it.
+    fn open_passed(self: Rc<Self>, socket: Socket, guest: Option<ShardId>) -> Pending<bool>;
 }
 
 /// The acceptors of one core, by the name of their listener.
@@ -90,13 +90,20 @@ impl Acceptors {
 }
 
 impl<S: Service<File>> Acceptor<S> {
-    /// True if this core is not one of the listener's, and one of those has taken the socket; `turn` picks it. Waits for
-    /// that core, so that its limits slow this one's accepting.
-    pub(super) async fn pass_to_own_cores(&self, socket: &Socket, turn: usize) -> bool {
+    /// True if another core has taken the socket: this one's host, or if this is not one of the listener's cores, the one
+    /// that `turn` picks. Waits for that core, so that its limits slow this one's accepting.
+    pub(super) async fn pass_on(&self, socket: &Socket, turn: usize) -> bool {
         let (shard, listener) = (&self.connections.shard, self.security.name());
         let layout = shard.layout();
         let pool = layout.pool_of_listener(listener);
-        if layout.pool_of_shard(shard.id()) == pool {
+        let (to, guest) = match layout.shards_of(pool) {
+            shards if layout.pool_of_shard(shard.id()) != pool => {
+                (shards[turn % shards.len()], None)
+            }
+            _ if self.connections.may_move => (layout.host_of(shard.id()), Some(shard.id())),
+            _ => return false,
+        };
+        if to == shard.id() {
             return false;
         }
         let Ok(descriptor) = socket.as_fd().try_clone_to_owned() else {
@@ -110,12 +117,10 @@ impl<S: Service<File>> Acceptor<S> {
                 else {
                     return false;
                 };
-                acceptor.open_passed(socket).await;
-                true
+                acceptor.open_passed(socket, guest).await
             })
         };
-        let shards = layout.shards_of(pool);
-        let callee = shard.callee(shards[turn % shards.len()], Lane::Request);
+        let callee = shard.callee(to, Lane::Request);
         callee.await.call(open, || false).await
     }
 
@@ -176,6 +181,9 @@ impl<S: Service<File>> Acceptor<S> {
         };
         if !affinity.may_stay(at, &usage.bytes()) {
             return affinity.evict(at, id as usize, now);
+        }
+        if let Some(to) = affinity.follow_guest(at) {
+            return Some(to);
         }
         if !self.connections.may_move
             || !affinity.is_window_complete(at, usage.requests(), &usage.bytes(), now)
@@ -247,8 +255,15 @@ fn send(shard: &Shard, to: ShardId, moving: Box<Moving>) {
 }
 
 impl<S: Service<File>> Adopt for Acceptor<S> {
-    fn open_passed(self: Rc<Self>, socket: Socket) -> Pending<()> {
-        Box::pin(self.open(Rc::new(socket)))
+    fn open_passed(self: Rc<Self>, socket: Socket, guest: Option<ShardId>) -> Pending<bool> {
+        Box::pin(async move {
+            // A storm of log-ins needs the slots of all cores.
+            let is_taken = guest.is_none() || !self.admission.is_half_full();
+            if is_taken {
+                self.open(Rc::new(socket), guest).await;
+            }
+            is_taken
+        })
     }
 
     fn adopt(self: Rc<Self>, mut moving: Box<Moving>) -> Option<Box<Moving>> {

@@ -18,6 +18,7 @@ use ringmain_cluster::packing::{Change, Limits, PROBE_INTERVAL, Packing, ROUND_I
 use ringmain_config::pools::CORES_MIN;
 use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_engine::shard::packing::{Hosting, Reading};
+use ringmain_io::cpu_use::CpuUse;
 
 const RETRY_ROUNDS_MAX: u32 = 32;
 
@@ -40,6 +41,10 @@ pub(super) struct Packer {
     end_offsets: Option<HashMap<PartitionKey, i64>>,
     last_probes: BTreeMap<ShardId, Reading>,
     last_round: Vec<Reading>,
+    /// At that round. `None` if the shards are not pinned.
+    cpu_use: Option<CpuUse>,
+    /// The shards on which a partition has grown. Only their hosts are probed, and get connections and budgets.
+    written: BTreeSet<ShardId>,
     probe_at: Duration,
     round_at: Duration,
 }
@@ -122,12 +127,17 @@ impl Balancer {
                 classes: classes.collect(),
                 in_use_min,
                 window_min: config.duration("ringmain.placement.window.ms"),
+                first_host: match config.unpinned_shards() {
+                    Some(_) => 0,
+                    None => (config.node_id.0 as usize).saturating_sub(1),
+                },
             },
             &mut memory.packer,
         );
         if limits != *packer.policy.limits() {
             packer.policy = Packing::new(limits, monotonic_now());
             packer.last_round.clear();
+            packer.cpu_use = config.unpinned_shards().is_none().then(CpuUse::default);
             self.follow_policy(reason, packer);
         }
     }
@@ -173,12 +183,20 @@ impl Balancer {
             packer.due.extend(std::mem::take(&mut packer.refused));
         }
         let readings = self.shards.read_all_loads().await;
-        let loads: Vec<_> = readings
+        let mut loads: Vec<_> = readings
             .iter()
             .zip(&packer.last_round)
-            .map(|(it, former)| it.since(former).load)
+            .map(|(it, former)| it.since(former))
             .collect();
         packer.last_round = readings;
+        if let Some(former) = &mut packer.cpu_use {
+            let cpu_use = CpuUse::read();
+            for (it, shard) in loads.iter_mut().zip(self.state.metrics().shards()) {
+                let busy = cpu_use.busy_share(former, shard.core()).unwrap_or(0.0);
+                it.neighbours = (busy - it.load.cpu).max(0.0);
+            }
+            *former = cpu_use;
+        }
         if loads.len() < packer.hosts.len() {
             return;
         }
@@ -204,8 +222,9 @@ impl Balancer {
                     .end_offsets
                     .as_ref()
                     .map(|ends| ends.get(&key).copied().unwrap_or(0));
-                if host.0 != shard.shard() && former.is_some_and(|end| end != it.end_offset) {
-                    packer.due.push(key);
+                if former.is_some_and(|end| end != it.end_offset) {
+                    packer.written.insert(ShardId(shard.shard()));
+                    packer.due.extend((host.0 != shard.shard()).then_some(key));
                 }
                 ends.insert(key, it.end_offset);
             }
@@ -227,12 +246,18 @@ impl Balancer {
                 format!("the load was at most {:.0} % of a core", 100.0 * peak.cpu)
             }
             Change::Split(host, load) => format!(
-                "the partitions of core {} needed {:.0} % of its time and {:.0} % of a memory budget",
+                "the partitions of core {} needed {:.0} % of its time, {:.0} % of a memory budget, {:.0} % of its \
+                 parallel fsyncs, and {:.2} fsyncs per commit to recycle its commit log",
                 self.core_of(host),
                 100.0 * load.cpu,
-                100.0 * load.memory
+                100.0 * load.memory,
+                100.0 * load.disk,
+                load.log.recycling()
             ),
             Change::Saturated(host) => format!("core {} was saturated", self.core_of(host)),
+            Change::Contended(host) => {
+                format!("other processes delayed core {}", self.core_of(host))
+            }
         };
         self.follow_policy(reason, packer);
     }
@@ -313,11 +338,15 @@ impl Balancer {
     }
 
     async fn publish_hosting(&self, packer: &mut Packer, planned: &BTreeMap<PartitionKey, Packed>) {
+        let host_of = |it: &ShardId| packer.hosts[usize::from(it.0)];
+        let active: BTreeSet<_> = packer.written.iter().map(host_of).collect();
+        let guests = (0..).map(ShardId).zip(packer.hosts.iter().copied());
         let pairs: BTreeSet<_> = packer
             .packed
             .values()
             .chain(planned.values())
             .map(|it| (it.origin, it.host))
+            .chain(guests.filter(|it| active.contains(&it.1)))
             .collect();
         let mut hosting = Hosting::default();
         for (origin, host) in pairs.into_iter().filter(|it| it.0 != it.1) {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use futures_lite::future::yield_now;
 
-use super::{CommitLog, CommitMember, FileInUse, files};
+use super::{CommitLog, CommitMember, FileInUse, Lane, files};
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::oneshot;
 
@@ -16,7 +16,32 @@ const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
 /// Members that are emptied at the same time.
 const RELEASED_AT_A_TIME: usize = 4;
 
+/// What tells the cost of recycling.
+#[derive(Debug, Clone, Copy)]
+pub struct Usage {
+    /// Written to the commit files since the start.
+    pub groups: u64,
+    /// Likewise, without padding.
+    pub entry_bytes: u64,
+    /// Each time that so much was written, every member may need an fsync.
+    pub recycled_bytes: u64,
+    /// Of the file in use that has the most. They may have left the core.
+    pub members: usize,
+}
+
 impl<D: Disk> CommitLog<D> {
+    #[doc(hidden)]
+    pub fn usage(&self) -> Usage {
+        let state = self.state.borrow();
+        let members = state.files.iter().map(|it| it.members.len());
+        Usage {
+            groups: state.lane(Lane::Commit).last_sequence,
+            entry_bytes: state.entry_bytes,
+            recycled_bytes: RELEASED_FILES_MIN as u64 * self.file_bytes,
+            members: members.max().unwrap_or(0),
+        }
+    }
+
     pub(super) fn start_releasing(self: &Rc<Self>) {
         {
             let mut state = self.state.borrow_mut();

@@ -284,6 +284,9 @@ impl<D: Disk> CommitLog<D> {
             Lane::Commit => Some((Rc::clone(&self.files[self.physical(file_number)]), self.id)),
             Lane::Backlog => state.backlog.target(answers.runs.len()),
         };
+        if lane == Lane::Commit && entry_count > 0 {
+            state.entry_bytes += entries.len() as u64;
+        }
         let own = state.lane_mut(lane);
         own.has_arrivals = false;
         own.arrived_bytes = match own.waiting.is_empty() {

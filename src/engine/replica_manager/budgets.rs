@@ -1,0 +1,184 @@
+//! A core's budgets, and how [packing](ringmain_cluster::packing) lends them to a host.
+//!
+//! Caches stay full, so a guest gives up what its host gains. The other budgets refuse or delay work when they are full.
+//! A guest keeps those, because the node spreads before the host has used more than its own.
+
+use std::rc::Rc;
+
+use super::ReplicaManager;
+use super::store::Store;
+use ringmain_config::memory::InternalBudgets;
+use ringmain_config::per_core::CoreConfig;
+use ringmain_io::runtime::Runtime;
+
+/// A guest keeps this part of its caches, for coordinators and for partitions that are only read.
+const KEPT_PART: usize = 8;
+
+/// How much of the tail cache is evicted between two yields.
+const EVICTION_STEP_BYTES: usize = 8 << 20;
+
+/// A core's part in packing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Lending {
+    pub is_guest: bool,
+    pub guests: usize,
+    /// The guests, and former ones whose partitions have yet to leave.
+    pub with_partitions: usize,
+    /// Those, and former ones whose requests are still in progress.
+    pub with_connections: usize,
+}
+
+/// In bytes, except for the counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Budgets {
+    pub tail_cache: usize,
+    pub index_cache: usize,
+    pub open_segment_count: usize,
+    pub noted_keys: usize,
+    pub queued_batches: usize,
+    pub coordinator: usize,
+    pub producer_state: usize,
+    pub requests: usize,
+    pub responses: usize,
+}
+
+impl Budgets {
+    /// Names every field of both, so that a new budget does not compile until it is lent.
+    pub fn new(config: CoreConfig, internal: InternalBudgets, open_segment_count: usize) -> Self {
+        let CoreConfig {
+            poll: _,
+            direct_bytes: _,
+            tail_cache_bytes,
+            network_in_bytes,
+            coordinator_bytes,
+            producer_state_bytes,
+        } = config;
+        let InternalBudgets {
+            index_cache,
+            noted_keys,
+            queued_batches,
+            unsent_replies,
+        } = internal;
+        Self {
+            tail_cache: tail_cache_bytes,
+            index_cache,
+            open_segment_count,
+            noted_keys,
+            queued_batches,
+            coordinator: coordinator_bytes,
+            producer_state: producer_state_bytes,
+            requests: network_in_bytes,
+            responses: unsent_replies,
+        }
+    }
+
+    /// Only cores with equal budgets are packed together.
+    fn lent(self, lending: Lending) -> Self {
+        let of_cache = |own: usize| match lending.is_guest {
+            true => own / KEPT_PART,
+            false => own.saturating_add((own - own / KEPT_PART).saturating_mul(lending.guests)),
+        };
+        let of_partitions = |own: usize| own.saturating_mul(1 + lending.with_partitions);
+        let of_connections = |own: usize| own.saturating_mul(1 + lending.with_connections);
+        Self {
+            tail_cache: of_cache(self.tail_cache),
+            index_cache: of_cache(self.index_cache),
+            open_segment_count: of_cache(self.open_segment_count),
+            noted_keys: of_partitions(self.noted_keys),
+            queued_batches: of_partitions(self.queued_batches),
+            coordinator: of_partitions(self.coordinator),
+            producer_state: of_partitions(self.producer_state),
+            requests: of_connections(self.requests),
+            responses: of_connections(self.responses),
+        }
+    }
+}
+
+impl<R: Runtime> ReplicaManager<R> {
+    /// Without what is lent or borrowed.
+    pub(crate) fn own_budgets(&self) -> Budgets {
+        let (internal, open_segment_count) = self.0.fixed_budgets.get();
+        Budgets::new(self.core_config(), internal, open_segment_count)
+    }
+
+    /// Those in force.
+    pub(crate) fn budgets(&self) -> Budgets {
+        self.own_budgets().lent(self.lending())
+    }
+
+    pub(crate) fn lending(&self) -> Lending {
+        self.0.lending.get()
+    }
+
+    /// Whoever calls this has the shard resize its budgets, and then [follows](Self::follow_budgets) them.
+    pub(crate) fn set_lending(&self, lending: Lending) {
+        self.0.lending.set(lending);
+    }
+
+    /// Resizes what storage and the producers have, where it differs from `former`.
+    pub(crate) async fn follow_budgets(&self, former: Budgets) {
+        let budgets = self.budgets();
+        if budgets == former {
+            return;
+        }
+        (self.stores().iter()).for_each(|it| it.storage.capacity_changed.notify_all());
+        if budgets.producer_state != former.producer_state {
+            self.check_producer_budget(R::timestamp());
+        }
+        // The budgets may change again during a yield.
+        while let Some(tail) = self.stores().iter().map(|it| &it.storage.tail).find(|it| {
+            let share_bytes = self.budgets().tail_cache / self.stores().len();
+            it.used_bytes().min(it.budget_bytes()) > share_bytes + EVICTION_STEP_BYTES
+        }) {
+            tail.resize(tail.used_bytes().min(tail.budget_bytes()) - EVICTION_STEP_BYTES);
+            R::yield_if_needed().await;
+        }
+        self.divide_budgets(self.stores());
+    }
+
+    /// Gives the stores equal parts.
+    pub(super) fn divide_budgets(&self, stores: &[Rc<Store<R>>]) {
+        let budgets = self.budgets();
+        for storage in stores.iter().map(|it| &it.storage) {
+            storage.tail.resize(budgets.tail_cache / stores.len());
+            storage.indexes.set_max(budgets.index_cache / stores.len());
+            (storage.files).set_max((budgets.open_segment_count / stores.len()).max(1));
+            storage.set_noted_keys_bytes_max(budgets.noted_keys / stores.len());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringmain_config::{BrokerConfig, BrokerSettings};
+
+    #[test]
+    fn caches_change_hands_and_other_budgets_stay_until_their_users_have_left() {
+        let config = BrokerConfig::from_settings(BrokerSettings::default()).unwrap();
+        let own = Budgets::new(config.of_core(0), config.internal_budgets(8), 1001);
+        assert_eq!(own.lent(Lending::default()), own);
+        let guest = own.lent(Lending {
+            is_guest: true,
+            ..Lending::default()
+        });
+        let host = |guests, with_partitions, with_connections| {
+            own.lent(Lending {
+                is_guest: false,
+                guests,
+                with_partitions,
+                with_connections,
+            })
+        };
+        let caches = |it: Budgets| [it.tail_cache, it.index_cache, it.open_segment_count];
+        for cache in 0..3 {
+            let all = caches(host(7, 7, 7))[cache] + 7 * caches(guest)[cache];
+            assert_eq!(all, 8 * caches(own)[cache]);
+        }
+        assert_eq!(guest.requests, own.requests);
+        let spreading = host(0, 3, 7);
+        assert_eq!(caches(spreading), caches(own));
+        assert_eq!(spreading.producer_state, 4 * own.producer_state);
+        assert_eq!(spreading.requests, 8 * own.requests);
+    }
+}
