@@ -55,6 +55,8 @@ const NEIGHBOURS_GAP: f64 = 0.3;
 
 /// With fewer commits a second, recycling is compared with this rate: a few fsyncs cost nothing.
 const COMMITS_MIN: f64 = 10.0;
+/// At the limit of [`KEPT_MAX`], recycling may spend four fifths of the fsyncs that packing saves.
+const SAVED_WEIGHT: f64 = 4.0;
 
 /// A host with so many saturated probes in a row gives up all guests: nothing tells how much more load there is.
 const SATURATED_PROBES: u32 = 3;
@@ -95,15 +97,23 @@ pub struct LogLoad {
     pub recyclings: f64,
     /// Per second.
     pub commits: f64,
+    /// Per second.
+    pub entries: f64,
+    /// The cores whose partitions these are.
+    pub cores: f64,
     /// For its padding, at most.
     pub recyclings_per_commit: f64,
 }
 
 impl LogLoad {
-    /// The fsyncs of recycling for each one of a commit.
+    /// The fsyncs of recycling, relative to the commits and to those that packing saves.
     pub fn recycling(self) -> f64 {
         let recyclings = self.recyclings + self.commits * self.recyclings_per_commit;
-        self.partitions * recyclings / self.commits.max(COMMITS_MIN)
+        // Spread, a commit would be one on each core that has one of its entries.
+        let (cores, entries) = (self.cores.max(1.0), self.entries / self.commits.max(1.0));
+        let touched_cores = cores * (1.0 - (1.0 - 1.0 / cores).powf(entries.max(1.0)));
+        let saved = self.commits * (touched_cores - 1.0);
+        self.partitions * recyclings / (self.commits + SAVED_WEIGHT * saved).max(COMMITS_MIN)
     }
 }
 
@@ -116,26 +126,16 @@ impl Load {
             .max(self.log.recycling() / limit.recycling)
     }
 
-    /// Packed, cores share their commits, so the count of those is never added.
-    fn combine(self, other: Self, by: fn(f64, f64) -> f64) -> Self {
-        let (log, other_log) = (self.log, other.log);
+    fn max(self, other: Self) -> Self {
         Self {
-            cpu: by(self.cpu, other.cpu),
-            memory: by(self.memory, other.memory),
-            disk: by(self.disk, other.disk),
-            log: LogLoad {
-                partitions: by(log.partitions, other_log.partitions),
-                recyclings: by(log.recyclings, other_log.recyclings),
-                commits: log.commits.max(other_log.commits),
-                recyclings_per_commit: log
-                    .recyclings_per_commit
-                    .max(other_log.recyclings_per_commit),
+            cpu: self.cpu.max(other.cpu),
+            memory: self.memory.max(other.memory),
+            disk: self.disk.max(other.disk),
+            log: match self.log.recycling() > other.log.recycling() {
+                true => self.log,
+                false => other.log,
             },
         }
-    }
-
-    fn max(self, other: Self) -> Self {
-        self.combine(other, f64::max)
     }
 }
 
@@ -143,7 +143,21 @@ impl Add for Load {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        self.combine(other, f64::add)
+        let (log, more) = (self.log, other.log);
+        Self {
+            cpu: self.cpu + other.cpu,
+            memory: self.memory + other.memory,
+            disk: self.disk + other.disk,
+            log: LogLoad {
+                partitions: log.partitions + more.partitions,
+                recyclings: log.recyclings + more.recyclings,
+                // Packed, they are shared.
+                commits: log.commits.max(more.commits),
+                entries: log.entries + more.entries,
+                cores: log.cores + more.cores,
+                recyclings_per_commit: log.recyclings_per_commit.max(more.recyclings_per_commit),
+            },
+        }
     }
 }
 
@@ -301,24 +315,34 @@ impl Packing {
 
     /// `cores` are by shard, since the last round.
     pub fn round(&mut self, cores: &[Probe], now: Duration) -> Round {
-        let of = |it: &ShardId| cores[usize::from(it.0)];
+        let of = |it: &ShardId| {
+            let mut core = cores[usize::from(it.0)];
+            // However little of a CPU it got, it wanted all. Unpinned cores may have no other CPU to go to.
+            if core.neighbours > 0.0 && core.load.cpu + core.delay >= SATURATED_CPU {
+                core.load.cpu = core.load.cpu.max(SATURATED_CPU);
+            }
+            core
+        };
         let (mut overloaded, mut contended) = (Vec::new(), Vec::new());
         for (host, group) in &mut self.groups {
             let loads = group.cores.iter().map(|it| of(it).load);
             // The guests' logs still count partitions that have left.
             let load = Load {
-                log: of(host).load.log,
+                log: LogLoad {
+                    cores: group.cores.len() as f64,
+                    ..of(host).load.log
+                },
                 ..loads.fold(Load::default(), Load::add)
             };
             group.peak = group.peak.max(load);
             (group.cpu, group.neighbours) = (load.cpu, of(host).neighbours);
-            let limit = match group.tried_cpu {
-                Some(_) if now >= self.window_start + self.window => Limit {
-                    cpu: PASSED_CPU_MAX,
-                    ..KEPT_MAX
-                },
-                _ => KEPT_MAX,
+            let cpu = match group.tried_cpu {
+                None => KEPT_MAX.cpu,
+                // The moves cost CPU time, and connections follow later.
+                Some(_) if now < self.window_start + self.window => SATURATED_CPU,
+                Some(_) => PASSED_CPU_MAX,
             };
+            let limit = Limit { cpu, ..KEPT_MAX };
             let has_time = |it| of(it).neighbours + NEIGHBOURS_GAP < group.neighbours;
             if of(host).delay >= CONTENDED_DELAY && group.cores.iter().any(has_time) {
                 contended.push(*host);

@@ -11,7 +11,7 @@ use ringmain_config::memory::InternalBudgets;
 use ringmain_config::per_core::CoreConfig;
 use ringmain_io::runtime::Runtime;
 
-/// A guest keeps this part of its caches, for coordinators and for partitions that are only read.
+/// A guest keeps this part of its caches at least, for coordinators and for partitions that have not moved yet.
 const KEPT_PART: usize = 8;
 
 /// How much of the tail cache is evicted between two yields.
@@ -22,6 +22,8 @@ const EVICTION_STEP_BYTES: usize = 8 << 20;
 pub(crate) struct Lending {
     pub is_guest: bool,
     pub guests: usize,
+    /// The part of its partitions that a guest has given up; for a host, the sum over its guests.
+    pub moved_percent: usize,
     /// The guests, and former ones whose partitions have yet to leave.
     pub with_partitions: usize,
     /// Those, and former ones whose requests are still in progress.
@@ -74,16 +76,23 @@ impl Budgets {
 
     /// Only cores with equal budgets are packed together.
     fn lent(self, lending: Lending) -> Self {
-        let of_cache = |own: usize| match lending.is_guest {
-            true => own / KEPT_PART,
-            false => own.saturating_add((own - own / KEPT_PART).saturating_mul(lending.guests)),
+        // All written partitions move, and so take the tail cache along. Those that are only read stay.
+        let of_cache = |own: usize, percent: usize| {
+            let lent = ((own - own / KEPT_PART) / 100).saturating_mul(percent);
+            match lending.is_guest {
+                true => own - lent,
+                false => own.saturating_add(lent),
+            }
         };
         let of_partitions = |own: usize| own.saturating_mul(1 + lending.with_partitions);
         let of_connections = |own: usize| own.saturating_mul(1 + lending.with_connections);
         Self {
-            tail_cache: of_cache(self.tail_cache),
-            index_cache: of_cache(self.index_cache),
-            open_segment_count: of_cache(self.open_segment_count),
+            tail_cache: of_cache(
+                self.tail_cache,
+                100 * lending.guests.max(usize::from(lending.is_guest)),
+            ),
+            index_cache: of_cache(self.index_cache, lending.moved_percent),
+            open_segment_count: of_cache(self.open_segment_count, lending.moved_percent),
             noted_keys: of_partitions(self.noted_keys),
             queued_batches: of_partitions(self.queued_batches),
             coordinator: of_partitions(self.coordinator),
@@ -156,16 +165,18 @@ mod tests {
     #[test]
     fn caches_change_hands_and_other_budgets_stay_until_their_users_have_left() {
         let config = BrokerConfig::from_settings(BrokerSettings::default()).unwrap();
-        let own = Budgets::new(config.of_core(0), config.internal_budgets(8), 1001);
+        let own = Budgets::new(config.of_core(0), config.internal_budgets(8), 1600);
         assert_eq!(own.lent(Lending::default()), own);
         let guest = own.lent(Lending {
             is_guest: true,
+            moved_percent: 100,
             ..Lending::default()
         });
         let host = |guests, with_partitions, with_connections| {
             own.lent(Lending {
                 is_guest: false,
                 guests,
+                moved_percent: 100 * guests,
                 with_partitions,
                 with_connections,
             })
@@ -176,6 +187,11 @@ mod tests {
             assert_eq!(all, 8 * caches(own)[cache]);
         }
         assert_eq!(guest.requests, own.requests);
+        let reading = own.lent(Lending {
+            is_guest: true,
+            ..Lending::default()
+        });
+        assert_eq!(caches(reading)[1..], caches(own)[1..]);
         let spreading = host(0, 3, 7);
         assert_eq!(caches(spreading), caches(own));
         assert_eq!(spreading.producer_state, 4 * own.producer_state);

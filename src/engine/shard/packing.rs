@@ -24,6 +24,8 @@ pub struct Hosting {
     pub hosts: BTreeMap<ShardId, ShardId>,
     /// By host, including the guests whose partitions have yet to leave.
     pub guest_counts: BTreeMap<ShardId, usize>,
+    /// By guest in `hosts`: the percentage of its partitions that have left.
+    pub moved_percent: BTreeMap<ShardId, usize>,
 }
 
 /// A core at one moment.
@@ -70,6 +72,8 @@ impl Reading {
                 partitions: disk.log_members as f64,
                 recyclings: (disk.recyclings - before.recyclings).max(0.0) / seconds,
                 commits: disk.commits.saturating_sub(before.commits) as f64 / seconds,
+                entries: disk.entries.saturating_sub(before.entries) as f64 / seconds,
+                cores: 1.0,
                 recyclings_per_commit: disk.recyclings_per_commit,
             },
         };
@@ -118,19 +122,24 @@ impl Shard {
         *lock(&self.router().address(self.id()).dormant_load) = reading;
     }
 
-    async fn follow_hosting(&self, hosting: Hosting) {
+    fn follow_hosting(&self, hosting: Hosting) {
         let (replicas, id) = (self.replicas(), self.id());
         let with_partitions = hosting.guest_counts.get(&id).copied().unwrap_or(0);
+        let guests = || hosting.hosts.iter().filter(|it| *it.1 == id).map(|it| it.0);
+        let moved_percent = |it: &ShardId| hosting.moved_percent.get(it).copied().unwrap_or(0);
         let former = replicas.budgets();
         replicas.set_lending(Lending {
             is_guest: hosting.hosts.contains_key(&id),
-            guests: hosting.hosts.values().filter(|it| **it == id).count(),
+            guests: guests().count(),
+            moved_percent: moved_percent(&id) + guests().map(moved_percent).sum::<usize>(),
             with_partitions,
             with_connections: with_partitions.max(replicas.lending().with_connections),
         });
         self.resize_budgets();
         self.set_hosts(hosting.hosts);
-        replicas.follow_budgets(former).await;
+        // It runs at once, up to the evictions. A spread does not wait for those.
+        let replicas = replicas.clone();
+        executor::spawn_local(async move { replicas.follow_budgets(former).await }).detach();
     }
 
     /// Due once a second. The connections of a former guest leave only between two requests.
@@ -192,7 +201,7 @@ impl ShardsHandle {
         for shard in 0..self.shard_count() {
             let hosting = hosting.clone();
             told.push(self.spawn_on(ShardId(shard), |it| {
-                Box::pin(async move { it.follow_hosting(hosting).await })
+                Box::pin(async move { it.follow_hosting(hosting) })
             }));
         }
         for done in told {

@@ -7,17 +7,16 @@ use std::process::Command;
 use kafka_protocol::messages::ProduceRequest;
 
 use super::{Application, PARTITIONS, status};
-use crate::clients;
-use crate::harness::{PATIENCE, wait_equal};
+use crate::harness::wait_equal;
 use crate::support::batch::Batch;
-use crate::support::calls::{PRODUCE_BY_NAME, produce_request};
+use crate::support::calls::{PRODUCE_BY_NAME, fetch_all, produce_request};
 use crate::support::wire::encode_request;
 use crate::support::{skip, temp_dir};
 
 const WINDOW: (&str, &str) = ("ringmain.placement.window.ms", "2000");
 
-fn packed(setting: (&str, &str)) -> Application {
-    let mut application = Application::start(1, 8, &[WINDOW, setting]);
+fn packed(settings: &[(&str, &str)]) -> Application {
+    let mut application = Application::start(1, 8, &[&[WINDOW], settings].concat());
     application.run_until(|it| it.runs_on(1));
     application
 }
@@ -30,7 +29,10 @@ fn cores_in_use(application: &Application) -> usize {
 #[test]
 #[ignore = "gate, release"]
 fn slow_producers_have_the_request_memory_of_all_cores_also_after_a_spread() {
-    let application = packed(("ringmain.network.in.bytes", "4194304"));
+    let application = packed(&[
+        ("ringmain.network.in.bytes", "3145728"),
+        ("socket.request.max.bytes", "2097152"),
+    ]);
     let node = &application.cluster[1];
     let request = produce_request("t", 0, -1, Batch::sized(1, 900_000).build());
     let request = encode_request(PRODUCE_BY_NAME, 1, &request);
@@ -47,7 +49,7 @@ fn slow_producers_have_the_request_memory_of_all_cores_also_after_a_spread() {
         bytes.unwrap().parse::<f64>().unwrap() >= 20.0 * 900_000.0
     };
     wait_equal("all requests in memory", true, has_all);
-    wait_equal("the cores in use", 8, || cores_in_use(&application));
+    node.wait_log(&["of a memory budget"]);
     for mut wire in wires.into_iter().rev() {
         wire.send_bytes(&frame[end..]).unwrap();
         let response = wire.receive::<ProduceRequest>(PRODUCE_BY_NAME, 1);
@@ -59,8 +61,9 @@ fn slow_producers_have_the_request_memory_of_all_cores_also_after_a_spread() {
 #[ignore = "gate, release"]
 fn a_lagging_consumer_has_the_tail_caches_of_all_cores() {
     const ROUNDS: usize = 90;
-    let mut application = packed(("ringmain.tail.cache.bytes", "2097152"));
-    let first = application.rounds;
+    let mut application = packed(&[("ringmain.tail.cache.bytes", "2097152")]);
+    // A move does not take the cached records along.
+    let first = i64::from(application.rounds);
     // Over twice one cache, and too slowly for a spread.
     application.value_bytes = 1000;
     (0..ROUNDS).for_each(|_| application.round());
@@ -68,13 +71,11 @@ fn a_lagging_consumer_has_the_tail_caches_of_all_cores() {
     let from_files =
         || node.metric("fetched_spliced_bytes_total") + node.metric("fetched_direct_bytes_total");
     let before = from_files();
-    let consumer = clients::consumer(&application.cluster.bootstrap(), "t", PARTITIONS);
-    let records = PARTITIONS as usize * application.rounds as usize;
-    clients::consume(&consumer, records, PATIENCE, |_| ());
-    // The records from before the move.
-    let older = f64::from(first * PARTITIONS) * 100.0;
-    let read = from_files() - before;
-    assert!(read <= older, "{read} of {older}");
+    let mut wire = node.wire();
+    for partition in 0..PARTITIONS {
+        assert_eq!(fetch_all(&mut wire, "t", partition, first).len(), ROUNDS);
+    }
+    assert_eq!(from_files(), before);
 }
 
 #[test]
@@ -118,4 +119,8 @@ fn slow_fsyncs_of_large_batches_spread_a_node() {
     application.run_until(|it| it.runs_on(1));
     application.value_bytes = 140_000;
     application.run_until(|it| cores_in_use(it) > 1);
+    let log = application.cluster[1].log();
+    let (before, _) = log.rsplit_once(" % of its parallel fsyncs").expect(&log);
+    let percent: u32 = before.rsplit_once(' ').unwrap().1.parse().unwrap();
+    assert!(percent >= 60, "{log}");
 }

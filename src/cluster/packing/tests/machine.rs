@@ -17,9 +17,10 @@ struct Demand {
     /// Those of large batches that would be in flight without a limit.
     direct_fsyncs: f64,
     partitions: f64,
-    /// Per second, as are the bytes. Each core in use has so many.
-    commits: f64,
-    bytes: f64,
+    /// Per second. Each is a commit on the cores that have one of its batches.
+    requests: f64,
+    batches_per_request: f64,
+    bytes_per_second: f64,
 }
 
 struct Machine {
@@ -63,8 +64,11 @@ impl Machine {
                 disk: share * demand.direct_fsyncs / PARALLEL_FSYNCS,
                 log: LogLoad {
                     partitions: share * demand.partitions,
-                    recyclings: share * demand.bytes / self.recycled_bytes,
-                    commits: demand.commits,
+                    recyclings: share * demand.bytes_per_second / self.recycled_bytes,
+                    commits: demand.requests
+                        * (1.0 - (1.0 - share).powf(demand.batches_per_request)),
+                    entries: share * demand.requests * demand.batches_per_request,
+                    cores: 1.0,
                     recyclings_per_commit: 4096.0 / self.recycled_bytes,
                 },
             };
@@ -126,9 +130,11 @@ impl Machine {
 
     fn fsyncs(&self, demand: Demand) -> f64 {
         let logs = self.wanted(&self.nodes[0], demand).map(|it| it.log);
-        logs.iter()
-            .map(|it| it.commits * (1.0 + it.recycling()))
-            .sum()
+        let of_log = |it: &LogLoad| {
+            let recyclings = it.recyclings + it.commits * it.recyclings_per_commit;
+            it.commits + it.partitions * recyclings
+        };
+        logs.iter().map(of_log).sum()
     }
 }
 
@@ -141,15 +147,18 @@ fn cpu(cpu: f64) -> Demand {
 
 #[test]
 fn recycling_never_makes_a_packed_node_fsync_more() {
-    for (recycled_bytes, partitions, is_packed) in [
-        (128e6, 100.0, true),
-        (14e6, 1000.0, false),
-        (2e6, 10_000.0, false),
+    for (recycled_bytes, partitions, requests, batches_per_request, is_packed) in [
+        (128e6, 100.0, 100.0, 40.0, true),
+        (14e6, 1000.0, 400.0, 10.0, true),
+        (14e6, 1000.0, 12.0, 330.0, false),
+        (14e6, 1000.0, 1000.0, 1.0, false),
+        (2e6, 10_000.0, 100.0, 40.0, false),
     ] {
         let demand = Demand {
             partitions,
-            commits: 100.0,
-            bytes: 8e6,
+            requests,
+            batches_per_request,
+            bytes_per_second: 8e6,
             ..cpu(0.2)
         };
         let mut machine = Machine::new(&[0]);
@@ -196,6 +205,16 @@ fn nodes_that_share_a_host_spread_before_any_gets_much_of_it() {
     assert_eq!([0, 1, 2].map(|it| machine.hosts(it)), [[0]; 3]);
     machine.run(2, cpu(2.0));
     assert_eq!([0, 1, 2].map(|it| machine.hosts(it).len()), [CORES; 3]);
+}
+
+#[test]
+fn a_starved_host_spreads_although_all_cpus_are_busy() {
+    let mut machine = Machine::new(&[0]);
+    machine.other_processes = [3.0; CORES];
+    machine.run(60, cpu(0.05));
+    assert_eq!(machine.hosts(0), [0]);
+    machine.run(6, cpu(2.0));
+    assert_eq!(machine.hosts(0).len(), CORES);
 }
 
 #[test]

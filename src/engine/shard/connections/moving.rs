@@ -90,22 +90,25 @@ impl Acceptors {
 }
 
 impl<S: Service<File>> Acceptor<S> {
-    /// True if another core has taken the socket: this one's host, or if this is not one of the listener's cores, the one
-    /// that `turn` picks. Waits for that core, so that its limits slow this one's accepting.
+    /// True if another core has taken the socket: this one's host. If this is not one of the listener's cores, the one
+    /// that `turn` picks stands for it. Waits for that core, so that its limits slow this one's accepting.
     pub(super) async fn pass_on(&self, socket: &Socket, turn: usize) -> bool {
         let (shard, listener) = (&self.connections.shard, self.security.name());
         let layout = shard.layout();
         let pool = layout.pool_of_listener(listener);
-        let (to, guest) = match layout.shards_of(pool) {
-            shards if layout.pool_of_shard(shard.id()) != pool => {
-                (shards[turn % shards.len()], None)
-            }
-            _ if self.connections.may_move => (layout.host_of(shard.id()), Some(shard.id())),
-            _ => return false,
+        let own = match layout.shards_of(pool) {
+            _ if layout.pool_of_shard(shard.id()) == pool => shard.id(),
+            shards => shards[turn % shards.len()],
         };
-        if to == shard.id() {
-            return false;
-        }
+        // At the limit, a core makes room by closing its most silent connections, and a host has the least silent ones.
+        let may_move = self.connections.may_move && !self.connections.places.are_taken();
+        let host = layout.host_of(own);
+        (may_move && host != own && self.pass_to(host, socket, Some(own)).await)
+            || (own != shard.id() && self.pass_to(own, socket, None).await)
+    }
+
+    async fn pass_to(&self, to: ShardId, socket: &Socket, guest: Option<ShardId>) -> bool {
+        let (shard, listener) = (&self.connections.shard, self.security.name());
         let Ok(descriptor) = socket.as_fd().try_clone_to_owned() else {
             return false;
         };

@@ -129,7 +129,7 @@ impl Balancer {
                 window_min: config.duration("ringmain.placement.window.ms"),
                 first_host: match config.unpinned_shards() {
                     Some(_) => 0,
-                    None => (config.node_id.0 as usize).saturating_sub(1),
+                    None => (config.node_id.0 as usize + count - 1) % count,
                 },
             },
             &mut memory.packer,
@@ -247,12 +247,12 @@ impl Balancer {
             }
             Change::Split(host, load) => format!(
                 "the partitions of core {} needed {:.0} % of its time, {:.0} % of a memory budget, {:.0} % of its \
-                 parallel fsyncs, and {:.2} fsyncs per commit to recycle its commit log",
+                 parallel fsyncs, and {:.0} % more fsyncs to recycle its commit log",
                 self.core_of(host),
                 100.0 * load.cpu,
                 100.0 * load.memory,
                 100.0 * load.disk,
-                load.log.recycling()
+                100.0 * load.log.recycling()
             ),
             Change::Saturated(host) => format!("core {} was saturated", self.core_of(host)),
             Change::Contended(host) => {
@@ -354,6 +354,20 @@ impl Balancer {
             if packer.hosts[usize::from(origin.0)] == host {
                 hosting.hosts.insert(origin, host);
             }
+        }
+        let mut moved = vec![0; packer.hosts.len()];
+        for it in packer.packed.values() {
+            moved[usize::from(it.origin.0)] += 1;
+        }
+        for guest in hosting.hosts.keys() {
+            let index = usize::from(guest.0);
+            let staying = self.state.metrics().shards()[index]
+                .snapshots()
+                .latest()
+                .partitions
+                .count();
+            let percent = 100 * moved[index] / (moved[index] + staying).max(1);
+            hosting.moved_percent.insert(*guest, percent);
         }
         if hosting != packer.hosting {
             self.shards.publish_hosting(&hosting).await;
