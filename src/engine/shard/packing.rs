@@ -59,7 +59,11 @@ impl Reading {
         });
         let (disk, before, seconds) = (self.disk, former.disk, elapsed.as_secs_f64());
         let fsyncs = (disk.direct_fsync_time).saturating_sub(before.direct_fsync_time);
-        let is_held_back = disk.is_overloaded || disk.log_full_time > before.log_full_time;
+        let delay = (self.delay.zip(former.delay))
+            .map_or(Duration::ZERO, |(new, old)| new.saturating_sub(old));
+        // A core that waits for a CPU sees its fsyncs end late, and takes that for an overload.
+        let is_held_back = (disk.is_overloaded && delay < elapsed / 4)
+            || disk.log_full_time > before.log_full_time;
         let load = Load {
             cpu: self
                 .cpu_time
@@ -77,8 +81,6 @@ impl Reading {
                 recyclings_per_commit: disk.recyclings_per_commit,
             },
         };
-        let delay = (self.delay.zip(former.delay))
-            .map_or(Duration::ZERO, |(new, old)| new.saturating_sub(old));
         Probe {
             load,
             runnable: self

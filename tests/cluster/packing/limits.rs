@@ -61,7 +61,10 @@ fn slow_producers_have_the_request_memory_of_all_cores_also_after_a_spread() {
 #[ignore = "gate, release"]
 fn a_lagging_consumer_has_the_tail_caches_of_all_cores() {
     const ROUNDS: usize = 90;
-    let mut application = packed(&[("ringmain.tail.cache.bytes", "2097152")]);
+    let mut application = packed(&[
+        ("ringmain.tail.cache.bytes", "2097152"),
+        ("ringmain.commit.log.bytes", "4194304"),
+    ]);
     // A move does not take the cached records along.
     let first = i64::from(application.rounds);
     // Over twice one cache, and too slowly for a spread.
@@ -120,7 +123,7 @@ fn slow_fsyncs_of_large_batches_spread_a_node() {
     application.value_bytes = 140_000;
     application.run_until(|it| cores_in_use(it) > 1);
     let log = application.cluster[1].log();
-    let (before, _) = log.rsplit_once(" % of its parallel fsyncs").expect(&log);
+    let (before, _) = log.rsplit_once(" % of its disk capacity").expect(&log);
     let percent: u32 = before.rsplit_once(' ').unwrap().1.parse().unwrap();
     assert!(percent >= 60, "{log}");
 }

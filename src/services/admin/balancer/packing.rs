@@ -247,7 +247,7 @@ impl Balancer {
             }
             Change::Split(host, load) => format!(
                 "the partitions of core {} needed {:.0} % of its time, {:.0} % of a memory budget, {:.0} % of its \
-                 parallel fsyncs, and {:.0} % more fsyncs to recycle its commit log",
+                 disk capacity, and {:.0} % more fsyncs to recycle its commit log",
                 self.core_of(host),
                 100.0 * load.cpu,
                 100.0 * load.memory,
