@@ -7,7 +7,8 @@
 //!
 //! Several pipes take turns, so that the device works while the socket drains. Bytes pass through
 //! the page cache and are dropped from it behind the last reader of their partition (`shared_pages`): catching up
-//! with a large log neither fills the memory nor evicts what others need, and readers close together share one read.
+//! with a large log neither fills the memory nor evicts what others need, and readers close together share one read. A reader
+//! without such company is better served by direct reads (`lone_readers`).
 //!
 //! Most writes to segments are direct, past the page cache. Still, a cached page is never older than the write
 //! that made its bytes visible: the kernel drops the pages of a range when a direct write to it is
@@ -40,12 +41,14 @@ use ringmain_base::limits::{
 };
 
 mod eviction;
+mod lone_readers;
 mod self_test;
 mod shared_pages;
 mod source;
 #[cfg(test)]
 mod tests;
 
+pub use eviction::{is_lone_reader, report_direct_read};
 pub use self_test::configure;
 pub(crate) use self_test::is_enabled;
 pub use source::SpliceSource;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::clients;
 use crate::support::batch::Batch;
-use crate::support::calls::{create_topic, produce_ok};
+use crate::support::calls::{create_topic, fetch_all, produce_ok};
 use crate::support::{Settings, lacks_own_process, skip, unique_topic, wait_for};
 
 const RECORDS: usize = 128;
@@ -74,6 +74,46 @@ fn five_consumers_in_a_row_share_one_read_and_one_alone_leaves_no_pages() {
         wait_for("the pages are dropped", || match cached_bytes(&segments) {
             bytes if bytes <= LOG_BYTES / 16 => Ok(()),
             bytes => Err(bytes),
+        });
+    }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_lone_reader_gets_direct_reads_until_another_comes() {
+    if lacks_own_process("a_lone_reader_gets_direct_reads_until_another_comes") {
+        return;
+    }
+    let mut broker = Settings::default()
+        .config("ringmain.tail.cache.bytes = 0")
+        .start();
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "t", 1);
+    let values = ["a", "b", "c", "d"].map(|it| it.repeat(RECORD_BYTES));
+    for value in &values {
+        produce_ok(&mut wire, "t", 0, Batch::of(&[value]).build());
+    }
+    broker.restart();
+    let mut wires = [broker.wire(), broker.wire()];
+    for (readers, metric) in [
+        (1, "fetched_direct_bytes_total"),
+        (2, "fetched_spliced_bytes_total"),
+    ] {
+        let before = broker.metric(metric);
+        // The second reader alone would bring half of the bytes.
+        let mut read = 0;
+        wait_for(metric, || {
+            for _ in 0..10 {
+                for wire in &mut wires[..readers] {
+                    let batches = fetch_all(wire, "t", 0, 0);
+                    assert!(batches.iter().flat_map(|it| it.values()).eq(values.clone()));
+                    read += 4 * RECORD_BYTES as u64;
+                }
+            }
+            match broker.metric(metric) - before {
+                bytes if bytes > read / 4 * (2 * readers as u64 - 1) => Ok(()),
+                bytes => Err((bytes, read)),
+            }
         });
     }
 }

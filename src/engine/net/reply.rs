@@ -17,7 +17,7 @@ use ringmain_base::limits::{
     SPLICED_SCATTERED_BYTES_MIN,
 };
 use ringmain_io::disk::{DiskFile, Extent};
-use ringmain_io::splice::{SpliceSource, Splicer};
+use ringmain_io::splice::{self, SpliceSource, Splicer};
 
 mod read_ahead;
 #[cfg(test)]
@@ -126,8 +126,15 @@ async fn send_pieces<F: DiskFile>(
     }
     let socket = transport.splice_target().filter(|_| sent_bytes.read > 0);
     let (mut splicer, mut spliced) = (Splicer::default(), Vec::new());
-    for (at, source) in socket.map_or_else(Vec::new, |_| choose_spliced::<F>(&pieces)) {
+    let chosen = socket.map_or_else(Vec::new, |_| choose_spliced::<F>(&pieces));
+    let peer = transport.socket().peer();
+    let is_lone = !chosen.is_empty() && !charge.is_core_short() && splice::is_lone_reader(peer);
+    for (at, source) in chosen {
         if let Extent::File { position, len, .. } = pieces[at] {
+            if is_lone {
+                splice::report_direct_read(peer, &source, position..position + len);
+                continue;
+            }
             splicer.plan(&source, position, len);
             spliced.push((
                 at,

@@ -306,6 +306,10 @@ pub struct ReplyCharge {
 }
 
 impl ReplyCharge {
+    pub(super) fn is_core_short(&self) -> bool {
+        self.connection.core.is_short()
+    }
+
     /// The request's times and errors. They are kept here, since the charge lasts exactly from request to response.
     pub(crate) fn trace(&self) -> &RequestTrace {
         &self.trace

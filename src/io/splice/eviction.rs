@@ -3,13 +3,14 @@
 //! Readers of one partition are on any core, so one thread follows them all. Cores report to it without waiting, and
 //! wake it only when it was idle.
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,10 +19,12 @@ use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 use super::SpliceSource;
+use super::lone_readers::LoneReaders;
 use super::shared_pages::SharedPages;
 use crate::cgroup::CgroupLimits;
 use crate::device::Descriptor;
 use ringmain_base::limits::SHARED_PAGES_MEMORY_DIVISOR;
+use ringmain_base::sync::lock;
 
 /// How often reports are taken and pages dropped.
 const PERIOD: Duration = Duration::from_millis(20);
@@ -37,19 +40,38 @@ static THREAD: LazyLock<Option<SyncSender<Report>>> = LazyLock::new(|| {
     spawned.is_ok().then_some(sender)
 });
 
+/// As of the thread's last period.
+static LONE_READERS: LazyLock<Mutex<HashSet<SocketAddr>>> = LazyLock::new(Mutex::default);
+
 struct Report {
     reader: SocketAddr,
     source: SpliceSource,
     range: Range<u64>,
+    is_direct: bool,
 }
 
 /// The connection to `reader` has brought a range of a file into the page cache.
 pub(super) fn report_read(reader: SocketAddr, source: &SpliceSource, range: Range<u64>) {
+    report(reader, source, range, false);
+}
+
+/// Whether the connection to `reader` should get direct reads instead of splices, since nobody would share its pages.
+pub fn is_lone_reader(reader: SocketAddr) -> bool {
+    lock(&LONE_READERS).contains(&reader)
+}
+
+/// A [lone](is_lone_reader) reader reads a range directly. It is lone no more once another comes to that partition.
+pub fn report_direct_read(reader: SocketAddr, source: &SpliceSource, range: Range<u64>) {
+    report(reader, source, range, true);
+}
+
+fn report(reader: SocketAddr, source: &SpliceSource, range: Range<u64>, is_direct: bool) {
     if let Some(thread) = &*THREAD {
         let _ = thread.try_send(Report {
             reader,
             source: source.clone(),
             range,
+            is_direct,
         });
     }
 }
@@ -62,6 +84,7 @@ fn run(reports: &Receiver<Report>) {
     // Weak, so that a deleted segment's space and a closed one's descriptor are freed at once.
     let mut pages =
         SharedPages::<Weak<Descriptor>>::new(memory_bytes() / SHARED_PAGES_MEMORY_DIVISOR);
+    let mut lone = LoneReaders::default();
     loop {
         let first = pages.is_empty().then(|| reports.recv().ok()).flatten();
         let now = Instant::now();
@@ -73,10 +96,17 @@ fn run(reports: &Receiver<Report>) {
             let descriptor = &report.source.descriptor;
             let link = format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd());
             if let Ok(path) = std::fs::read_link(link) {
-                let file = Arc::downgrade(descriptor);
-                pages.record(report.reader, &path, file, report.range, now);
+                let (reader, range) = (report.reader, report.range);
+                let bytes = range.end - range.start;
+                match report.is_direct {
+                    true => pages.record_direct(reader, &path, range.end, now),
+                    false => pages.record(reader, &path, Arc::downgrade(descriptor), range, now),
+                }
+                lone.record(reader, bytes, &pages.readers(&path), now);
             }
         }
+        let current = lone.current(now);
+        *lock(&LONE_READERS) = current;
         for (file, range) in pages.take_unneeded(now) {
             if let Some(file) = file.upgrade() {
                 let (start, len) = range.map_or((0, 0), |it| (it.start, it.end - it.start));

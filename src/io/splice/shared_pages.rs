@@ -29,10 +29,10 @@ const BLOCK_BYTES: u64 = 2 << 20;
 const RETRIED_BYTES: u64 = 4 * CACHED_BEHIND_READER_BYTES;
 
 /// For how long after a reader's start others are expected.
-const GRACE: Duration = Duration::from_secs(2);
+pub(super) const GRACE: Duration = Duration::from_secs(2);
 
 /// A reader that has read nothing for this long has left, or has reached the tail cache.
-const READER_IDLE_MAX: Duration = Duration::from_secs(5);
+pub(super) const READER_IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// How long a block waits for a reader that is far behind.
 const KEPT_MAX: Duration = Duration::from_secs(60);
@@ -91,6 +91,42 @@ impl<F: Clone> SharedPages<F> {
         self.partitions.is_empty()
     }
 
+    /// Those of the partition with the file at `path`.
+    pub fn readers(&self, path: &Path) -> Vec<SocketAddr> {
+        let partition = path.parent().and_then(|dir| self.partitions.get(dir));
+        partition.map_or_else(Vec::new, |it| it.readers.keys().copied().collect())
+    }
+
+    /// `reader` has read the file at `path` up to `position`. Returns the file's name and the reader's start.
+    fn advance(
+        &mut self,
+        reader: SocketAddr,
+        path: &Path,
+        position: u64,
+        now: Instant,
+    ) -> Option<(Rc<OsStr>, Instant)> {
+        let name = Rc::<OsStr>::from(path.file_name()?);
+        let partition = self.partitions.entry(path.parent()?.to_owned());
+        let Partition { readers, .. } = partition.or_insert_with(|| Partition {
+            readers: HashMap::new(),
+            files: BTreeMap::new(),
+        });
+        let started_at = readers.get(&reader).map_or(now, |it| it.started_at);
+        let moved = Reader {
+            file: Rc::clone(&name),
+            position,
+            started_at,
+            read_at: now,
+        };
+        readers.insert(reader, moved);
+        Some((name, started_at))
+    }
+
+    /// As [`Self::record`], for a read past the page cache.
+    pub fn record_direct(&mut self, reader: SocketAddr, path: &Path, end: u64, now: Instant) {
+        self.advance(reader, path, end, now);
+    }
+
     /// `reader` has read `range` of the file at `path`.
     pub fn record(
         &mut self,
@@ -100,23 +136,11 @@ impl<F: Clone> SharedPages<F> {
         range: Range<u64>,
         now: Instant,
     ) {
-        let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else {
+        let advanced = self.advance(reader, path, range.end, now);
+        let partition = path.parent().and_then(|dir| self.partitions.get_mut(dir));
+        let Some(((name, started_at), Partition { files, .. })) = advanced.zip(partition) else {
             return;
         };
-        let name = Rc::<OsStr>::from(name);
-        let partition = self.partitions.entry(dir.to_owned());
-        let Partition { readers, files } = partition.or_insert_with(|| Partition {
-            readers: HashMap::new(),
-            files: BTreeMap::new(),
-        });
-        let started_at = readers.get(&reader).map_or(now, |it| it.started_at);
-        let moved = Reader {
-            file: Rc::clone(&name),
-            position: range.end,
-            started_at,
-            read_at: now,
-        };
-        readers.insert(reader, moved);
         let file = files.entry(name).or_insert_with(|| CachedFile {
             handle: handle.clone(),
             blocks: BTreeMap::new(),
@@ -177,7 +201,7 @@ impl<F: Clone> SharedPages<F> {
                 }
                 !is_idle
             });
-            !files.is_empty()
+            !files.is_empty() || !readers.is_empty()
         });
         unneeded
     }
