@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use ringmain_base::ShardId;
 use ringmain_base::compact::SortCompact;
+use ringmain_base::limits::COMMIT_WIDTH_MAX;
 
 /// Between two [probes](Packing::probe) of a host.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
@@ -97,8 +98,8 @@ pub struct LogLoad {
     pub recyclings: f64,
     /// Per second.
     pub commits: f64,
-    /// Per second.
-    pub entries: f64,
+    /// Per second: the partitions in each commit, counted up to [`COMMIT_WIDTH_MAX`].
+    pub widths: f64,
     /// The cores whose partitions these are.
     pub cores: f64,
     /// For its padding, at most.
@@ -109,9 +110,10 @@ impl LogLoad {
     /// The fsyncs of recycling, relative to the commits and to those that packing saves.
     pub fn recycling(self) -> f64 {
         let recyclings = self.recyclings + self.commits * self.recyclings_per_commit;
-        // Spread, a commit would be one on each core that has one of its entries.
-        let (cores, entries) = (self.cores.max(1.0), self.entries / self.commits.max(1.0));
-        let touched_cores = cores * (1.0 - (1.0 - 1.0 / cores).powf(entries.max(1.0)));
+        // Spread, a commit would be one on each core that has one of its partitions.
+        let width = (self.widths / self.commits.max(1.0)).clamp(1.0, COMMIT_WIDTH_MAX as f64);
+        let cores = self.cores.max(1.0);
+        let touched_cores = cores * (1.0 - (1.0 - 1.0 / cores).powf(width));
         let saved = self.commits * (touched_cores - 1.0);
         self.partitions * recyclings / (self.commits + SAVED_WEIGHT * saved).max(COMMITS_MIN)
     }
@@ -153,7 +155,7 @@ impl Add for Load {
                 recyclings: log.recyclings + more.recyclings,
                 // Packed, they are shared.
                 commits: log.commits.max(more.commits),
-                entries: log.entries + more.entries,
+                widths: log.widths + more.widths,
                 cores: log.cores + more.cores,
                 recyclings_per_commit: log.recyclings_per_commit.max(more.recyclings_per_commit),
             },
@@ -339,7 +341,7 @@ impl Packing {
             let cpu = match group.tried_cpu {
                 None => KEPT_MAX.cpu,
                 // The moves cost CPU time, and connections follow later.
-                Some(_) if now < self.window_start + self.window => SATURATED_CPU,
+                Some(_) if now < self.window_start + self.limits.window_min => SATURATED_CPU,
                 Some(_) => PASSED_CPU_MAX,
             };
             let limit = Limit { cpu, ..KEPT_MAX };

@@ -7,7 +7,6 @@ pub mod ballast;
 pub mod bench_disk;
 pub mod blocks;
 pub mod cgroup;
-pub mod cpu_use;
 pub mod device;
 pub mod disk;
 pub mod error;

@@ -9,6 +9,7 @@
 
 mod api_metrics;
 mod collectors;
+pub mod cpu_use;
 pub mod executor_usage;
 pub mod health;
 pub mod histogram;

@@ -89,10 +89,9 @@ fn a_lone_reader_gets_direct_reads_until_another_comes() {
         .start();
     let mut wire = broker.wire();
     create_topic(&mut wire, "t", 1);
-    let values = ["a", "b", "c", "d"].map(|it| it.repeat(RECORD_BYTES));
-    for value in &values {
-        produce_ok(&mut wire, "t", 0, Batch::of(&[value]).build());
-    }
+    // One part of a splice. Behind a second one, a reader that starts again would have pages ahead of it.
+    let values = ["x".repeat(RECORD_BYTES)];
+    produce_ok(&mut wire, "t", 0, Batch::of(&[&values[0]]).build());
     broker.restart();
     let mut wires = [broker.wire(), broker.wire()];
     for (readers, metric) in [
@@ -103,11 +102,11 @@ fn a_lone_reader_gets_direct_reads_until_another_comes() {
         // The second reader alone would bring half of the bytes.
         let mut read = 0;
         wait_for(metric, || {
-            for _ in 0..10 {
+            for _ in 0..40 {
                 for wire in &mut wires[..readers] {
                     let batches = fetch_all(wire, "t", 0, 0);
                     assert!(batches.iter().flat_map(|it| it.values()).eq(values.clone()));
-                    read += 4 * RECORD_BYTES as u64;
+                    read += RECORD_BYTES as u64;
                 }
             }
             match broker.metric(metric) - before {

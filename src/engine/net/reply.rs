@@ -78,7 +78,7 @@ pub async fn send_over<F: DiskFile>(
     if reply.len() > SEND_QUEUE_BYTES_MIN as u64 {
         transport.limit_send_queue(charge.send_queue_bytes());
     }
-    send_pieces::<F>(transport, reply.pieces, charge, COPIED_PIECE_BYTES_MAX).await
+    send_pieces::<F>(transport, reply.pieces, charge, false).await
 }
 
 /// As [`send_over`], to a follower.
@@ -88,21 +88,19 @@ pub(super) async fn send_to_peer<F: DiskFile>(
 ) -> io::Result<SentBytes> {
     // Not charged to the core: slow consumers must not slow replication.
     let charge = ConnectionUnsent::new(Rc::default()).charge();
-    send_pieces::<F>(
-        transport,
-        reply.pieces,
-        &charge,
-        COPIED_PEER_PIECE_BYTES_MAX,
-    )
-    .await
+    send_pieces::<F>(transport, reply.pieces, &charge, true).await
 }
 
 async fn send_pieces<F: DiskFile>(
     transport: &Transport,
     mut pieces: Vec<Extent<F::Shared>>,
     charge: &ReplyCharge,
-    copied_bytes_max: usize,
+    is_follower: bool,
 ) -> io::Result<SentBytes> {
+    let copied_bytes_max = match is_follower {
+        true => COPIED_PEER_PIECE_BYTES_MAX,
+        false => COPIED_PIECE_BYTES_MAX,
+    };
     let in_files = pieces.iter().filter(|it| matches!(it, Extent::File { .. }));
     let mut sent_bytes = SentBytes {
         all: pieces.iter().map(Extent::len).sum(),
@@ -128,7 +126,10 @@ async fn send_pieces<F: DiskFile>(
     let (mut splicer, mut spliced) = (Splicer::default(), Vec::new());
     let chosen = socket.map_or_else(Vec::new, |_| choose_spliced::<F>(&pieces));
     let peer = transport.socket().peer();
-    let is_lone = !chosen.is_empty() && !charge.is_core_short() && splice::is_lone_reader(peer);
+    let is_lone = !chosen.is_empty()
+        && !is_follower
+        && charge.has_spare_memory()
+        && splice::is_lone_reader(peer);
     for (at, source) in chosen {
         if let Extent::File { position, len, .. } = pieces[at] {
             if is_lone {

@@ -306,8 +306,10 @@ pub struct ReplyCharge {
 }
 
 impl ReplyCharge {
-    pub(super) fn is_core_short(&self) -> bool {
-        self.connection.core.is_short()
+    /// Whether it may take memory that it can do without. Clients that then pause do not make the core short.
+    pub(super) fn has_spare_memory(&self) -> bool {
+        let core = &self.connection.core;
+        core.held_bytes.get() - core.records.reserved_bytes.get() < core.bytes_max.get() / 4
     }
 
     /// The request's times and errors. They are kept here, since the charge lasts exactly from request to response.

@@ -78,7 +78,7 @@ impl Budgets {
     fn lent(self, lending: Lending) -> Self {
         // All written partitions move, and so take the tail cache along. Those that are only read stay.
         let of_cache = |own: usize, percent: usize| {
-            let lent = ((own - own / KEPT_PART) / 100).saturating_mul(percent);
+            let lent = (own - own / KEPT_PART).saturating_mul(percent) / 100;
             match lending.is_guest {
                 true => own - lent,
                 false => own.saturating_add(lent),
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn caches_change_hands_and_other_budgets_stay_until_their_users_have_left() {
         let config = BrokerConfig::from_settings(BrokerSettings::default()).unwrap();
-        let own = Budgets::new(config.of_core(0), config.internal_budgets(8), 1600);
+        let own = Budgets::new(config.of_core(0), config.internal_budgets(8), 85);
         assert_eq!(own.lent(Lending::default()), own);
         let guest = own.lent(Lending {
             is_guest: true,
@@ -186,6 +186,7 @@ mod tests {
             let all = caches(host(7, 7, 7))[cache] + 7 * caches(guest)[cache];
             assert_eq!(all, 8 * caches(own)[cache]);
         }
+        assert_eq!(guest.open_segment_count, 10);
         assert_eq!(guest.requests, own.requests);
         let reading = own.lent(Lending {
             is_guest: true,

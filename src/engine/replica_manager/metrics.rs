@@ -172,7 +172,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 all.log_full_time += log.full_time();
                 all.is_overloaded |= log.is_overloaded();
                 all.commits += usage.groups;
-                all.entries += log.counters().entries.get();
+                all.widths += usage.widths;
                 all.recyclings += usage.entry_bytes as f64 / usage.recycled_bytes as f64;
                 all.recyclings_per_commit = DISK_BLOCK_BYTES as f64 / usage.recycled_bytes as f64;
                 all.log_members = all.log_members.max(usage.members);
@@ -215,7 +215,7 @@ pub(crate) struct DiskUse {
     pub log_full_time: std::time::Duration,
     pub is_overloaded: bool,
     pub commits: u64,
-    pub entries: u64,
+    pub widths: u64,
     pub recyclings: f64,
     pub recyclings_per_commit: f64,
     pub log_members: usize,

@@ -76,7 +76,7 @@ impl Reading {
                 partitions: disk.log_members as f64,
                 recyclings: (disk.recyclings - before.recyclings).max(0.0) / seconds,
                 commits: disk.commits.saturating_sub(before.commits) as f64 / seconds,
-                entries: disk.entries.saturating_sub(before.entries) as f64 / seconds,
+                widths: disk.widths.saturating_sub(before.widths) as f64 / seconds,
                 cores: 1.0,
                 recyclings_per_commit: disk.recyclings_per_commit,
             },

@@ -102,10 +102,10 @@ fn run(reports: &Receiver<Report>) {
                     true => pages.record_direct(reader, &path, range.end, now),
                     false => pages.record(reader, &path, Arc::downgrade(descriptor), range, now),
                 }
-                lone.record(reader, bytes, &pages.readers(&path), now);
+                lone.record(reader, bytes, now);
             }
         }
-        let current = lone.current(now);
+        let current = lone.current(pages.sharing_readers(), now);
         *lock(&LONE_READERS) = current;
         for (file, range) in pages.take_unneeded(now) {
             if let Some(file) = file.upgrade() {

@@ -22,8 +22,7 @@ struct Window {
 }
 
 impl LoneReaders {
-    /// `sharing` are all readers of the partition, with this one.
-    pub fn record(&mut self, reader: SocketAddr, bytes: u64, sharing: &[SocketAddr], now: Instant) {
+    pub fn record(&mut self, reader: SocketAddr, bytes: u64, now: Instant) {
         let new = |is_lone| Window {
             start: now,
             bytes: 0,
@@ -35,15 +34,19 @@ impl LoneReaders {
             *window = new(!window.is_shared && window.bytes >= WINDOW_BYTES_MIN);
         }
         window.bytes += bytes;
-        for reader in sharing.iter().filter(|_| sharing.len() > 1) {
-            if let Some(window) = self.0.get_mut(reader) {
+    }
+
+    /// Also forgets those that have stopped. `sharing` are the readers that the page cache serves now.
+    pub fn current(
+        &mut self,
+        sharing: impl IntoIterator<Item = SocketAddr>,
+        now: Instant,
+    ) -> HashSet<SocketAddr> {
+        for reader in sharing {
+            if let Some(window) = self.0.get_mut(&reader) {
                 (window.is_shared, window.is_lone) = (true, false);
             }
         }
-    }
-
-    /// Also forgets those that have stopped.
-    pub fn current(&mut self, now: Instant) -> HashSet<SocketAddr> {
         self.0.retain(|_, it| now < it.start + READER_IDLE_MAX);
         let lone = self.0.iter().filter(|it| it.1.is_lone);
         lone.map(|it| *it.0).collect()
@@ -56,24 +59,20 @@ mod tests {
 
     #[test]
     fn a_reader_is_lone_while_it_is_fast_and_nobody_reads_its_partitions() {
-        let [fast, slow, late] = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let [fast, slow] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let (mut readers, start) = (LoneReaders::default(), Instant::now());
-        let mut read = |windows: u32, sharing: &[SocketAddr]| {
+        let mut read = |windows: u32, sharing: Option<SocketAddr>| {
             let now = start + GRACE * windows;
-            readers.record(fast, WINDOW_BYTES_MIN, &[fast], now);
-            readers.record(slow, WINDOW_BYTES_MIN - 1, &[slow], now);
-            readers.record(late, 0, sharing, now);
-            Vec::from_iter(readers.current(now))
+            readers.record(fast, WINDOW_BYTES_MIN, now);
+            readers.record(slow, WINDOW_BYTES_MIN - 1, now);
+            Vec::from_iter(readers.current(sharing, now))
         };
-        assert_eq!(read(0, &[late]), []);
-        assert_eq!(read(1, &[late]), [fast]);
-        assert_eq!(read(2, &[late, fast]), []);
-        assert_eq!(read(3, &[late]), []);
-        assert_eq!(read(4, &[late]), [fast]);
-        assert!(
-            readers
-                .current(start + GRACE * 4 + READER_IDLE_MAX)
-                .is_empty()
-        );
+        assert_eq!(read(0, None), []);
+        assert_eq!(read(1, None), [fast]);
+        assert_eq!(read(2, Some(fast)), []);
+        assert_eq!(read(3, None), []);
+        assert_eq!(read(4, None), [fast]);
+        let later = start + GRACE * 4 + READER_IDLE_MAX;
+        assert!(readers.current(None, later).is_empty());
     }
 }

@@ -91,10 +91,22 @@ impl<F: Clone> SharedPages<F> {
         self.partitions.is_empty()
     }
 
-    /// Those of the partition with the file at `path`.
-    pub fn readers(&self, path: &Path) -> Vec<SocketAddr> {
-        let partition = path.parent().and_then(|dir| self.partitions.get(dir));
-        partition.map_or_else(Vec::new, |it| it.readers.keys().copied().collect())
+    /// The readers that have company in a partition, or kept pages ahead of them.
+    pub fn sharing_readers(&self) -> impl Iterator<Item = SocketAddr> {
+        self.partitions
+            .values()
+            .flat_map(|Partition { readers, files }| {
+                let mut backwards = files.iter().rev();
+                let kept_end = backwards
+                    .find_map(|(name, it)| Some((&**name, it.blocks.last_key_value()?.1.end)));
+                let shares = move |it: &Reader| {
+                    readers.len() > 1 || Some((&*it.file, it.position)) < kept_end
+                };
+                readers
+                    .iter()
+                    .filter(move |it| shares(it.1))
+                    .map(|it| *it.0)
+            })
     }
 
     /// `reader` has read the file at `path` up to `position`. Returns the file's name and the reader's start.

@@ -191,6 +191,7 @@ struct State<D: Disk> {
     full_time: Duration,
     /// Of the commit lane, without padding.
     entry_bytes: u64,
+    widths: u64,
     is_releasing: bool,
     /// The part of the full files' members that is done, while they are emptied.
     released_part: f64,
@@ -299,6 +300,7 @@ impl<D: Disk> CommitLog<D> {
                 writers: 0,
                 full_time: Duration::ZERO,
                 entry_bytes: 0,
+                widths: 0,
                 is_releasing: false,
                 released_part: 0.0,
                 release_failed: false,

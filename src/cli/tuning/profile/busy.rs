@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::choice::summary;
 use ringmain_config::cores::core_list;
-use ringmain_io::cpu_use::CpuUse;
+use ringmain_observability::cpu_use::CpuUse;
 
 const SAMPLE: Duration = Duration::from_millis(500);
 /// Of one core's time, before the first run.

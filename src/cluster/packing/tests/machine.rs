@@ -67,7 +67,8 @@ impl Machine {
                     recyclings: share * demand.bytes_per_second / self.recycled_bytes,
                     commits: demand.requests
                         * (1.0 - (1.0 - share).powf(demand.batches_per_request)),
-                    entries: share * demand.requests * demand.batches_per_request,
+                    widths: demand.requests
+                        * (share * demand.batches_per_request).min(COMMIT_WIDTH_MAX as f64),
                     cores: 1.0,
                     recyclings_per_commit: 4096.0 / self.recycled_bytes,
                 },
@@ -171,6 +172,20 @@ fn recycling_never_makes_a_packed_node_fsync_more() {
         assert!(machine.fsyncs(demand) <= 1.2 * spread, "{partitions}");
         assert_eq!(machine.hosts(0).len() == 1, is_packed, "{partitions}");
     }
+}
+
+#[test]
+fn commits_of_one_hot_partition_pay_for_no_recycling() {
+    // 300 commits a second of that partition, and one of all others.
+    let log = LogLoad {
+        partitions: 1001.0,
+        recyclings: 8e6 / 14e6,
+        commits: 301.0,
+        widths: 300.0 + COMMIT_WIDTH_MAX as f64,
+        cores: CORES as f64,
+        recyclings_per_commit: 4096.0 / 14e6,
+    };
+    assert!(log.recycling() > 1.0, "{}", log.recycling());
 }
 
 #[test]

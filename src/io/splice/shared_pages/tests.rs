@@ -1,5 +1,6 @@
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
+use super::super::lone_readers::LoneReaders;
 use super::*;
 
 const MIB: u64 = 1 << 20;
@@ -37,6 +38,7 @@ impl Seen {
 /// Runs until all is forgotten, and checks that no page is left then.
 fn simulate(consumers: &[Consumer], log_mib: u64, limit_mib: u64) -> Seen {
     let mut pages = SharedPages::new(limit_mib * MIB);
+    let (mut lone_readers, mut lone) = (LoneReaders::default(), HashSet::new());
     let mut cached = BTreeSet::new();
     let mut positions = vec![0; consumers.len()];
     let (mut read, mut cached_by_tick) = (0, Vec::new());
@@ -47,13 +49,20 @@ fn simulate(consumers: &[Consumer], log_mib: u64, limit_mib: u64) -> Seen {
             while tick >= consumer.first_tick && *position < end {
                 let file = (consumer.partition, *position / SEGMENT_MIB);
                 let at = *position % SEGMENT_MIB;
-                read += u64::from(cached.insert((file, at)));
                 let path = PathBuf::from(format!("/data/t-{}/{:020}.log", file.0, file.1));
                 let reader = SocketAddr::from(([127, 0, 0, 1], port));
-                pages.record(reader, &path, file, at * MIB..(at + 1) * MIB, now);
+                if lone.contains(&reader) {
+                    read += 1;
+                    pages.record_direct(reader, &path, (at + 1) * MIB, now);
+                } else {
+                    read += u64::from(cached.insert((file, at)));
+                    pages.record(reader, &path, file, at * MIB..(at + 1) * MIB, now);
+                }
+                lone_readers.record(reader, MIB, now);
                 *position += 1;
             }
         }
+        lone = lone_readers.current(pages.sharing_readers(), now);
         for (file, range) in pages.take_unneeded(now) {
             let range = range.unwrap_or(0..SEGMENT_MIB * MIB);
             for at in range.start / MIB..range.end / MIB {
@@ -80,10 +89,17 @@ fn five_readers_a_second_apart_share_one_read_at_any_speed() {
 }
 
 #[test]
+fn a_reader_that_stays_behind_alone_uses_the_pages_kept_for_it() {
+    let seen = simulate(&[consumer(0, 12), consumer(0, 1)], 1536, 4096);
+    assert_eq!(seen.read, 1536);
+}
+
+#[test]
 fn a_single_reader_keeps_only_its_sockets_pages_after_the_grace() {
     let seen = simulate(&[consumer(0, 10)], 8192, 4096);
     assert!(seen.cached_max(0) <= 1010);
     assert!(seen.cached_max(100) <= 6);
+    assert_eq!(seen.cached_max(110), 0, "it has become lone");
 }
 
 #[test]
@@ -117,11 +133,8 @@ fn a_reader_of_another_partition_keeps_nothing() {
 #[test]
 fn a_late_reader_reads_again_only_what_was_dropped_before_it_came() {
     let seen = simulate(&[consumer(0, 2), consumer(10, 2)], 4096, 4096);
-    assert!(
-        (4096 + 990..=4096 + 1000).contains(&seen.read),
-        "{}",
-        seen.read
-    );
+    // The first reader is lone, and learns of the second after one more tick.
+    assert_eq!(seen.read, 4096 + 1002);
 }
 
 #[test]

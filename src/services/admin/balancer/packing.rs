@@ -18,7 +18,7 @@ use ringmain_cluster::packing::{Change, Limits, PROBE_INTERVAL, Packing, ROUND_I
 use ringmain_config::pools::CORES_MIN;
 use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_engine::shard::packing::{Hosting, Reading};
-use ringmain_io::cpu_use::CpuUse;
+use ringmain_observability::cpu_use::CpuUse;
 
 const RETRY_ROUNDS_MAX: u32 = 32;
 

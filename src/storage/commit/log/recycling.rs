@@ -23,6 +23,8 @@ pub struct Usage {
     pub groups: u64,
     /// Likewise, without padding.
     pub entry_bytes: u64,
+    /// The members in each of those groups, counted up to `COMMIT_WIDTH_MAX`.
+    pub widths: u64,
     /// Each time that so much was written, every member may need an fsync.
     pub recycled_bytes: u64,
     /// Of the file in use that has the most. They may have left the core.
@@ -37,6 +39,7 @@ impl<D: Disk> CommitLog<D> {
         Usage {
             groups: state.lane(Lane::Commit).last_sequence,
             entry_bytes: state.entry_bytes,
+            widths: state.widths,
             recycled_bytes: RELEASED_FILES_MIN as u64 * self.file_bytes,
             members: members.max().unwrap_or(0),
         }

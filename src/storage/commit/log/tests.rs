@@ -340,6 +340,7 @@ fn what_members_append_together_is_one_group_and_acknowledged_once() {
     assert_eq!(world.log.counters().groups.get(), 1);
     assert_eq!(world.log.counters().bytes.get(), BLOCK);
     assert_eq!(world.log.counters().entries.get(), 6);
+    assert_eq!(world.log.usage().widths, 3);
     assert_eq!(world.log.used_bytes(), 2 * BLOCK);
 }
 

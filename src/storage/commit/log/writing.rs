@@ -23,6 +23,7 @@ use super::{
 };
 use crate::backlog::table::RUNS_MAX;
 use crate::error::is_full;
+use ringmain_base::limits::COMMIT_WIDTH_MAX;
 use ringmain_io::disk::{Disk, DiskFile, local_task};
 
 /// So many times all that can run runs before a group is formed, where nothing arrived during the last flush. Its
@@ -286,6 +287,7 @@ impl<D: Disk> CommitLog<D> {
         };
         if lane == Lane::Commit && entry_count > 0 {
             state.entry_bytes += entries.len() as u64;
+            state.widths += answers.acks.len().min(COMMIT_WIDTH_MAX) as u64;
         }
         let own = state.lane_mut(lane);
         own.has_arrivals = false;
