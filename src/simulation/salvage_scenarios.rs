@@ -218,6 +218,13 @@ fn salvage_finds_damage_in_a_compacted_segment_whose_successor_has_no_file_yet()
 }
 
 #[test]
+fn salvage_restores_a_missing_first_segment_whose_records_are_still_in_the_commit_log() {
+    for seed in [113, 1934] {
+        salvage_a_node(seed);
+    }
+}
+
+#[test]
 fn salvage_opens_a_log_whose_deleted_records_were_only_in_a_lost_commit_file() {
     salvage_a_node(558);
 }

@@ -170,6 +170,15 @@ impl Survey {
         } else if causes.is_empty() && !holes.is_empty() {
             causes.push("acknowledged records are in no file".into());
         }
+        // Its records may all be in the commit log, but a startup replays none into a closed segment.
+        let lacks_first = (self.segments.first()).is_none_or(|it| it.base > self.log_start);
+        if lacks_first
+            && self.log_start < closed_below
+            && causes.is_empty()
+            && self.causes.is_empty()
+        {
+            causes.push("its first segment is missing".into());
+        }
         let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
         if self.is_end_uncertain && flushed.is_some_and(|it| it < self.log_start) {
             causes.push("a startup needs deleted records that may be lost".into());

@@ -336,7 +336,13 @@ fn produce_until(
     large_of_hundred: u64,
 ) -> Vec<Known> {
     let mut wire = Wire::connect(address);
-    while Instant::now() < end {
+    // Otherwise a fast machine fills the disk.
+    let mut left_bytes: usize = if large_of_hundred > 0 {
+        20 << 20
+    } else {
+        3 << 20
+    };
+    while Instant::now() < end && left_bytes > 0 {
         let any = random.below(partitions.len() as u64) as usize;
         let (records, bytes) = if random.below(100) < large_of_hundred {
             (random.between(14, 60) as usize, 10_000)
@@ -346,6 +352,7 @@ fn produce_until(
                 random.between(30, 900) as usize,
             )
         };
+        left_bytes = left_bytes.saturating_sub(records * bytes);
         let result = partitions[any].produce(&mut wire, records, bytes, || clock.now());
         assert_eq!(result, Ok(()), "produce");
     }
