@@ -247,6 +247,7 @@ fn a_transactional_producer_goes_on_after_its_latest_epochs_are_lost() {
     assert_eq!(salvage(data, ""), []);
     broker.start_again();
     // The loss is then no longer at the end of the log.
+    transactions::find_coordinator(&mut broker.wire(), "other");
     transactions::producer(&mut broker.wire(), "other");
     broker.restart();
     commit(&broker);
