@@ -37,11 +37,11 @@ pub const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 /// commit log keep all its groups in flight. Further calls wait.
 pub const DISK_THREADS_PER_PROCESS: usize = 64;
 pub const DISK_THREADS_PER_EXECUTOR_MIN: usize = 4;
+pub const DISK_THREADS_PER_EXECUTOR_MAX: usize = 32;
 
 /// Packing counts at most so many partitions of a commit. Otherwise one wide commit among many of a single partition would
 /// suggest that they all span cores.
 pub const COMMIT_WIDTH_MAX: usize = 8;
-pub const DISK_THREADS_PER_EXECUTOR_MAX: usize = 32;
 
 /// Bytes of small batches that wait on one core for a worker thread or behind a batch that does; large ones
 /// count against `ringmain.network.in.bytes`. Beyond it: KAFKA_STORAGE_ERROR, which producers retry.

@@ -102,9 +102,14 @@ impl CoreUnsent {
         self.held_bytes.get()
     }
 
+    /// Those that are not only reserved.
+    fn occupied_bytes(&self) -> usize {
+        self.held_bytes.get() - self.records.reserved_bytes.get()
+    }
+
     /// Responses should stay in their files, so that slow readers never bring the core [over](Self::is_over) its limit.
     pub(crate) fn is_short(&self) -> bool {
-        self.held_bytes.get() - self.records.reserved_bytes.get() >= self.bytes_max.get() / 2
+        self.occupied_bytes() >= self.bytes_max.get() / 2
     }
 
     /// There is too much: requests should bring little.
@@ -309,7 +314,7 @@ impl ReplyCharge {
     /// Whether it may take memory that it can do without. Clients that then pause do not make the core short.
     pub(super) fn has_spare_memory(&self) -> bool {
         let core = &self.connection.core;
-        core.held_bytes.get() - core.records.reserved_bytes.get() < core.bytes_max.get() / 4
+        core.occupied_bytes() < core.bytes_max.get() / 4
     }
 
     /// The request's times and errors. They are kept here, since the charge lasts exactly from request to response.
