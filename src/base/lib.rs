@@ -9,6 +9,7 @@ pub mod limits;
 pub mod log;
 pub mod object;
 pub mod placement;
+pub mod schema_ids;
 #[cfg(any(test, feature = "testing"))]
 pub mod seeds;
 pub mod shared_map;

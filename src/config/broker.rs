@@ -98,6 +98,7 @@ impl BrokerConfig {
         if let (Some(node_id), Some(_)) = (node_id, &listeners) {
             problems.collect(ClusterConfig::from_settings(&settings, node_id));
             problems.collect(super::security_rules::check(&settings));
+            problems.collect(super::schema_registry::check(&settings));
         }
         check_replicas(&settings, &mut problems);
         check_log(&settings, &topic_defaults, &mut problems);

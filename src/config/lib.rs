@@ -45,6 +45,7 @@ pub mod pools;
 mod properties;
 mod providers;
 pub mod replicas;
+pub mod schema_registry;
 pub mod secrets;
 pub mod security;
 mod security_rules;

@@ -19,6 +19,10 @@ pub mod trial;
 /// The principal of a connection that has not authenticated.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
+/// The principal with which a node's schema registry reads and creates its topic. No client can get it, because every
+/// log-in and certificate yields a principal of the type `User`.
+pub const REGISTRY_PRINCIPAL: &str = "Ringmain:schema-registry";
+
 /// Security settings that cannot be used: one line that names the key and says what to do. It holds no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]

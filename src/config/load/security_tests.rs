@@ -89,6 +89,11 @@ fn mistakes_in_security_settings_are_errors_or_warnings() {
         ),
         ("listener.name.ssl.log.dirs=/a", "no setting of a listener"),
         ("super.users=admin", "expects principals"),
+        ("ringmain.schema.registry.listen=8081", "expects HOST:PORT"),
+        (
+            "ringmain.schema.registry.security.listener=CONTROLLER",
+            "choose one of the client listeners",
+        ),
         (
             "ringmain.admin.security.listener=CONTROLLER",
             "choose one of the client listeners",

@@ -109,6 +109,11 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.reassignment.throttled.rate", Long, "9223372036854775807", AtLeast(0), Medium, ClusterWide, Effective,
       "The most that a node sends, and the most that it receives, for replicas that a reassignment \
        adds, in bytes per second. 0 pauses the copying."],
+    ["ringmain.schema.registry.listen", String, null, Any, High, ReadOnly, Effective,
+      "The address of the schema registry, as host:port; an empty host means all interfaces. If not set, the node runs \
+       no registry. Set it on all brokers or on none. A dedicated controller accepts it and starts nothing."],
+    ["ringmain.schema.registry.security.listener", String, null, Any, High, ReadOnly, Effective,
+      "The client listener whose TLS settings and users the schema registry uses. If not set, the registry has no TLS."],
     ["ringmain.scram.initial.users", Password, null, Any, Medium, ReadOnly, Effective,
       "SCRAM users that are stored once, at the cluster's first start. Entries are separated by `;` and \
        written as for `kafka-storage --add-scram`: `SCRAM-SHA-256=[name=admin,password=...]`."],

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::PoisonError;
 
 use bytes::BytesMut;
 
@@ -19,6 +20,8 @@ use crate::partition::{PartitionError, Produced};
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::ProduceItem;
 use crate::shard::produce::{Produce, Producing, RequestState};
+use crate::shard::registry_link::TopicWriter;
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_base::spares::{Spares, capacity_bytes};
 use ringmain_base::{Offset, TimestampMs, TopicId};
 use ringmain_coordinator::Text;
@@ -142,6 +145,9 @@ fn admit(
         } else {
             (!(-1..=1).contains(&request.acks)).then_some(ResponseError::InvalidRequiredAcks)
         };
+        if refusal.is_none() && known.is_some_and(|it| *it.name == *SCHEMAS_TOPIC) {
+            note_schemas_writer(broker, context, header);
+        }
         let as_mirror = known.and_then(|it| super::links::produce_refusal(&image, it.id));
         response.partitions.reserve_exact(topic.partitions.len());
         for partition in topic.partitions.drain(..) {
@@ -200,6 +206,21 @@ fn admit(
         std::mem::swap(&mut response.topic, &mut topic.topic);
     }
     refused
+}
+
+/// Lets the registry name the client when it finds records that it has not written.
+#[cold]
+fn note_schemas_writer(broker: &Broker, context: &RequestContext, header: &RequestHeader) {
+    let Some(registry) = broker.shard.registry() else {
+        return;
+    };
+    let writer = TopicWriter {
+        client_id: header.client_id.as_deref().unwrap_or_default().to_owned(),
+        principal: context.caller().principal.to_owned(),
+        address: context.caller().address,
+    };
+    let last_writer = registry.last_writer.lock();
+    *last_writer.unwrap_or_else(PoisonError::into_inner) = Some(writer);
 }
 
 fn unknown_code(topic: &TopicRef, is_topic_known: bool) -> ResponseError {

@@ -16,6 +16,7 @@ use crate::shard::Shard;
 use ringmain_io::disk::Extent;
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::throttle::with_throttle_time;
+use ringmain_security::REGISTRY_PRINCIPAL;
 use ringmain_security::quota::QuotaKind;
 use ringmain_security::quota::buckets::Account;
 
@@ -44,7 +45,7 @@ impl Meter {
         charge: &Rc<ReplyCharge>,
     ) -> Option<Rc<Self>> {
         let image = broker.shard.security_image();
-        if image.quotas.is_empty() {
+        if image.quotas.is_empty() || *connection.principal == *REGISTRY_PRINCIPAL {
             return None;
         }
         let user = connection

@@ -20,6 +20,8 @@ pub const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
 pub const PREAMBLE_BYTES: usize = 8;
 /// Of a hello or a query, which may hold the longest group id with every character escaped.
 pub const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// Of a request that one schema registry forwards to another, and of its response. A larger one ends the connection.
+pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Hello {
@@ -34,6 +36,8 @@ pub enum Purpose {
     Kafka(User),
     /// A query in JSON up and `Result<String, String>` down, in turns.
     Stats,
+    /// Likewise, between schema registries.
+    Registry,
 }
 
 /// Who has logged in to the console.

@@ -309,7 +309,7 @@ impl Shard {
         Ok(partition)
     }
 
-    fn append(
+    pub(super) fn append(
         &self,
         key: PartitionKey,
         partition: Rc<Partition<ShardDisk>>,

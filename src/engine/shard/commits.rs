@@ -28,6 +28,16 @@ pub(super) struct AppendedBatch {
     pub flushed_ns: Option<FlushTime>,
 }
 
+impl AppendedBatch {
+    pub fn commit_wait(&self, deadline: Duration) -> CommitWait {
+        CommitWait {
+            target: CommitTarget::Records(self.produced.last_offset.next()),
+            leader_epoch: self.leader_epoch,
+            deadline: Some(deadline),
+        }
+    }
+}
+
 /// Waits for the ISR on whichever core has the partition.
 #[derive(Clone)]
 pub(crate) struct AwaitCommit;

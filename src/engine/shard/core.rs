@@ -18,6 +18,7 @@ use super::messages::PartitionKey;
 use super::openings::Openings;
 use super::partitions::{Found, Partitions, Replicas};
 use super::produce::Produces;
+use super::registry_link::RegistryLink;
 use super::replication::Peers;
 use super::tiering::{ShardHost, TierLink};
 use crate::net::{CoreUnsent, RequestBudget};
@@ -64,6 +65,7 @@ pub struct Shard {
     layout: Layout,
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
+    registry: OnceCell<Arc<RegistryLink>>,
     tiering: OnceCell<Rc<Tiering<ShardHost>>>,
     metrics: Arc<ShardMetrics>,
     request_observer: Rc<RequestObserver>,
@@ -115,6 +117,7 @@ impl Shard {
             layout: Layout::default(),
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
+            registry: OnceCell::new(),
             tiering: OnceCell::new(),
             router,
             image: RefCell::new(own_copy(&image)),
@@ -170,6 +173,15 @@ impl Shard {
     #[doc(hidden)]
     pub fn security(&self) -> &Arc<NodeSecurity> {
         self.security.get_or_init(Arc::default)
+    }
+
+    pub(super) fn set_registry(&self, registry: Arc<RegistryLink>) {
+        self.registry.get_or_init(|| registry);
+    }
+
+    /// `None` on a node that runs no schema registry.
+    pub(crate) fn registry(&self) -> Option<&RegistryLink> {
+        self.registry.get().map(Arc::as_ref)
     }
 
     pub(super) fn set_tier_link(&self, link: TierLink) {

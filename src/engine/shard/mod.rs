@@ -8,6 +8,7 @@
 //! shards of the process). In a cluster also: `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
 //! Consumers are served by `reads` and share groups by `share`; `snapshots` and `watermarks` feed the metrics. Links use `mirrors`.
+//! The schema registry uses [`registry_link`] and `conditional_appends`.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
@@ -16,6 +17,7 @@ mod appends;
 pub mod calls;
 pub(crate) mod commits;
 mod compat;
+mod conditional_appends;
 pub mod connections;
 mod contacts;
 pub mod coordinators;
@@ -34,6 +36,7 @@ pub mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod produce;
 pub mod reads;
+pub mod registry_link;
 mod replicas;
 mod replication;
 pub mod runtime;

@@ -19,7 +19,7 @@ use super::calls::{Job, Lane};
 use super::core::Shard;
 use super::messages::ProduceItem;
 use crate::partition::admission::FirstBatch;
-use crate::partition::replica::commit::{CommitError, CommitTarget, CommitWait};
+use crate::partition::replica::commit::CommitError;
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{PartitionError, Produced};
 use crate::replica_manager::Store;
@@ -328,11 +328,7 @@ impl Started {
                 Ok(batch) => {
                     let (end, leader_epoch) =
                         (batch.produced.last_offset.next(), batch.leader_epoch);
-                    let wait = CommitWait {
-                        target: CommitTarget::Records(end),
-                        leader_epoch,
-                        deadline: Some(part.call.deadline),
-                    };
+                    let wait = batch.commit_wait(part.call.deadline);
                     let waited = match self.requires_all {
                         true => shard.wait_for_commit(&batch.partition, wait).await,
                         false => batch

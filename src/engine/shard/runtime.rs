@@ -288,6 +288,9 @@ impl ShardSeed {
             if let Some(tier) = &link.tier {
                 shard.set_tier_link(tier.clone());
             }
+            if let Some(registry) = &link.console.registry {
+                shard.set_registry(Arc::clone(registry));
+            }
         }
         let services = make_services(Rc::clone(&shard)).into_iter().map(Rc::new);
         let listeners: Vec<_> = self.listeners.into_iter().zip(services).collect();

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::set::PatternAcls;
 use super::{Acl, AclSet, Caller, Operation, PatternType, Permission, ResourceType, WILDCARD};
-use crate::SecurityError;
+use crate::{REGISTRY_PRINCIPAL, SecurityError};
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_base::text::printable;
 use ringmain_config::BrokerSettings;
 use ringmain_config::value::Value;
@@ -74,6 +75,9 @@ impl Authorizer {
         resource: ResourceType,
         name: &str,
     ) -> bool {
+        if caller.principal == REGISTRY_PRINCIPAL {
+            return is_right_of_registry(operation, resource) && name == SCHEMAS_TOPIC;
+        }
         if self.is_super_user(caller.principal) {
             return true;
         }
@@ -99,6 +103,9 @@ impl Authorizer {
         operation: Operation,
         resource: ResourceType,
     ) -> bool {
+        if caller.principal == REGISTRY_PRINCIPAL {
+            return is_right_of_registry(operation, resource);
+        }
         // Kafka probes this name, which covers super users and resources without ACLs.
         if self.allows(acls, caller, operation, resource, "hardcode") {
             return true;
@@ -122,6 +129,13 @@ impl Authorizer {
                 (PatternType::Prefixed, name) => !denies_prefix(name),
             })
     }
+}
+
+/// It writes through the shards, and so needs no Write.
+fn is_right_of_registry(operation: Operation, resource: ResourceType) -> bool {
+    use Operation::{Create, Describe, DescribeConfigs, Read};
+    resource == ResourceType::Topic
+        && matches!(operation, Read | Describe | DescribeConfigs | Create)
 }
 
 fn states(acl: &Acl, permission: Permission, operation: Operation) -> bool {

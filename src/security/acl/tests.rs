@@ -243,3 +243,35 @@ fn malformed_ranges_are_refused() {
         assert!(check_host(host).is_err(), "{host}");
     }
 }
+
+#[test]
+fn the_registry_has_its_own_rights_whatever_the_acls_say() {
+    use Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+    let principal = crate::REGISTRY_PRINCIPAL;
+    let caller = Caller {
+        principal,
+        address: ADDRESSES[0].parse().unwrap(),
+    };
+    let rights = [Read, Describe, DescribeConfigs, Create];
+    for permission in [None, Some(Permission::Allow), Some(Permission::Deny)] {
+        let mut acls = AclSet::default();
+        if let Some(permission) = permission {
+            acls.insert(&Acl::on_topic("*", principal, permission, Operation::All));
+        }
+        let authorizer = Authorizer::new(principal, true).unwrap();
+        for operation in rights
+            .into_iter()
+            .chain([Write, Delete, Alter, AlterConfigs])
+        {
+            let allows =
+                |resource, name| authorizer.allows(&acls, caller, operation, resource, name);
+            let (is_right, row) = (rights.contains(&operation), (permission, operation));
+            assert_eq!(allows(ResourceType::Topic, "_schemas"), is_right, "{row:?}");
+            assert!(!allows(ResourceType::Topic, "orders"), "{row:?}");
+            assert!(!allows(ResourceType::Group, "_schemas"), "{row:?}");
+            assert!(!allows(ResourceType::Cluster, CLUSTER), "{row:?}");
+            let allows_any = authorizer.allows_any(&acls, caller, operation, ResourceType::Topic);
+            assert_eq!(allows_any, is_right, "{row:?}");
+        }
+    }
+}

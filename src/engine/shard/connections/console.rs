@@ -1,8 +1,10 @@
 //! Serves the consoles of this node and of others: Kafka requests on behalf of a user, and queries for statistics.
+//! Schema registries forward their requests the same way.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringmain_base::log::debug;
@@ -10,13 +12,17 @@ use ringmain_base::log::debug;
 use super::Connections;
 use super::session::{Established, File};
 use crate::net::connection::serve_frames;
-use crate::net::console_link::{self, Hello, PREAMBLE_BYTES, Purpose, REQUEST_BYTES_MAX, User};
+use crate::net::console_link::{
+    self, FORWARDED_BYTES_MAX, Hello, PREAMBLE_BYTES, Purpose, REQUEST_BYTES_MAX, User,
+};
 use crate::net::frame_reader::FrameReader;
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::peer_login::{self, PeerLoginError};
 use crate::net::transport::Transport;
 use crate::net::{ConnectionContext, Service};
 use crate::shard::core::Shard;
+use crate::shard::registry_link::RegistryLink;
+use ringmain_config::schema_registry;
 use ringmain_io::executor;
 use ringmain_io::ring::across_threads;
 use ringmain_io::socket::Socket;
@@ -32,6 +38,8 @@ pub struct ConsoleLink {
     /// Non-blocking ends of socket pairs. Whichever shard receives one serves it.
     pub connections: flume::Receiver<(OwnedFd, User)>,
     pub queries: flume::Sender<StatsQuery>,
+    /// `None` if this node runs no schema registry.
+    pub registry: Option<Arc<RegistryLink>>,
 }
 
 /// A query of another node for the main thread, and where its response goes. Both are JSON.
@@ -106,31 +114,40 @@ impl<S: Service<File>> ConsoleServer<S> {
                 served.await.to_string()
             }
             Purpose::Stats => {
-                let Err(error) = self.relay_queries(&transport).await;
+                let Err(error) = relay(&transport, &self.link.queries, REQUEST_BYTES_MAX).await;
                 error.to_string()
             }
+            Purpose::Registry => match &self.link.registry {
+                Some(registry) => {
+                    let Err(error) =
+                        relay(&transport, &registry.forwarded, FORWARDED_BYTES_MAX).await;
+                    error.to_string()
+                }
+                None => "this node runs no schema registry".to_owned(),
+            },
         };
         debug!(peer = %socket.peer(), reason, "a console's connection ended");
         socket.shutdown();
         connections.open.borrow_mut().remove(&id);
     }
+}
 
-    async fn relay_queries(
-        &self,
-        transport: &Transport,
-    ) -> Result<std::convert::Infallible, PeerError> {
-        let mut reader = PeerReader::new(transport, REQUEST_BYTES_MAX);
-        loop {
-            let (query, _) = reader.next::<String>().await?;
-            let (sender, response) = flume::bounded(1);
-            let response = match self.link.queries.try_send((query, sender)) {
-                Ok(()) => across_threads(response.recv_async())
-                    .await
-                    .map_err(|_| PeerError::Closed)?,
-                Err(_) => Err("it has too many queries waiting; try again".to_owned()),
-            };
-            peer::send(transport, &response).await?;
-        }
+async fn relay(
+    transport: &Transport,
+    queries: &flume::Sender<StatsQuery>,
+    query_bytes_max: usize,
+) -> Result<std::convert::Infallible, PeerError> {
+    let mut reader = PeerReader::new(transport, query_bytes_max);
+    loop {
+        let (query, _) = reader.next::<String>().await?;
+        let (sender, response) = flume::bounded(1);
+        let response = match queries.try_send((query, sender)) {
+            Ok(()) => across_threads(response.recv_async())
+                .await
+                .map_err(|_| PeerError::Closed)?,
+            Err(_) => Err("it has too many queries waiting; try again".to_owned()),
+        };
+        peer::send(transport, &response).await?;
     }
 }
 
@@ -167,7 +184,7 @@ fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String>
         ));
     }
     // Whoever may alter ACLs can grant itself any right, so it gains none by acting as somebody else.
-    if matches!(hello.purpose, Purpose::Kafka(_))
+    if matches!(hello.purpose, Purpose::Kafka(_) | Purpose::Registry)
         && !shard
             .security()
             .authorize_on_cluster(caller, "console", Operation::Alter)
@@ -175,6 +192,12 @@ fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String>
         return Err(format!(
             "{} lacks Alter on the cluster, which a node needs to act for a user; add the principals of all nodes to `super.users`",
             caller.principal
+        ));
+    }
+    if matches!(hello.purpose, Purpose::Registry) && shard.registry().is_none() {
+        return Err(format!(
+            "node {node} runs no schema registry; set `{}` on it",
+            schema_registry::LISTEN
         ));
     }
     Ok(())

@@ -87,6 +87,7 @@ impl Nodes {
             listener: cluster.inter_broker_listener,
             connections,
             queries,
+            registry: None,
         };
         (nodes, link)
     }

@@ -1,0 +1,21 @@
+//! How records name their schemas, and where a schema registry keeps those.
+
+/// The registry's only store.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum SchemaId {
+    Id(i32),
+    Guid([u8; 16]),
+}
+
+/// How the subject of a record's schema is named.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum SubjectStrategy {
+    /// `TOPIC-key` or `TOPIC-value`.
+    TopicName,
+    /// The full name of the schema's record.
+    RecordName,
+    /// `TOPIC-RECORD`.
+    TopicRecordName,
+}

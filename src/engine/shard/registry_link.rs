@@ -1,0 +1,45 @@
+//! What the shards and the node's schema registry say to each other. The engine knows nothing of schemas but their ids.
+
+use std::net::IpAddr;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
+
+pub use super::conditional_appends::AppendIfError;
+use super::connections::StatsQuery;
+pub use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
+
+/// The shards' ends of their channels with the registry, and the state that they share with it.
+pub struct RegistryLink {
+    pub questions: flume::Sender<IdQuestion>,
+    /// Requests that the registries of other nodes pass on to this one.
+    pub forwarded: flume::Sender<StatsQuery>,
+    /// The registry raises it after each change that may refuse an id that it has allowed.
+    pub deletions: AtomicU64,
+    /// The last client that sent this node a Produce request for the registry's topic.
+    pub last_writer: Mutex<Option<TopicWriter>>,
+}
+
+/// Whether the keys or the values of a topic may have these ids.
+#[derive(Debug)]
+pub struct IdQuestion {
+    pub topic: String,
+    pub is_key: bool,
+    pub strategy: SubjectStrategy,
+    pub ids: Vec<SchemaId>,
+    pub answer: flume::Sender<IdAnswer>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IdAnswer {
+    Allowed,
+    /// With the whole message for the client.
+    Refused(SchemaId, String),
+    Unavailable(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicWriter {
+    pub client_id: String,
+    pub principal: String,
+    pub address: IpAddr,
+}
