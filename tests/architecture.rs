@@ -11,7 +11,7 @@ const LAYERS: [(&str, &[&str]); 5] = [
         &["net", "partition", "replica_manager", "shard", "broker"],
     ),
     ("services", &["tasks", "admin", "mirror"]),
-    ("node", &["admin", "console"]),
+    ("node", &["admin", "nodes", "registry", "console"]),
     ("tools", &["command", "bench", "inspect"]),
 ];
 

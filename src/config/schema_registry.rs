@@ -16,6 +16,12 @@ impl BrokerConfig {
         let endpoint = endpoint(&self.settings).ok().flatten();
         endpoint.filter(|_| self.has_broker_role())
     }
+
+    /// The name of the listener whose security the registry has, if one is set.
+    #[doc(hidden)]
+    pub fn schema_registry_listener(&self) -> Option<String> {
+        text(&self.settings, SECURITY_LISTENER)
+    }
 }
 
 pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {

@@ -7,7 +7,8 @@
 //!                                                        (signals, admin HTTP, balancer)
 //! ```
 //!
-//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_clients`], then [`admin`] (HTTP) and `console`.
+//! Reading order: this file, [`waiting`], [`lifecycle`], [`dedicated`], [`quorum_clients`], then [`admin`] (HTTP),
+//! `nodes`, `registry` and `console`.
 //!
 //! This crate is never optimised. Work for each record, message or partition belongs in [`ringmain_services`].
 //!
@@ -15,6 +16,8 @@
 
 pub mod admin;
 mod console;
+mod nodes;
+mod registry;
 
 mod clean_stop;
 mod dedicated;
@@ -41,7 +44,9 @@ use lifecycle::{Lifecycle, Signals};
 use listeners::{Listeners, bind_admin, cannot_listen};
 use log_dirs::HeldDirs;
 pub use log_dirs::check_apart;
+use nodes::Nodes;
 use quorum_clients::QuorumClients;
+use registry::{RegistrySetup, SchemaRegistry};
 use ringmain_cluster::identity::read_identity;
 use ringmain_cluster::plane::{ControlPlane, PlaneSettings, check_controller_role};
 use ringmain_cluster::quorum::{Quorum, QuorumSettings};
@@ -89,6 +94,7 @@ pub struct Node {
     listeners: Listeners,
     controller: Option<TcpListener>,
     admin: TcpListener,
+    schema_registry: Option<TcpListener>,
     security: Arc<NodeSecurity>,
     dirs: HeldDirs,
     runtime: tokio::runtime::Runtime,
@@ -143,6 +149,7 @@ impl Node {
             controller,
             admin,
             admin_socket,
+            schema_registry,
         } = addresses;
         security.warn_of_open_listeners(&config, admin.ip().is_loopback());
         let bind = |address, option| {
@@ -154,6 +161,9 @@ impl Node {
         let controller = controller
             .map(|address| bind(address, "`listeners`"))
             .transpose()?;
+        let schema_registry = schema_registry
+            .map(|address| bind(address, "`ringmain.schema.registry.listen`"))
+            .transpose()?;
         let mut cluster = config.cluster();
         if let Some(listener) = &controller {
             let bound = listener.local_addr().map_err(NodeError::run)?;
@@ -163,6 +173,7 @@ impl Node {
             listeners,
             controller,
             admin,
+            schema_registry,
             // Last, because it may migrate the directory, which cannot be undone.
             quorum: open_quorum(&config, cluster.clone())?,
             cluster,
@@ -257,10 +268,38 @@ impl Node {
             finish(local, runtime);
             return result;
         }
-        let (console, console_link) = {
-            let (_on_runtime, security) = (runtime.enter(), Arc::clone(&self.security));
-            Console::start(state.clone(), security, &config, &self.listeners.advertised)
+        let advertised = &self.listeners.advertised;
+        let (nodes, mut console_link) = {
+            let _entered = runtime.enter();
+            Nodes::start(
+                state.clone(),
+                Arc::clone(&self.security),
+                &config,
+                advertised,
+            )
         };
+        let started = self.schema_registry.map(|socket| {
+            SchemaRegistry::start(RegistrySetup {
+                socket,
+                config: Arc::clone(&config),
+                state: state.clone(),
+                security: Arc::clone(&self.security),
+                nodes: Arc::clone(&nodes),
+                control: quorum.control.clone(),
+            })
+        });
+        let schema_registry;
+        (schema_registry, console_link.registry) = started
+            .transpose()
+            .map_err(|error| NodeError::run(format!("cannot start the schema registry: {error}")))?
+            .unzip();
+        let console = Console::new(
+            state.clone(),
+            Arc::clone(&self.security),
+            &config,
+            advertised,
+            nodes,
+        );
         runtime.spawn(admin::serve_with(
             self.admin,
             state.clone(),
@@ -279,6 +318,7 @@ impl Node {
             quorum,
             security: self.security,
             console: console_link,
+            schema_registry,
             deleted_topics,
         };
         let result = local.block_on(

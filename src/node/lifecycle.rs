@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
+use super::registry::SchemaRegistry;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, initial_topics, security};
 use ringmain_base::TopicId;
@@ -59,6 +60,7 @@ pub(super) struct Lifecycle {
     pub quorum: QuorumLink,
     pub security: Arc<NodeSecurity>,
     pub console: ConsoleLink,
+    pub schema_registry: Option<SchemaRegistry>,
     /// As of the stored metadata. The last run may have left their files.
     pub deleted_topics: Arc<BTreeSet<TopicId>>,
 }
@@ -114,6 +116,9 @@ impl Lifecycle {
         let (link_calls, link_requests) = flume::bounded(QUEUED_CALLS_MAX);
         let shards = self.spawn_shards(&image, &log_dirs, open_files, link_calls)?;
         let handle = shards.handle();
+        if let Some(registry) = &self.schema_registry {
+            registry.set_shards(handle.clone());
+        }
         let mirrors = Mirrors::start(
             (
                 self.state.clone(),

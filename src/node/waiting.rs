@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::NodeError;
 use super::lifecycle::Signals;
 use crate::admin;
-use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_config::{BrokerConfig, Endpoint, schema_registry};
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_security::FetchFailure;
 use ringmain_security::node::NodeSecurity;
@@ -42,6 +42,7 @@ pub(super) struct BindNames {
     clients: Vec<BindName>,
     controller: Option<BindName>,
     admin: BindName,
+    schema_registry: Option<BindName>,
 }
 
 pub(super) struct BindAddresses {
@@ -51,6 +52,7 @@ pub(super) struct BindAddresses {
     pub admin: SocketAddr,
     /// If it was bound to answer probes.
     pub admin_socket: Option<TcpListener>,
+    pub schema_registry: Option<SocketAddr>,
 }
 
 impl BindNames {
@@ -66,6 +68,10 @@ impl BindNames {
                 .map(|it| BindName::new("listeners", it.bind))
                 .transpose()?,
             admin: BindName::new("ringmain.admin.listener", config.admin.clone())?,
+            schema_registry: config
+                .schema_registry()
+                .map(|it| BindName::new(schema_registry::LISTEN, it))
+                .transpose()?,
         })
     }
 
@@ -78,6 +84,11 @@ impl BindNames {
             controller: controller.transpose()?,
             admin: self.admin.resolve()?,
             admin_socket: None,
+            schema_registry: self
+                .schema_registry
+                .as_ref()
+                .map(BindName::resolve)
+                .transpose()?,
         })
     }
 }

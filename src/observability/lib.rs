@@ -20,6 +20,7 @@ pub mod rate_limit;
 pub mod registry;
 pub mod request_log;
 pub mod request_trace;
+pub mod schema_registry;
 pub mod shard_metrics;
 pub mod share;
 pub mod snapshot;

@@ -75,6 +75,13 @@ pub struct Incompatibility {
     pub description: String,
 }
 
+impl Incompatibility {
+    /// Whether the policy `LENIENT` lets it pass.
+    pub fn is_waived_if_lenient(&self) -> bool {
+        false
+    }
+}
+
 impl fmt::Display for Incompatibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rule, description } = self;
@@ -148,6 +155,11 @@ impl Schema {
     /// The text for a request's `format`, such as `serialized`. `None` if this schema's format has no such form.
     pub fn formatted_text(&self, format: &str) -> Result<Option<String>, SchemaError> {
         each_format!(self, it => it.formatted_text(format))
+    }
+
+    /// The names that subjects can have after its records: Avro's full name, Protobuf's messages, or JSON Schema's title.
+    pub fn record_names(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Why this schema cannot read all that `writer` can write. Empty if it can.

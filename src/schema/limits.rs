@@ -8,6 +8,8 @@ pub const TEXT_BYTES_MAX: usize = 1 << 20;
 pub const TOTAL_BYTES_MAX: usize = 4 << 20;
 /// Direct and indirect references of one schema.
 pub const IMPORTS_MAX: usize = 1_000;
+/// Of a chain of references.
+pub const REFERENCE_DEPTH_MAX: usize = 100;
 /// Nesting in a schema's text, in a comparison and in a record. It fits a stack of 2 MiB in an unoptimised build.
 pub const DEPTH_MAX: usize = 200;
 /// Of all comparisons for one request.

@@ -113,7 +113,8 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The address of the schema registry, as host:port; an empty host means all interfaces. If not set, the node runs \
        no registry. Set it on all brokers or on none. A dedicated controller accepts it and starts nothing."],
     ["ringmain.schema.registry.security.listener", String, null, Any, High, ReadOnly, Effective,
-      "The client listener whose TLS settings and users the schema registry uses. If not set, the registry has no TLS."],
+      "The client listener whose TLS settings and users the schema registry uses. If not set, it takes one that \
+       authenticates clients, or else one with TLS, if the node has such a listener."],
     ["ringmain.scram.initial.users", Password, null, Any, Medium, ReadOnly, Effective,
       "SCRAM users that are stored once, at the cluster's first start. Entries are separated by `;` and \
        written as for `kafka-storage --add-scram`: `SCRAM-SHA-256=[name=admin,password=...]`."],

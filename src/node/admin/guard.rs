@@ -50,7 +50,7 @@ pub(super) async fn guard(
         let Some(credentials) = Credentials::of_headers(request.headers()) else {
             return unauthorized();
         };
-        match log_in(&guard.state, &guard.listener, address, credentials).await {
+        match log_in(&guard.state, &guard.listener, VIA, address, credentials).await {
             Some(login) => principal = login.principal.into(),
             None => return unauthorized(),
         }

@@ -1,4 +1,4 @@
-//! The connections of admin HTTP: their limits, and TLS with a client listener's certificates.
+//! The connections of admin HTTP and of the schema registry: their limits, and TLS with a client listener's certificates.
 //!
 //! Every connection has a slot in the listener's [`Admission`]. That is enough for probes. Any other request may hold a
 //! large body or response, so its connection also needs one of fewer request slots, and keeps it until it closes.
@@ -23,7 +23,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use super::login::VIA;
 use ringmain_engine::net::admission::{Admission, Ticket};
 use ringmain_engine::net::duplex::{self, Duplex};
 use ringmain_engine::net::handshake_thread::HandshakeThread;
@@ -90,34 +89,46 @@ impl Peer {
         self.slots.set_busy();
         body
     }
+
+    /// Keeps the connection open until the handler has responded. Handlers bound their own time.
+    pub async fn serving(
+        &self,
+        is_probe: bool,
+        handler: Pin<Box<dyn Future<Output = Response> + Send + '_>>,
+        refusal: &(dyn Fn() -> Response + Sync),
+    ) -> Response {
+        let slots = &self.slots;
+        if !is_probe && slots.request.get().is_none() {
+            // It can be evicted meanwhile, so that queued requests leave room for probes.
+            let (address, eviction) =
+                (self.address.ip().to_canonical(), &slots.connection.eviction);
+            let admitted = slots.requests.admit(address, eviction.clone(), sleep);
+            let Some(ticket) = eviction.or(admitted).await else {
+                return closing(refusal());
+            };
+            slots.request.get_or_init(|| ticket);
+        }
+        slots.set_busy();
+        let response = handler.await;
+        slots.set_waiting();
+        // Otherwise clients that are never silent would keep their slots for ever.
+        match slots.tickets().any(Ticket::is_contended) {
+            true => closing(response),
+            false => response,
+        }
+    }
 }
 
-/// Keeps the connection open until the handler has responded. Handlers bound their own time.
 pub(super) async fn keep_open(
     ConnectInfo(peer): ConnectInfo<Peer>,
     request: Request,
     next: Next,
 ) -> Response {
-    let slots = &peer.slots;
     let is_probe = matches!(request.uri().path(), "/healthz" | "/readyz");
-    if !is_probe && slots.request.get().is_none() {
-        // It can be evicted meanwhile, so that queued requests leave room for probes.
-        let (address, eviction) = (peer.address.ip().to_canonical(), &slots.connection.eviction);
-        let admitted = slots.requests.admit(address, eviction.clone(), sleep);
-        let Some(ticket) = eviction.or(admitted).await else {
-            let text = "too many connections; try again\n";
-            return closing((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
-        };
-        slots.request.get_or_init(|| ticket);
-    }
-    slots.set_busy();
-    let response = next.run(request).await;
-    slots.set_waiting();
-    // Otherwise clients that are never silent would keep their slots for ever.
-    match slots.tickets().any(Ticket::is_contended) {
-        true => closing(response),
-        false => response,
-    }
+    let text = "too many connections; try again\n";
+    let refusal = || (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
+    peer.serving(is_probe, Box::pin(next.run(request)), &refusal)
+        .await
 }
 
 fn closing(mut response: Response) -> Response {
@@ -132,7 +143,9 @@ impl Connected<IncomingStream<'_, HttpListener>> for Peer {
     }
 }
 
-pub(super) struct HttpListener {
+pub(crate) struct HttpListener {
+    /// What logs call it.
+    name: &'static str,
     incoming: Incoming,
     security: Arc<ListenerSecurity>,
     requests: Arc<Admission>,
@@ -142,12 +155,17 @@ pub(super) struct HttpListener {
 }
 
 impl HttpListener {
-    pub fn new(socket: TcpListener, security: Arc<ListenerSecurity>) -> io::Result<Self> {
+    pub fn new(
+        socket: TcpListener,
+        security: Arc<ListenerSecurity>,
+        name: &'static str,
+    ) -> io::Result<Self> {
         let thread = security.protocol().has_tls().then(HandshakeThread::spawn);
         Ok(Self {
-            incoming: Incoming::new(socket, VIA),
+            name,
+            incoming: Incoming::new(socket, name),
             security,
-            requests: Admission::new(VIA, REQUEST_SLOTS),
+            requests: Admission::new(name, REQUEST_SLOTS),
             handshakes: JoinSet::new(),
             thread: thread.transpose()?,
         })
@@ -155,13 +173,14 @@ impl HttpListener {
 
     fn start_handshake(&mut self, socket: TcpStream, address: SocketAddr, ticket: Ticket) {
         let (security, requests) = (Arc::clone(&self.security), Arc::clone(&self.requests));
+        let name = self.name;
         let established = async move {
             ticket.set_waiting();
             let handshake = async {
                 if security.protocol().has_tls() {
                     incoming::wait_for_handshake(&socket, &ticket).await;
                 }
-                duplex::accept(socket, address.ip().to_canonical(), &security, VIA).await
+                duplex::accept(socket, address.ip().to_canonical(), &security, name).await
             };
             let handshake = ticket.eviction.or(timeout(HANDSHAKE_TIME_MAX, handshake));
             let (stream, principal) = handshake.await?.ok()?.ok()?;
@@ -206,7 +225,7 @@ impl Listener for HttpListener {
                     Ok((socket, address, ticket)) => self.start_handshake(socket, address, ticket),
                     Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                     Err(error) => {
-                        warn!(%error, "admin HTTP cannot accept connections");
+                        warn!(%error, "{} cannot accept connections", self.name);
                         sleep(ACCEPT_BACKOFF).await;
                     }
                 },
@@ -220,7 +239,7 @@ impl Listener for HttpListener {
     }
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     stream: Box<dyn Duplex>,
     slots: Arc<Slots>,
     /// Only what the server sends moves it, so a request that trickles in does not.

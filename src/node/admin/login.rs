@@ -15,7 +15,7 @@ use ringmain_security::sasl::Login;
 use ringmain_services::admin::AdminState;
 use ringmain_services::tasks::spawn_blocking;
 
-pub(super) const VIA: &str = "admin HTTP";
+pub(crate) const VIA: &str = "admin HTTP";
 
 /// Hashing a password takes milliseconds, so guesses may keep one thread busy and no more.
 static HASHING: Semaphore = Semaphore::const_new(1);
@@ -52,6 +52,7 @@ impl Credentials {
 pub(crate) async fn log_in(
     state: &AdminState,
     listener: &ListenerSecurity,
+    via: &str,
     address: IpAddr,
     credentials: Credentials,
 ) -> Option<Login> {
@@ -68,7 +69,7 @@ pub(crate) async fn log_in(
     match checked.await.ok()? {
         Ok(login) => Some(login),
         Err(error) => {
-            audit::login_failed(address, VIA, "HTTP", error.user.as_deref(), &error.reason);
+            audit::login_failed(address, via, "HTTP", error.user.as_deref(), &error.reason);
             state.count_failed_authentication();
             sleep(loaded.failure_delay).await;
             None

@@ -21,5 +21,5 @@ pub mod tier;
 
 pub(crate) use error::ApiError;
 pub(crate) use guard::is_local;
-pub(crate) use listener::Peer;
+pub(crate) use listener::{HttpListener, Peer};
 pub use server::{AdminError, serve_until, serve_with};

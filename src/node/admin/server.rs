@@ -13,10 +13,11 @@ use tokio::sync::{Semaphore, watch};
 
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
+use super::login::VIA;
 use super::stop_permit;
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
-use ringmain_services::admin::{AdminState, can_stop, disk_problems, status_json};
+use ringmain_services::admin::{AdminState, can_stop, disk_problems, schema_registry, status_json};
 use ringmain_services::tasks::spawn_blocking;
 
 /// How long answers in flight may take once the server is asked to stop. Then they are cut off: an
@@ -78,7 +79,7 @@ async fn run(
         .layer(middleware::from_fn(keep_open))
         .into_make_service_with_connect_info::<Peer>();
     let served = async {
-        axum::serve(HttpListener::new(listener, security)?, routes)
+        axum::serve(HttpListener::new(listener, security, VIA)?, routes)
             .with_graceful_shutdown(shutdown)
             .await
     };
@@ -133,6 +134,7 @@ async fn metrics(State(state): State<AdminState>) -> Response {
             cluster.append_metrics(&mut text);
         }
         disk_problems::append_metrics(&state, &mut text);
+        schema_registry::append_metrics(&state, &mut text);
         text
     });
     match rendered.await {

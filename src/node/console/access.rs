@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 
 use super::{ApiError, Console};
-use crate::admin::login::{Credentials, log_in};
+use crate::admin::login::{Credentials, VIA, log_in};
 use crate::admin::{Peer, is_local};
 use ringmain_security::ANONYMOUS;
 use ringmain_security::listener::ListenerSecurity;
@@ -126,7 +126,7 @@ impl Visitor {
             Credentials::Password { .. } => "the user name or the password is wrong",
             Credentials::Token { .. } => "the token is refused; the node's audit log says why",
         };
-        log_in(&console.state, listener, self.address, credentials)
+        log_in(&console.state, listener, VIA, self.address, credentials)
             .await
             .ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "login_failed", message))
     }

@@ -4,7 +4,7 @@
 //! they do for any client.
 //!
 //! Reading order: [`filter`] (Host, Origin, headers), [`access`] (who is calling), [`login`] and [`cookies`],
-//! [`session`] (what handlers can do for the caller), [`nodes`] (connections), then the handlers in [`api`] and
+//! [`session`] (what handlers can do for the caller), then the handlers in [`api`] and
 //! [`stats`]. [`assets`] serves the page, whose source is in `web`.
 
 mod access;
@@ -15,7 +15,6 @@ mod error;
 mod extract;
 mod filter;
 mod login;
-mod nodes;
 mod session;
 mod stats;
 
@@ -27,11 +26,10 @@ use axum::routing::any;
 use axum::{Router, middleware};
 
 use crate::admin::ApiError;
+use crate::nodes::Nodes;
 use cookies::Logins;
 use extract::{Json, Path, Query};
-use nodes::Nodes;
 use ringmain_config::{BrokerConfig, Endpoint};
-use ringmain_engine::shard::connections::ConsoleLink;
 use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
 use session::{Need, Session};
@@ -58,29 +56,27 @@ pub(crate) fn routes_without_broker() -> Router {
 }
 
 impl Console {
-    /// Spawns its tasks on the current runtime. `advertised` has the address of each client listener. The shards need the
-    /// link.
-    pub fn start(
+    /// `advertised` has the address of each client listener.
+    pub fn new(
         state: AdminState,
         security: Arc<NodeSecurity>,
         config: &BrokerConfig,
         advertised: &[Endpoint],
-    ) -> (Self, ConsoleLink) {
+        nodes: Arc<Nodes>,
+    ) -> Self {
         let settings = config.console();
         let mut hosts = settings.allowed_hosts;
         hosts.push("localhost".to_owned());
         let own = advertised.iter().chain([&config.admin]);
         hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
-        let (nodes, link) = Nodes::start(state.clone(), Arc::clone(&security), config, advertised);
-        let console = Self {
+        Self {
             state,
             security,
             allows_remote: settings.allow_remote,
             hosts: hosts.into(),
             logins: Arc::default(),
             nodes,
-        };
-        (console, link)
+        }
     }
 
     pub fn routes(self) -> Router {

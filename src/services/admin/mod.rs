@@ -12,6 +12,7 @@ pub mod forget;
 pub mod missing_records;
 pub mod placement;
 pub mod remote_problems;
+pub mod schema_registry;
 mod state;
 pub mod stats;
 mod status;

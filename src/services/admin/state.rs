@@ -22,6 +22,7 @@ use ringmain_config::BrokerConfig;
 use ringmain_engine::shard::messages::PartitionKey;
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_engine::shard::{ReplicaLag, broker_config};
+use ringmain_observability::schema_registry::RegistryStatus;
 use ringmain_observability::{Health, MetricsRegistry};
 use ringmain_security::node::NodeSecurity;
 
@@ -55,6 +56,7 @@ struct Inner {
     log_dirs: OnceLock<Arc<LogDirs>>,
     forget_calls: OnceLock<flume::Sender<ForgetCall>>,
     replica_lag: Mutex<Vec<ReplicaLag>>,
+    schema_registry: Mutex<Option<RegistryStatus>>,
     history: History,
     /// Without the dynamic settings.
     config: OnceLock<BrokerConfig>,
@@ -134,6 +136,7 @@ impl AdminState {
             log_dirs: OnceLock::new(),
             forget_calls: OnceLock::new(),
             replica_lag: Mutex::default(),
+            schema_registry: Mutex::default(),
             history: History::default(),
             config: OnceLock::new(),
         }))
@@ -158,6 +161,17 @@ impl AdminState {
             false => "the controller is stopping",
         };
         self.0.health.set(BROKER, reason);
+    }
+
+    #[doc(hidden)]
+    pub fn set_schema_registry(&self, status: RegistryStatus) {
+        *lock(&self.0.schema_registry) = Some(status);
+    }
+
+    /// `None` if this node runs none.
+    #[doc(hidden)]
+    pub fn schema_registry(&self) -> Option<RegistryStatus> {
+        lock(&self.0.schema_registry).clone()
     }
 
     /// Where other parts report what keeps them from being ready.

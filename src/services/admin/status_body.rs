@@ -10,6 +10,7 @@ use super::missing_records::MissingRecords;
 use super::placement::{self, CoresInUse, PoolStatus};
 use super::remote_problems::RemoteProblem;
 use super::{AdminState, Status};
+use ringmain_observability::schema_registry::RegistryStatus;
 
 #[derive(Serialize)]
 struct StatusBody {
@@ -35,6 +36,8 @@ struct StatusBody {
     placement_warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cores_in_use: Option<CoresInUse>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_registry: Option<RegistryStatus>,
 }
 
 /// While a node is down, this lists each of its partitions, which takes too long for the main thread.
@@ -51,6 +54,7 @@ pub fn status_json(
         pools,
         placement_warnings: warnings.into_iter().map(|it| it.text).collect(),
         cores_in_use: state.cores_in_use(),
+        schema_registry: state.schema_registry(),
         node: Status::of(state),
         disk_problems: DiskProblem::all(state),
         remote_problems: RemoteProblem::all(state),

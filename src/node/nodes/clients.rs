@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::Nodes;
 use super::handshake::TRANSFER_TIMEOUT;
-use crate::console::ApiError;
+use crate::admin::ApiError;
 use ringmain_base::NodeId;
 use ringmain_client::connector::{Connector, Dialer};
 use ringmain_client::stream::Stream;
-use ringmain_client::{Cluster, ConnectOptions};
+use ringmain_client::{Client, Cluster, ConnectOptions};
 use ringmain_engine::net::console_link::{Purpose, User};
 
 /// For how long retriable errors are retried.
@@ -48,17 +48,36 @@ impl Nodes {
         call(&mut self.client(user, CHANGE_RETRY_TIME)?)
     }
 
+    /// One connection, which retries nothing.
+    pub fn client_of(
+        self: &Arc<Self>,
+        node: NodeId,
+        user: &User,
+        client_id: &str,
+    ) -> Result<Client, String> {
+        let address = match node == self.own_id {
+            true => self.own_address.clone(),
+            false => self.endpoint(node)?.to_string(),
+        };
+        let connector = self.connector(user, client_id, READ_RETRY_TIME);
+        connector.connect(&address).map_err(|it| it.to_string())
+    }
+
     fn client(self: &Arc<Self>, user: &User, timeout: Duration) -> Result<Cluster, ApiError> {
+        let connector = self.connector(user, "ringmain-console", timeout);
+        Ok(Cluster::connect_with(&self.own_address, &connector)?)
+    }
+
+    fn connector(self: &Arc<Self>, user: &User, client_id: &str, timeout: Duration) -> Connector {
         let dialer = Arc::new(UserDialer {
             nodes: Arc::clone(self),
             user: user.clone(),
         });
         let options = ConnectOptions {
             timeout,
-            client_id: "ringmain-console".to_owned(),
+            client_id: client_id.to_owned(),
         };
-        let connector = Connector::through(dialer, options);
-        Ok(Cluster::connect_with(&self.own_address, &connector)?)
+        Connector::through(dialer, options)
     }
 
     fn node_at(&self, address: &str) -> Result<NodeId, String> {

@@ -1,10 +1,11 @@
-//! The console's connections: to its own node through a socket pair, and to the others' inter-broker listeners with this
+//! The connections of the console and the schema registry: to their own node through a socket pair, and to the others' inter-broker listeners with this
 //! node's credentials.
 //!
-//! This file tells a node that hangs from one that is slow. [`handshake`] opens a connection, [`clients`] and [`queries`]
-//! use it, and [`pool`] keeps it for the next request. All but [`Nodes::ask_all`] blocks.
+//! This file tells a node that hangs from one that is slow. [`handshake`] opens a connection, [`clients`], [`queries`]
+//! and [`forwarding`] use it, and [`pool`] keeps it for the next request. All but [`Nodes::ask_all`] blocks.
 
 mod clients;
+mod forwarding;
 mod handshake;
 mod pool;
 mod queries;
@@ -39,7 +40,7 @@ const LIVENESS_KEPT: Duration = Duration::from_secs(1);
 /// Of each channel between the shards and the console.
 const CHANNEL_CAPACITY: usize = 64;
 
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     state: AdminState,
     security: Arc<NodeSecurity>,
     own_id: NodeId,
@@ -51,6 +52,7 @@ pub(super) struct Nodes {
     probes: Mutex<BTreeMap<NodeId, (Instant, bool)>>,
     clients: Pool<User, Cluster>,
     query_streams: Pool<NodeId, Stream>,
+    registry_streams: Pool<NodeId, Stream>,
 }
 
 impl Nodes {
@@ -74,6 +76,7 @@ impl Nodes {
             probes: Mutex::default(),
             clients: Pool::default(),
             query_streams: Pool::default(),
+            registry_streams: Pool::default(),
         });
         let this = Arc::clone(&nodes);
         spawn(async move {
@@ -81,6 +84,7 @@ impl Nodes {
                 tokio::time::sleep(pool::IDLE_MAX / 2).await;
                 this.clients.close_idle(Instant::now());
                 this.query_streams.close_idle(Instant::now());
+                this.registry_streams.close_idle(Instant::now());
             }
         });
         let link = ConsoleLink {
@@ -160,7 +164,7 @@ impl Nodes {
         static WARNINGS: RateLimit<1, 1> = RateLimit::new();
         // Pages that work around a missing node do not show why it is missing.
         if !matches!(error, PeerError::Io(_)) && WARNINGS.allows() {
-            warn!(%node, %error, "the console cannot use another node");
+            warn!(%node, %error, "the console or the schema registry cannot use another node");
         }
         match error {
             PeerError::Refused(reason) => format!("node {node} cannot be asked: {reason:.500}"),

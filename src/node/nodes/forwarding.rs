@@ -1,0 +1,34 @@
+//! Passes a request of the schema registry to another node's.
+
+use std::time::Duration;
+
+use super::{Nodes, handshake};
+use ringmain_base::NodeId;
+use ringmain_engine::net::console_link::Purpose;
+use ringmain_registry::service::ForwardError;
+
+/// For a node that is alive. It bounds its own attempts.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
+
+impl Nodes {
+    pub fn forward(&self, node: NodeId, request: &str) -> Result<String, ForwardError> {
+        let mut stream = match self
+            .registry_streams
+            .take(&node)
+            .filter(|it| !it.has_input())
+        {
+            Some(stream) => stream,
+            None => self
+                .connect(node, Purpose::Registry)
+                .map_err(ForwardError::NotSent)?,
+        };
+        let failed = |error| ForwardError::NoResponse(self.failed(node, &error));
+        handshake::send(&mut stream, &request).map_err(failed)?;
+        self.await_response(node, &stream, RESPONSE_TIME_MAX)
+            .map_err(ForwardError::NoResponse)?;
+        let response: Result<String, String> = handshake::receive(&mut stream).map_err(failed)?;
+        self.registry_streams.put(node, stream);
+        response
+            .map_err(|it| ForwardError::NotSent(format!("node {node} cannot be asked: {it:.500}")))
+    }
+}

@@ -1,0 +1,244 @@
+//! Runs the schema registry in this node: [`http`] is its server, [`access`] its log-ins, and [`host`] its way to the cluster.
+//!
+//! All its threads have a low priority, and descend from one that runs a tokio runtime of its own. So no flood of
+//! requests delays the main thread, and the kernel prefers the shards.
+
+mod access;
+mod host;
+mod http;
+
+use std::net::TcpListener;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use std::{io, thread};
+
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use crate::nodes::Nodes;
+use access::Access;
+use host::NodeHost;
+use ringmain_base::log::info;
+use ringmain_cluster::ControlHandle;
+use ringmain_config::BrokerConfig;
+use ringmain_engine::shard::ShardsHandle;
+use ringmain_engine::shard::connections::StatsQuery;
+use ringmain_engine::shard::registry_link::{IdAnswer, IdQuestion, RegistryLink};
+use ringmain_registry::RegistryError;
+use ringmain_registry::api::{IdCheck, Request};
+use ringmain_registry::service::{Caller, IdRefusal, Registry, Response};
+use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
+use ringmain_services::tasks::{runtime, spawn, spawn_blocking};
+
+const NICENESS: i32 = 15;
+/// Of each channel from the shards.
+const CHANNEL_CAPACITY: usize = 1024;
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(20);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
+// A permit is a thread. Each kind of work has its own, so that none waits behind a slower kind.
+static KNOWN_IDS: Semaphore = Semaphore::const_new(2);
+static READS: Semaphore = Semaphore::const_new(4);
+static CHANGES: Semaphore = Semaphore::const_new(4);
+static FORWARDED: Semaphore = Semaphore::const_new(2);
+static QUESTIONS: Semaphore = Semaphore::const_new(2);
+
+/// Clones are the same.
+#[derive(Clone)]
+pub(crate) struct SchemaRegistry {
+    registry: Arc<Registry>,
+    runtime: Handle,
+    shards: Arc<OnceLock<ShardsHandle>>,
+}
+
+pub(crate) struct RegistrySetup {
+    pub socket: TcpListener,
+    pub config: Arc<BrokerConfig>,
+    pub state: AdminState,
+    pub security: Arc<NodeSecurity>,
+    pub nodes: Arc<Nodes>,
+    pub control: ControlHandle,
+}
+
+impl SchemaRegistry {
+    /// The shards need the link. The threads run until the process ends.
+    pub fn start(setup: RegistrySetup) -> io::Result<(Self, Arc<RegistryLink>)> {
+        let (started, result) = flume::bounded(1);
+        let run = move || {
+            let _ = rustix::process::setpriority_process(None, NICENESS);
+            match runtime() {
+                Ok(runtime) => runtime.block_on(async {
+                    let _ = started.send(Self::spawn(setup));
+                    std::future::pending().await
+                }),
+                Err(error) => drop(started.send(Err(error))),
+            }
+        };
+        thread::Builder::new()
+            .name("registry".to_owned())
+            .spawn(run)?;
+        result.recv().map_err(io::Error::other)?
+    }
+
+    fn spawn(setup: RegistrySetup) -> io::Result<(Self, Arc<RegistryLink>)> {
+        let (questions, asked) = flume::bounded(CHANNEL_CAPACITY);
+        let (forwarded, received) = flume::bounded(CHANNEL_CAPACITY);
+        let link = Arc::new(RegistryLink {
+            questions,
+            forwarded,
+            deletions: AtomicU64::new(0),
+            last_writer: Mutex::default(),
+        });
+        let (runtime, shards) = (Handle::current(), Arc::default());
+        let access = Access::new(
+            &setup.config,
+            setup.state.clone(),
+            Arc::clone(&setup.security),
+        );
+        let registry = Registry::start(Box::new(NodeHost {
+            config: setup.config,
+            state: setup.state.clone(),
+            security: setup.security,
+            nodes: setup.nodes,
+            control: setup.control,
+            shards: Arc::clone(&shards),
+            link: Arc::clone(&link),
+            runtime: runtime.clone(),
+        }))?;
+        let this = Self {
+            registry,
+            runtime,
+            shards,
+        };
+        let scheme = if access.listener.protocol().has_tls() {
+            "https"
+        } else {
+            "http"
+        };
+        let url = format!("{scheme}://{}", setup.socket.local_addr()?);
+        info!(
+            url,
+            log_in = access.listener.authenticates(),
+            "listening for the schema registry"
+        );
+        this.report(&setup.state, &url);
+        http::serve(setup.socket, this.clone(), access)?;
+        spawn(this.clone().answer_questions(asked));
+        spawn(this.clone().serve_forwarded(received));
+        spawn(this.clone().keep_reporting(setup.state, url));
+        Ok((this, link))
+    }
+
+    /// Until then, changes wait.
+    pub fn set_shards(&self, shards: ShardsHandle) {
+        let _ = self.shards.set(shards);
+    }
+
+    /// Works on any runtime. The caller's ACLs apply.
+    pub async fn call(&self, request: Request, caller: Caller) -> Response {
+        let asked = Arc::new((request, caller));
+        let ask = |permits, call: fn(&Registry, &Request, &Caller) -> Option<Response>| {
+            let asked = Arc::clone(&asked);
+            self.work(permits, move |it| call(it, &asked.0, &asked.1))
+        };
+        let mut response = None;
+        if asked.0.is_read_by_id() {
+            response = ask(&KNOWN_IDS, Registry::read_known).await?;
+        }
+        if response.is_none() {
+            response = ask(&READS, Registry::read).await?;
+        }
+        match response {
+            Some(response) => response,
+            None => {
+                self.work(&CHANGES, move |it| it.change(&asked.0, &asked.1))
+                    .await?
+            }
+        }
+    }
+
+    async fn work<T: Send + 'static>(
+        &self,
+        permits: &'static Semaphore,
+        work: impl FnOnce(&Registry) -> T + Send + 'static,
+    ) -> Result<T, RegistryError> {
+        let Ok(permit) = timeout(QUEUE_TIME_MAX, permits.acquire()).await else {
+            return Err(RegistryError::new(503, "The registry is busy; try again"));
+        };
+        let registry = Arc::clone(&self.registry);
+        let done = {
+            let _entered = self.runtime.enter();
+            spawn_blocking(move || (work(&registry), drop(permit)).0)
+        };
+        done.await
+            .map_err(|_| RegistryError::new(500, "The request has failed; the node's log says why"))
+    }
+
+    async fn answer_questions(self, questions: flume::Receiver<IdQuestion>) {
+        while let Ok(question) = questions.recv_async().await {
+            let (this, question) = (self.clone(), Arc::new(question));
+            spawn(async move {
+                let answer = this.answer(&question).await;
+                let _ = question
+                    .answer
+                    .try_send(answer.unwrap_or_else(|it| IdAnswer::Unavailable(it.message)));
+            });
+        }
+    }
+
+    async fn answer(&self, question: &Arc<IdQuestion>) -> Result<IdAnswer, RegistryError> {
+        fn check(question: &IdQuestion) -> IdCheck<'_> {
+            IdCheck {
+                topic: &question.topic,
+                is_key: question.is_key,
+                strategy: question.strategy,
+            }
+        }
+        let [first, second] = [question; 2].map(Arc::clone);
+        if self
+            .work(&KNOWN_IDS, move |it| {
+                it.knows_ids(check(&first), &first.ids)
+            })
+            .await?
+        {
+            return Ok(IdAnswer::Allowed);
+        }
+        let checked = self.work(&QUESTIONS, move |it| {
+            it.check_ids(check(&second), &second.ids)
+        });
+        Ok(match checked.await? {
+            Ok(()) => IdAnswer::Allowed,
+            Err(IdRefusal::Foreign(id, message)) => IdAnswer::Refused(id, message),
+            Err(IdRefusal::Unavailable(reason)) => IdAnswer::Unavailable(reason),
+        })
+    }
+
+    async fn serve_forwarded(self, requests: flume::Receiver<StatsQuery>) {
+        while let Ok((request, response)) = requests.recv_async().await {
+            let this = self.clone();
+            spawn(async move {
+                let served = this
+                    .work(&FORWARDED, move |it| it.serve_forwarded(&request))
+                    .await;
+                let _ = response.try_send(served.unwrap_or_else(|it| Err(it.message)));
+            });
+        }
+    }
+
+    async fn keep_reporting(self, state: AdminState, url: String) {
+        loop {
+            sleep(STATUS_INTERVAL).await;
+            let (this, state, url) = (self.clone(), state.clone(), url.clone());
+            let _ = spawn_blocking(move || this.report(&state, &url)).await;
+        }
+    }
+
+    fn report(&self, state: &AdminState, url: &str) {
+        let mut status = self.registry.status();
+        url.clone_into(&mut status.url);
+        state.set_schema_registry(status);
+    }
+}

@@ -1,0 +1,73 @@
+//! Whether a topic's records may have an id.
+
+use uuid::Uuid;
+
+use crate::state::{Entry, State};
+use crate::subject::{self, DEFAULT_CONTEXT};
+use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
+
+#[derive(Debug, Clone, Copy)]
+pub struct IdCheck<'a> {
+    pub topic: &'a str,
+    pub is_key: bool,
+    pub strategy: SubjectStrategy,
+}
+
+impl IdCheck<'_> {
+    /// The error is for the producer.
+    pub(crate) fn check(&self, state: &State, id: SchemaId) -> Result<(), String> {
+        let (ids, name) = match &id {
+            SchemaId::Id(id) => (std::slice::from_ref(id), format!("id {id}")),
+            SchemaId::Guid(guid) => {
+                let guid = Uuid::from_bytes(*guid);
+                (
+                    state.ids_with_guid(DEFAULT_CONTEXT, guid),
+                    format!("GUID {guid}"),
+                )
+            }
+        };
+        let mut entries = ids
+            .iter()
+            .filter_map(|id| state.entry(DEFAULT_CONTEXT, *id));
+        if entries.any(|it| self.allows(state, it)) {
+            return Ok(());
+        }
+        let (part, subject) = (self.part(), self.subject("RECORD_NAME"));
+        Err(format!(
+            "the {part}'s schema, {name}, is no version of the subject `{subject}`; register it there, or set confluent.{part}.schema.validation=false"
+        ))
+    }
+
+    fn allows(&self, state: &State, entry: &Entry) -> bool {
+        let names = match self.strategy {
+            SubjectStrategy::TopicName => vec![String::new()],
+            _ => (state
+                .parse(DEFAULT_CONTEXT, &entry.content)
+                .map(|it| it.record_names()))
+            .unwrap_or_default(),
+        };
+        names.iter().any(|name| {
+            let subject = subject::normalized(&self.subject(name));
+            let subject = state.alias_target(&subject).unwrap_or(subject);
+            let uses = &entry.uses[entry.uses.partition_point(|it| *it.0 < *subject)..];
+            let mut uses = uses.iter().take_while(|it| *it.0 == *subject);
+            uses.any(|(_, number)| {
+                state
+                    .version(&subject, *number)
+                    .is_some_and(|it| !it.is_deleted)
+            })
+        })
+    }
+
+    fn subject(&self, record_name: &str) -> String {
+        match self.strategy {
+            SubjectStrategy::TopicName => format!("{}-{}", self.topic, self.part()),
+            SubjectStrategy::RecordName => record_name.to_owned(),
+            SubjectStrategy::TopicRecordName => format!("{}-{record_name}", self.topic),
+        }
+    }
+
+    fn part(&self) -> &'static str {
+        if self.is_key { "key" } else { "value" }
+    }
+}

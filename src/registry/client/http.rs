@@ -1,0 +1,111 @@
+//! Reaches a registry by HTTP or HTTPS. It follows no redirect, since that would pass the credentials on.
+
+use std::time::Duration;
+
+use ureq::http;
+
+use super::{Transport, UNREACHABLE};
+use crate::RegistryError;
+use crate::api::Request;
+use crate::service::Response;
+use ringmain_config::security::SecuritySettings;
+use ringmain_security::tls::Https;
+
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
+/// Gives the value of `Authorization` for a request.
+pub type Authorization = Box<dyn Fn() -> Result<String, String> + Send + Sync>;
+
+pub struct HttpTransport {
+    /// Without a trailing slash.
+    url: String,
+    agent: ureq::Agent,
+    authorization: Option<Authorization>,
+}
+
+impl HttpTransport {
+    /// `url` may have a path, such as that of a context. `tls` has the `ssl.*` settings for HTTPS.
+    pub fn new(
+        url: &str,
+        tls: &SecuritySettings,
+        authorization: Option<Authorization>,
+        timeout: Duration,
+    ) -> Result<Self, String> {
+        let url = url.trim_end_matches('/');
+        let uri = url
+            .parse::<http::Uri>()
+            .ok()
+            .filter(|_| !url.contains(['@', '?', '#']));
+        let uri = uri.filter(|it| it.host().is_some_and(|it| !it.is_empty()));
+        let config = ureq::Agent::config_builder()
+            .timeout_global(Some(timeout))
+            .http_status_as_error(false)
+            .max_redirects(0);
+        let agent = match uri.as_ref().and_then(http::Uri::scheme_str) {
+            Some("https") => Https::load(tls).map_err(|it| it.0)?.agent(config.build()),
+            // A proxy would see the credentials.
+            Some("http") if authorization.is_some() => config.proxy(None).build().new_agent(),
+            Some("http") => config.build().new_agent(),
+            // Without the URL in the message: it may hold a password.
+            _ => return Err("give the registry's URL as http://HOST:PORT or https://HOST:PORT, without credentials".to_owned()),
+        };
+        Ok(Self {
+            url: url.to_owned(),
+            agent,
+            authorization,
+        })
+    }
+
+    fn exchange(&self, request: Request) -> Result<(u16, String), String> {
+        let mut builder = http::Request::builder()
+            .method(&*request.method)
+            .uri(format!("{}{}", self.url, request.target))
+            .header("Accept", MEDIA_TYPE)
+            .header("Content-Type", MEDIA_TYPE);
+        if let Some(authorization) = &self.authorization {
+            builder = builder.header("Authorization", authorization()?);
+        }
+        let response = match request.body.is_empty() {
+            true => builder.body(()).map(|it| self.agent.run(it)),
+            false => builder.body(request.body).map(|it| self.agent.run(it)),
+        };
+        let mut response = response
+            .map_err(|it| it.to_string())?
+            .map_err(|it| it.to_string())?;
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
+        let body = body.read_to_string().map_err(|it| it.to_string())?;
+        Ok((response.status().as_u16(), body))
+    }
+}
+
+impl Transport for HttpTransport {
+    fn send(&self, request: Request) -> Response {
+        let url = &self.url;
+        let (status, body) = self.exchange(request).map_err(|reason| {
+            RegistryError::new(
+                UNREACHABLE,
+                format!("no response from the schema registry at {url}: {reason}"),
+            )
+        })?;
+        if (200..300).contains(&status) {
+            return Ok(body);
+        }
+        Err(match serde_json::from_str::<RegistryError>(&body) {
+            Ok(error) if error.status() == status => {
+                RegistryError::new(error.error_code, error.message)
+            }
+            Ok(error) => RegistryError::new(status.into(), error.message),
+            Err(_) if matches!(status, 401 | 403) => RegistryError::new(
+                status.into(),
+                format!("the schema registry at {url} refuses the credentials"),
+            ),
+            Err(_) => RegistryError::new(
+                UNREACHABLE,
+                format!(
+                    "{url} responds with status {status}, and not as a schema registry; check the URL"
+                ),
+            ),
+        })
+    }
+}

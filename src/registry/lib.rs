@@ -1,0 +1,23 @@
+//! The schema registry: Confluent's API over the topic `_schemas`.
+//!
+//! Reading order: the vocabulary (`subject`, `content`, `contract`, `settings`), the topic's format (`record`), what a
+//! replay of it gives (`state`), the routes ([`api`]), and then [`service`], which alone has threads and clocks.
+//! [`client`] talks to this registry or any other.
+//!
+//! Deliberately absent: the HTTP server and log-ins, which are the node's; running rules; exporters and encryption keys.
+
+pub mod api;
+pub mod client;
+mod content;
+mod contract;
+mod error;
+mod record;
+pub mod service;
+mod settings;
+#[cfg(test)]
+mod simulation;
+mod state;
+mod subject;
+
+pub use error::RegistryError;
+pub use ringmain_base::schema_ids::SCHEMAS_TOPIC as TOPIC;

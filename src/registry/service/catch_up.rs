@@ -1,0 +1,122 @@
+//! Waits until this node has all that was committed when a request arrived. Requests that wait together share a round.
+
+use std::sync::{Mutex, PoisonError};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::{Registry, Topic};
+use crate::TOPIC;
+use ringmain_base::sync::lock;
+use ringmain_base::{NodeId, TopicId};
+use ringmain_client::Client;
+use ringmain_client::error::error_name;
+use ringmain_client::topics::LATEST;
+
+/// For how long a round asks again for the topic's end, as a leader moves.
+const ASKING_TIME_MAX: Duration = Duration::from_secs(1);
+const ASKING_PAUSE: Duration = Duration::from_millis(50);
+/// For the follower to reach that end.
+const READING_TIME_MAX: Duration = Duration::from_secs(3);
+/// For so long after a failed round, others fail at once.
+const FAILURE_KEPT: Duration = Duration::from_millis(300);
+
+#[derive(Default)]
+pub(super) struct Rounds {
+    /// Held during a round.
+    connection: Mutex<Option<(NodeId, Client)>>,
+    last: Mutex<Option<Round>>,
+}
+
+struct Round {
+    started: Instant,
+    ended: Instant,
+    result: Result<(), String>,
+}
+
+impl Registry {
+    pub(super) fn catch_up(&self) -> Result<(), String> {
+        let (arrived, rounds) = (Instant::now(), &self.rounds);
+        // During an outage, only one request at a time waits to find that it goes on.
+        if let Some(Round {
+            ended,
+            result: Err(reason),
+            ..
+        }) = &*lock(&rounds.last)
+            && (ended.elapsed() < FAILURE_KEPT || rounds.connection.try_lock().is_err())
+        {
+            return Err(reason.clone());
+        }
+        let mut connection = lock(&rounds.connection);
+        if let Some(round) = &*lock(&rounds.last)
+            && (round.started >= arrived || round.result.is_err() && round.ended >= arrived)
+        {
+            return round.result.clone();
+        }
+        let started = Instant::now();
+        let result = self
+            .end(&mut connection)
+            .and_then(|it| self.await_position(it));
+        *lock(&rounds.last) = Some(Round {
+            started,
+            ended: Instant::now(),
+            result: result.clone(),
+        });
+        result
+    }
+
+    /// `None` waits until a deleted topic is forgotten.
+    pub(super) fn await_position(&self, wanted: Option<(TopicId, i64)>) -> Result<(), String> {
+        let is_reached = |position: Option<(TopicId, i64)>| match (position, wanted) {
+            (Some(position), Some(wanted)) => position.0 == wanted.0 && position.1 >= wanted.1,
+            (position, wanted) => position == wanted,
+        };
+        let progress = lock(&self.progress);
+        if !is_reached(progress.position) {
+            self.changed.notify_all();
+        }
+        let waited = self
+            .changed
+            .wait_timeout_while(progress, READING_TIME_MAX, |it| !is_reached(it.position));
+        let (progress, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        match is_reached(progress.position) {
+            true => Ok(()),
+            false => Err((progress.failure.clone())
+                .unwrap_or_else(|| format!("this node is still reading `{TOPIC}`"))),
+        }
+    }
+
+    /// The topic and its high watermark.
+    fn end(
+        &self,
+        connection: &mut Option<(NodeId, Client)>,
+    ) -> Result<Option<(TopicId, i64)>, String> {
+        if self.host.topic().is_none() {
+            self.host.await_current_metadata()?;
+        }
+        let started = Instant::now();
+        while let Some(topic) = self.host.topic() {
+            match self.high_watermark(&topic, connection) {
+                Ok(end) => return Ok(Some((topic.id, end))),
+                Err(reason) if started.elapsed() >= ASKING_TIME_MAX => return Err(reason),
+                Err(_) => sleep(ASKING_PAUSE),
+            }
+        }
+        Ok(None)
+    }
+
+    fn high_watermark(
+        &self,
+        topic: &Topic,
+        connection: &mut Option<(NodeId, Client)>,
+    ) -> Result<i64, String> {
+        let leader = topic.led()?;
+        let mut client = match connection.take().filter(|it| it.0 == leader) {
+            Some((_, client)) => client,
+            None => self.host.connect(leader)?,
+        };
+        let ends = client.source_offsets(&[(TOPIC, 0)], LATEST, false);
+        let end = ends.map_err(|it| it.to_string())?.pop().unwrap_or(Err(-1));
+        *connection = Some((leader, client));
+        end.map_err(|code| format!("the leader of `{TOPIC}` responds with {}", error_name(code)))
+    }
+}

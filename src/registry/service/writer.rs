@@ -1,0 +1,243 @@
+//! Changes. The topic's leader decides on the state at the log's end, and appends only if that is still the end.
+//!
+//! So every decision has seen all records before its own, whatever other nodes, former leaders and other registries do.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::replica::batch_of;
+use super::{AppendError, Caller, ForwardError, Registry, Response, Topic};
+use crate::api::{self, Outcome, Request};
+use crate::record::Record;
+use crate::{RegistryError, TOPIC};
+use ringmain_base::TimestampMs;
+use ringmain_base::log::info;
+use ringmain_base::sync::lock;
+use ringmain_security::{acl, audit};
+
+/// Long enough for an election after a crash, and shorter than clients wait.
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(15);
+/// For a leader that works for another node, which tries again by itself.
+const FORWARDED_TIME_MAX: Duration = Duration::from_secs(2);
+const COMMIT_TIME_MAX: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A batch with several records is no larger, so that it fits the default `max.message.bytes`.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Serialize, Deserialize)]
+struct Forwarded {
+    request: Request,
+    caller: Caller,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Failure {
+    Final(RegistryError),
+    /// Nothing was changed.
+    Retriable(RegistryError),
+    /// The change may take effect.
+    Uncertain(RegistryError),
+}
+
+impl Registry {
+    pub fn change(&self, request: &Request, caller: &Caller) -> Response {
+        let result = retry(CHANGE_TIME_MAX, request.is_idempotent(), || {
+            let topic = self.writable_topic()?;
+            let leader = topic.led().map_err(unknown_leader)?;
+            if leader == self.host.node_id() {
+                return self.write(&topic, request, caller);
+            }
+            let (request, caller) = (request.clone(), caller.clone());
+            let body = self.forward(leader, &Forwarded { request, caller })?;
+            // So that this node no longer serves an id that was deleted. The change is made in any case.
+            let _ = self.catch_up();
+            Ok(body)
+        });
+        result.map_err(
+            |(Failure::Final(error) | Failure::Retriable(error) | Failure::Uncertain(error))| error,
+        )
+    }
+
+    /// Responds to another node's [`super::Host::forward`].
+    pub fn serve_forwarded(&self, text: &str) -> Result<String, String> {
+        let Forwarded { request, caller } = serde_json::from_str(text)
+            .map_err(|_| "it does not know the request; run one release on all nodes")?;
+        let result = retry(FORWARDED_TIME_MAX, false, || {
+            let topic = self.writable_topic()?;
+            match topic.leader == Some(self.host.node_id()) {
+                true => self.write(&topic, &request, &caller),
+                false => Err(unknown_leader(format!("the leader of `{TOPIC}` is moving"))),
+            }
+        });
+        serde_json::to_string(&result).map_err(|it| it.to_string())
+    }
+
+    fn forward(
+        &self,
+        leader: ringmain_base::NodeId,
+        forwarded: &Forwarded,
+    ) -> Result<String, Failure> {
+        let failed = |reason| {
+            RegistryError::new(
+                50003,
+                format!("Error while forwarding the request to the leader of `{TOPIC}`: {reason}"),
+            )
+        };
+        let text = serde_json::to_string(forwarded)
+            .map_err(|it| Failure::Final(failed(it.to_string())))?;
+        match self.host.forward(leader, &text) {
+            Ok(text) => {
+                serde_json::from_str(&text).map_err(|it| Failure::Final(failed(it.to_string())))?
+            }
+            Err(ForwardError::NotSent(reason)) => Err(Failure::Retriable(failed(reason))),
+            Err(ForwardError::NoResponse(reason)) => {
+                Err(Failure::Uncertain(failed(uncertain(&reason))))
+            }
+        }
+    }
+
+    /// The first change creates the topic. Until then a link can copy another registry's.
+    fn writable_topic(&self) -> Result<Topic, Failure> {
+        if self.host.topic().is_none() {
+            self.host.create_topic().map_err(retriable)?;
+        }
+        let topic = self
+            .host
+            .topic()
+            .ok_or_else(|| retriable(format!("`{TOPIC}` is being created")))?;
+        if let Some(link) = &topic.link {
+            return Err(Failure::Final(RegistryError::not_permitted(format!(
+                "The registry is read-only while the link `{link}` copies `{TOPIC}`. Make the change in the source's registry, or promote the topic"
+            ))));
+        }
+        match topic.misconfiguration() {
+            Some(problem) => Err(Failure::Final(RegistryError::not_permitted(format!(
+                "The registry is read-only: {problem}"
+            )))),
+            None => Ok(topic),
+        }
+    }
+
+    fn write(&self, topic: &Topic, request: &Request, caller: &Caller) -> Result<String, Failure> {
+        self.catch_up().map_err(retriable)?;
+        let _writing = lock(&self.writing);
+        let (outcome, mut log_end) = self.decide(topic, request, caller)?;
+        let mut rest = &outcome.records[..];
+        while !rest.is_empty() {
+            let batch = rest.split_off(..batch_length(rest)).unwrap_or_default();
+            log_end = self.append(topic, log_end, batch)?;
+        }
+        if !outcome.records.is_empty() {
+            let (principal, address) = (&*caller.principal, caller.address);
+            audit::changed(
+                acl::Caller { principal, address },
+                api::VIA,
+                format_args!("{}", outcome.change),
+            );
+            // The change is committed, and the next read waits for it again.
+            let _ = self.await_position(Some((topic.id, log_end)));
+        }
+        Ok(outcome.body)
+    }
+
+    /// With the offset at which the decision holds.
+    fn decide(
+        &self,
+        topic: &Topic,
+        request: &Request,
+        caller: &Caller,
+    ) -> Result<(Outcome, i64), Failure> {
+        loop {
+            let replica = self.replica();
+            if replica.topic != Some(topic.id) {
+                return Err(retriable(format!("this node is still reading `{TOPIC}`")));
+            }
+            let (repairs, log_end) = (replica.state.repairs(), replica.next_offset);
+            if repairs.is_empty() {
+                let outcome = api::respond(&replica.state, request, &*self.host.rights(caller));
+                return Ok((outcome.map_err(Failure::Final)?, log_end));
+            }
+            drop(replica);
+            info!(
+                records = repairs.len(),
+                "the schema registry tidies `{TOPIC}` after another registry"
+            );
+            let log_end =
+                self.append(topic, log_end, &repairs)
+                    .map_err(|failure| match failure {
+                        Failure::Uncertain(error) => Failure::Retriable(error),
+                        failure => failure,
+                    })?;
+            self.await_position(Some((topic.id, log_end)))
+                .map_err(retriable)?;
+        }
+    }
+
+    /// Returns the log's new end.
+    fn append(&self, topic: &Topic, log_end: i64, records: &[Record]) -> Result<i64, Failure> {
+        let batch = batch_of(records, TimestampMs::now());
+        match self.host.append(topic, log_end, batch, COMMIT_TIME_MAX) {
+            Ok(()) => Ok(log_end + records.len() as i64),
+            Err(AppendError::Conflict) => Err(retriable(format!(
+                "`{TOPIC}` has records that are not committed yet"
+            ))),
+            Err(AppendError::Refused(reason)) => Err(retriable(reason)),
+            Err(AppendError::TooLarge) => Err(Failure::Final(RegistryError::too_large(format!(
+                "its record exceeds `max.message.bytes` of `{TOPIC}`; raise that"
+            )))),
+            Err(AppendError::Unknown(reason)) => {
+                let message = format!("The operation timed out: {}", uncertain(&reason));
+                Err(Failure::Uncertain(RegistryError::new(50002, message)))
+            }
+        }
+    }
+}
+
+/// Once an attempt is uncertain, so is any later failure that is not final.
+fn retry(
+    time_max: Duration,
+    may_repeat: bool,
+    attempt: impl Fn() -> Result<String, Failure>,
+) -> Result<String, Failure> {
+    let (started, mut first_uncertain) = (Instant::now(), None);
+    loop {
+        let failure = match attempt() {
+            Err(Failure::Uncertain(error)) if may_repeat => {
+                Failure::Uncertain(first_uncertain.get_or_insert(error).clone())
+            }
+            Err(Failure::Retriable(error)) => Failure::Retriable(error),
+            result => return result,
+        };
+        if started.elapsed() >= time_max {
+            return Err(first_uncertain.map_or(failure, Failure::Uncertain));
+        }
+        sleep(RETRY_PAUSE);
+    }
+}
+
+/// At least one.
+fn batch_length(records: &[Record]) -> usize {
+    let mut bytes = 0;
+    let fits = |it: &&Record| {
+        bytes += it.size_bytes();
+        bytes <= BATCH_BYTES_MAX
+    };
+    records.iter().take_while(fits).count().max(1)
+}
+
+fn retriable(reason: String) -> Failure {
+    Failure::Retriable(RegistryError::store(reason))
+}
+
+fn unknown_leader(reason: String) -> Failure {
+    Failure::Retriable(RegistryError::new(
+        50004,
+        format!("Leader not known: {reason}; try again"),
+    ))
+}
+
+fn uncertain(reason: &str) -> String {
+    format!("{reason}. The change may still take effect; look before you repeat a deletion")
+}

@@ -1,0 +1,99 @@
+//! Resolves references, and parses schemas with them.
+
+use std::collections::HashSet;
+
+use md5::{Digest, Md5};
+
+use super::{Entry, State};
+use crate::content::{Content, Reference};
+use crate::subject;
+use ringmain_base::text::shortened;
+use ringmain_schema::limits::{IMPORTS_MAX, REFERENCE_DEPTH_MAX};
+use ringmain_schema::{Checks, Format, Import, Schema, SchemaError};
+
+/// Equal for schemas that differ only in spelling, or in whether Avro's named types are references.
+pub(crate) type Fingerprint = [u8; 16];
+
+/// `schema` is `content`, parsed.
+pub(crate) fn fingerprint(schema: &Schema, content: &Content) -> Fingerprint {
+    let inlined = || {
+        let text = schema.formatted_text("resolved").ok()??;
+        Schema::parse(Format::Avro, &text, &[], Checks::Lenient).ok()
+    };
+    let has_types = content.format == Format::Avro && !content.references.is_empty();
+    let inlined = has_types.then(inlined).flatten();
+    let text = inlined.as_ref().unwrap_or(schema).normalized_text();
+    let hash = Md5::new_with_prefix(content.format.name()).chain_update(text);
+    hash.finalize().into()
+}
+
+impl State {
+    /// `context` is that of the referring subject. Soft-deleted versions count.
+    pub fn imports<'a>(
+        &'a self,
+        context: &str,
+        references: &'a [Reference],
+    ) -> Result<Vec<Import<'a>>, SchemaError> {
+        let mut imports = Vec::new();
+        self.collect(context, references, 0, &mut HashSet::new(), &mut imports)?;
+        Ok(imports)
+    }
+
+    fn collect<'a>(
+        &'a self,
+        context: &str,
+        references: &'a [Reference],
+        depth: usize,
+        names: &mut HashSet<&'a str>,
+        imports: &mut Vec<Import<'a>>,
+    ) -> Result<(), SchemaError> {
+        for Reference {
+            name,
+            subject,
+            version,
+        } in references
+        {
+            if !names.insert(name) {
+                continue;
+            }
+            if depth >= REFERENCE_DEPTH_MAX || names.len() > IMPORTS_MAX {
+                return Err(SchemaError::Limit(format!(
+                    "a schema may have {IMPORTS_MAX} direct and indirect references, in chains of up to {REFERENCE_DEPTH_MAX}; merge some"
+                )));
+            }
+            let subject = subject::qualified(context, subject);
+            let Some(found) = self.version(&subject, *version) else {
+                return Err(SchemaError::Invalid(format!(
+                    "no schema reference found for subject \"{}\" and version {version}; register it first",
+                    shortened(&subject)
+                )));
+            };
+            let Content {
+                text, references, ..
+            } = &self.entry_of(&subject, found).content;
+            let context = subject::context_of(&subject);
+            self.collect(context, references, depth + 1, names, imports)?;
+            imports.push(Import { name, text });
+        }
+        Ok(())
+    }
+
+    /// For a stored schema.
+    pub fn parse(&self, context: &str, content: &Content) -> Result<Schema, SchemaError> {
+        let imports = self.imports(context, &content.references)?;
+        Schema::parse(content.format, &content.text, &imports, Checks::Lenient)
+    }
+
+    /// `None` if the schema does not parse.
+    pub fn fingerprint_of(&self, context: &str, entry: &Entry) -> Option<Fingerprint> {
+        if let Some(known) = entry.fingerprint.get() {
+            return Some(*known);
+        }
+        let schema = self.parse(context, &entry.content).ok()?;
+        Some(
+            *entry
+                .fingerprint
+                .get_or_init(|| fingerprint(&schema, &entry.content)),
+        )
+    }
+}

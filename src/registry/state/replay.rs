@@ -1,0 +1,273 @@
+//! Applies the topic's records. It validates no schema: old topics hold invalid ones that producers still use.
+
+use std::sync::{Arc, OnceLock};
+
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use super::{Entry, State, Version, fingerprint};
+use crate::content::Content;
+use crate::record::{Author, Key, SchemaValue};
+use crate::settings::{Config, Mode};
+use crate::subject;
+
+/// A record as the topic has it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stored<'a> {
+    pub offset: i64,
+    pub timestamp_ms: i64,
+    pub key: &'a [u8],
+    pub value: Option<&'a [u8]>,
+    pub author: Author,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Applied {
+    Done,
+    /// The record changes nothing, for this reason.
+    Skipped(&'static str),
+    /// It contradicts an earlier record, which stands.
+    Conflict(String),
+}
+
+const UNREADABLE: Applied = Applied::Skipped("it is not in a format of `_schemas`");
+
+impl State {
+    pub fn apply(&mut self, record: Stored<'_>) -> Applied {
+        let Some((key, seq)) = Key::decode(record.key) else {
+            return UNREADABLE;
+        };
+        // Karapace's tombstones are empty.
+        let Some(value) = record.value.filter(|it| !it.is_empty()) else {
+            self.repairs
+                .note_tombstone(&key, record.key, self.has(&key));
+            self.remove(&key);
+            return Applied::Done;
+        };
+        if seq.is_some_and(|it| it != record.offset) {
+            return Applied::Skipped("its `seq` is not its offset, so Redpanda skips it too");
+        }
+        let existed = self.has(&key);
+        let applied = match &key {
+            Key::Schema(subject, number) => self.put_schema(subject, *number, value, record),
+            Key::Other | Key::Conflict(_) => return Applied::Done,
+            _ => match serde_json::from_slice(value) {
+                Ok(members) => self.put(&key, &members, seq.is_some()),
+                Err(_) => UNREADABLE,
+            },
+        };
+        self.repairs.note_value(&key, record.key, existed);
+        // Otherwise compaction could let this record replace the one that counts.
+        match applied {
+            Applied::Conflict(_) => self.repairs.note_conflict(&key, record, value),
+            Applied::Skipped(_) if existed => self.repairs.note_conflict(&key, record, value),
+            _ => {}
+        }
+        applied
+    }
+
+    pub(super) fn has(&self, key: &Key) -> bool {
+        match key {
+            Key::Schema(subject, number) => self.version(subject, *number).is_some(),
+            Key::Config(scope) => self.configs.contains_key(scope),
+            Key::Mode(scope) => self.modes.contains_key(scope),
+            Key::Context(name) => self.context(name).is_some_and(|it| it.is_declared),
+            _ => false,
+        }
+    }
+
+    fn put(&mut self, key: &Key, members: &Map<String, Value>, is_redpanda: bool) -> Applied {
+        let text = |name| members.get(name).and_then(Value::as_str);
+        match key {
+            Key::Config(scope) => {
+                self.configs
+                    .insert(scope.clone(), Config::of_stored(members));
+                // An alias may have changed.
+                self.deletions += 1;
+            }
+            Key::Mode(scope) => match Mode::of_name(text("mode").unwrap_or_default()) {
+                Ok(mode) => _ = self.modes.insert(scope.clone(), mode),
+                Err(_) => return UNREADABLE,
+            },
+            Key::Context(name) => self.contexts.entry(name.clone()).or_default().is_declared = true,
+            Key::DeleteSubject(subject) => {
+                // Redpanda deletes all versions, whatever the record says.
+                let last = members.get("version").and_then(Value::as_i64);
+                let last = last.filter(|_| !is_redpanda).unwrap_or(i64::MAX);
+                for version in self.subjects.get_mut(&**subject).into_iter().flatten() {
+                    version.is_deleted |= i64::from(version.number) <= last;
+                }
+                self.deletions += 1;
+            }
+            Key::ClearSubject(scope) => self.clear_deleted(scope),
+            Key::Retired(name, id) => {
+                let guid = text("guid").and_then(|it| Uuid::try_parse(it).ok());
+                let context = self.contexts.entry(name.clone()).or_default();
+                context.retired.insert(*id, guid);
+                context.highest_id = context.highest_id.max(*id);
+            }
+            Key::Schema(..) | Key::Conflict(_) | Key::Other => {}
+        }
+        Applied::Done
+    }
+
+    fn put_schema(
+        &mut self,
+        subject: &str,
+        number: i32,
+        value: &[u8],
+        record: Stored<'_>,
+    ) -> Applied {
+        let Ok(value) = serde_json::from_slice::<SchemaValue>(value) else {
+            // Its id may be in use even so, with a type of schema that is unknown here.
+            let value = serde_json::from_slice::<Value>(value).unwrap_or_default();
+            if let Some(id) = value["id"].as_i64().and_then(|it| it.try_into().ok()) {
+                self.raise_highest_id(subject, id);
+            }
+            return UNREADABLE;
+        };
+        let version = Version {
+            number,
+            id: value.id,
+            is_deleted: value.deleted,
+            timestamp_ms: record.timestamp_ms,
+            author: record.author,
+        };
+        let content = value.into_content();
+        self.raise_highest_id(subject, version.id);
+        if record.author == Author::Other
+            && let Some(conflict) = self.conflict(subject, &version, &content)
+        {
+            return Applied::Conflict(conflict);
+        }
+        // Compaction may have dropped the tombstone between two records of a key.
+        if self
+            .version(subject, number)
+            .is_some_and(|it| it.id != version.id)
+        {
+            self.remove_version(subject, number);
+        }
+        self.deletions += u64::from(version.is_deleted);
+        self.insert_version(subject, version, content);
+        Applied::Done
+    }
+
+    fn raise_highest_id(&mut self, subject: &str, id: i32) {
+        let name = subject::context_of(subject).to_owned();
+        let context = self.contexts.entry(name).or_default();
+        context.highest_id = context.highest_id.max(id);
+    }
+
+    /// As in Confluent's registry, the first schema with an id keeps it.
+    fn conflict(&self, subject: &str, version: &Version, content: &Content) -> Option<String> {
+        let (context, Version { number, id, .. }) = (subject::context_of(subject), version);
+        let present = self.version(subject, *number);
+        if present.is_some_and(|it| it.id != *id && it.author != Author::Other) {
+            return Some(format!(
+                "version {number} of `{subject}` has another id than {id}"
+            ));
+        }
+        let entry = self
+            .entry(context, *id)
+            .filter(|it| it.content != *content)?;
+        // Karapace and Redpanda may spell a schema differently when they write it again.
+        let print = |it: &Content| Some(fingerprint(&self.parse(context, it).ok()?, it));
+        let is_equivalent = print(content).is_some_and(|it| Some(it) == print(&entry.content));
+        let is_same_version = present.is_some_and(|it| it.id == *id && version.is_deleted);
+        (!is_equivalent && !is_same_version)
+            .then(|| format!("id {id}, which it gives to `{subject}`, belongs to another schema"))
+    }
+
+    fn insert_version(&mut self, subject: &str, version: Version, content: Content) {
+        let known = self
+            .subjects
+            .get_key_value(subject)
+            .map(|it| Arc::clone(it.0));
+        let subject = known.unwrap_or_else(|| subject.into());
+        let versions = self.subjects.entry(Arc::clone(&subject)).or_default();
+        match versions.binary_search_by_key(&version.number, |it| it.number) {
+            Ok(place) => return versions[place] = version,
+            Err(place) => insert_sparingly(versions, place, version),
+        }
+        let name = subject::context_of(&subject).to_owned();
+        let context = self.contexts.entry(name).or_default();
+        let entry = context.entries.entry(version.id).or_insert_with(|| {
+            let guid = content.guid();
+            let ids = context.ids_by_guid.entry(guid).or_default();
+            insert_sparingly(ids, ids.partition_point(|it| *it < version.id), version.id);
+            Box::new(Entry {
+                content,
+                guid,
+                uses: Vec::new(),
+                fingerprint: OnceLock::new(),
+            })
+        });
+        let used = (subject, version.number);
+        let place = entry.uses.partition_point(|it| *it < used);
+        insert_sparingly(&mut entry.uses, place, used);
+    }
+
+    fn remove(&mut self, key: &Key) {
+        match key {
+            Key::Schema(subject, number) => self.remove_version(subject, *number),
+            Key::Config(scope) => self.deletions += u64::from(self.configs.remove(scope).is_some()),
+            Key::Mode(scope) => _ = self.modes.remove(scope),
+            Key::Context(name) => {
+                if let Some(context) = self.contexts.get_mut(name) {
+                    context.is_declared = false;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn remove_version(&mut self, subject: &str, number: i32) {
+        let Some(versions) = self.subjects.get_mut(subject) else {
+            return;
+        };
+        let Ok(place) = versions.binary_search_by_key(&number, |it| it.number) else {
+            return;
+        };
+        let id = versions.remove(place).id;
+        if versions.is_empty() {
+            self.subjects.remove(subject);
+        }
+        self.deletions += 1;
+        let context = self.contexts.get_mut(subject::context_of(subject));
+        let context = context.expect("a version has a context");
+        let entry = context
+            .entries
+            .get_mut(&id)
+            .expect("a version has an entry");
+        entry.uses.retain(|it| (&*it.0, it.1) != (subject, number));
+        if entry.uses.is_empty() {
+            let ids = context.ids_by_guid.entry(entry.guid).or_default();
+            ids.retain(|it| *it != id);
+            if ids.is_empty() {
+                context.ids_by_guid.remove(&entry.guid);
+            }
+            context.entries.remove(&id);
+        }
+    }
+
+    /// Confluent's registry forgets the soft-deleted versions of a scope before an import.
+    fn clear_deleted(&mut self, scope: &str) {
+        let mut keys = Vec::new();
+        for subject in self.subjects(&|it| subject::is_in_scope(it, scope)) {
+            let deleted = self.versions(subject).iter().filter(|it| it.is_deleted);
+            keys.extend(deleted.map(|it| Key::Schema(subject.to_owned(), it.number)));
+        }
+        for key in keys {
+            self.remove(&key);
+            self.repairs.note_removal(key);
+        }
+    }
+}
+
+/// Most of these lists have one item, and `Vec` would make room for four.
+fn insert_sparingly<T>(list: &mut Vec<T>, place: usize, item: T) {
+    if list.is_empty() {
+        list.reserve_exact(1);
+    }
+    list.insert(place, item);
+}
