@@ -1,0 +1,275 @@
+//! Avro's binary encoding to JSON.
+//!
+//! The value of a union stands alone if no other branch has the same sort of JSON. Otherwise it has Avro's wrapper,
+//! `{"long":1}`. Every value adds to the output, so the limit on the output also bounds the work.
+
+use std::fmt::{self, Write};
+
+use super::name::{Part, Path};
+use super::types::{Kind, Record, Shape, Type, TypeId, Types, Union};
+use super::{invalid, located, values};
+use crate::SchemaError;
+use crate::json::Quoted;
+use crate::limits::{DECODED_BYTES_MAX, deeper};
+
+pub(super) fn decode(types: &Types, payload: &[u8]) -> Result<String, SchemaError> {
+    let mut decoder = Decoder {
+        types,
+        input: Input(payload),
+        output: Output(String::new()),
+        path: Vec::new(),
+    };
+    match decoder.any(types.root, 0) {
+        Err(error @ SchemaError::Invalid(_)) => {
+            Err(located(error, format_args!("{}", Path(&decoder.path))))
+        }
+        Err(limit) => Err(limit),
+        Ok(()) => match decoder.input.0.len() {
+            0 => Ok(decoder.output.0),
+            count => invalid(format_args!(
+                "bytes are left after the end of the record: {count}"
+            )),
+        },
+    }
+}
+
+struct Decoder<'a> {
+    types: &'a Types,
+    input: Input<'a>,
+    output: Output,
+    /// After an error, it leads to the value that failed.
+    path: Vec<Part<'a>>,
+}
+
+impl<'a> Decoder<'a> {
+    fn any(&mut self, id: TypeId, depth: usize) -> Result<(), SchemaError> {
+        let it = &self.types[id];
+        match &it.shape {
+            Shape::Primitive => self.primitive(it.kind),
+            Shape::Items(items) => self.blocks(*items, it.kind == Kind::Map, deeper(depth)?),
+            Shape::Union(union) => self.union(union, depth),
+            Shape::Record(record) => self.record(record, deeper(depth)?),
+            Shape::Enum(it) => {
+                let position = self.input.position(it.symbols.len(), "symbol")?;
+                self.output.string(&it.symbols[position])
+            }
+            Shape::Fixed(size) => self.output.bytes(self.input.take(*size)?),
+        }
+    }
+
+    fn primitive(&mut self, kind: Kind) -> Result<(), SchemaError> {
+        let Self { input, output, .. } = self;
+        match kind {
+            Kind::Boolean => match input.array()? {
+                [0] => output.put("false"),
+                [1] => output.put("true"),
+                [byte] => invalid(format_args!("{byte} is not a boolean")),
+            },
+            Kind::Int | Kind::Long => match input.long()? {
+                value if kind == Kind::Int && i32::try_from(value).is_err() => {
+                    invalid(format_args!("{value} does not fit an int"))
+                }
+                value => output.print(format_args!("{value}")),
+            },
+            Kind::Float => {
+                let value = f32::from_le_bytes(input.array()?);
+                output.real(value.into(), &value)
+            }
+            Kind::Double => {
+                let value = f64::from_le_bytes(input.array()?);
+                output.real(value, &value)
+            }
+            Kind::Bytes => output.bytes(input.bytes()?),
+            Kind::String => output.string(input.string()?),
+            _ => output.put("null"),
+        }
+    }
+
+    fn record(&mut self, record: &'a Record, depth: usize) -> Result<(), SchemaError> {
+        self.output.put("{")?;
+        for (position, field) in record.fields.iter().enumerate() {
+            self.output.put(if position == 0 { "" } else { "," })?;
+            self.output.key(&field.name)?;
+            self.part(Part::Field(&field.name), field.type_id, depth)?;
+        }
+        self.output.put("}")
+    }
+
+    fn blocks(&mut self, items: TypeId, is_map: bool, depth: usize) -> Result<(), SchemaError> {
+        self.output.put(if is_map { "{" } else { "[" })?;
+        let mut position = 0;
+        while let count @ 1.. = self.input.block_count()? {
+            if count > DECODED_BYTES_MAX as u64 {
+                return Err(too_large(fmt::Error));
+            }
+            for _ in 0..count {
+                self.output.put(if position == 0 { "" } else { "," })?;
+                let mut part = Part::Item(position);
+                if is_map {
+                    let key = self.input.string()?;
+                    self.output.key(key)?;
+                    part = Part::Key(key);
+                }
+                self.part(part, items, depth)?;
+                position += 1;
+            }
+        }
+        self.output.put(if is_map { "}" } else { "]" })
+    }
+
+    fn part(&mut self, part: Part<'a>, id: TypeId, depth: usize) -> Result<(), SchemaError> {
+        self.path.push(part);
+        self.any(id, depth)?;
+        self.path.pop();
+        Ok(())
+    }
+
+    fn union(&mut self, union: &Union, depth: usize) -> Result<(), SchemaError> {
+        let id = union.branches[self.input.position(union.branches.len(), "branch")?];
+        let branch = &self.types[id];
+        if !needs_wrapper(union, branch, self.input) {
+            return self.any(id, depth);
+        }
+        self.output.put("{")?;
+        self.output.key(branch.full_name())?;
+        self.any(id, deeper(depth)?)?;
+        self.output.put("}")
+    }
+}
+
+/// `value` starts with the branch's value. If that is malformed, decoding fails whatever the answer.
+fn needs_wrapper(union: &Union, branch: &Type, mut value: Input<'_>) -> bool {
+    let has_rival = |kinds: &[Kind]| kinds.contains(&branch.kind) && union.count_of(kinds) > 1;
+    let is_wrapper_key = |key: &str| union.wrapped_by(key).is_some();
+    if has_rival(Kind::NUMBERS) || has_rival(Kind::TEXTS) || has_rival(Kind::OBJECTS) {
+        return true;
+    }
+    match (&branch.shape, branch.kind) {
+        (Shape::Record(record), _) => {
+            matches!(&record.fields[..], [only] if is_wrapper_key(&only.name))
+        }
+        (_, Kind::Map) => {
+            value.block_count().is_ok_and(|it| it > 0) && value.string().is_ok_and(is_wrapper_key)
+        }
+        _ if union.count_of(Kind::TEXTS) == 0 => false,
+        (_, Kind::Float) => value
+            .array()
+            .is_ok_and(|it| !f32::from_le_bytes(it).is_finite()),
+        (_, Kind::Double) => value
+            .array()
+            .is_ok_and(|it| !f64::from_le_bytes(it).is_finite()),
+        _ => false,
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn take(&mut self, count: usize) -> Result<&'a [u8], SchemaError> {
+        self.0
+            .split_off(..count)
+            .map_or_else(|| invalid(format_args!("the record ends too early")), Ok)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
+        Ok(self.take(N)?.try_into().expect("it has N bytes"))
+    }
+
+    fn long(&mut self) -> Result<i64, SchemaError> {
+        let mut zigzag = 0;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.array()?;
+            if shift == 63 && byte > 1 {
+                break;
+            }
+            zigzag |= u64::from(byte & 0x7F) << shift;
+            if byte < 0x80 {
+                return Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
+            }
+        }
+        invalid(format_args!("an integer has more than 64 bits"))
+    }
+
+    fn position(&mut self, count: usize, what: &str) -> Result<usize, SchemaError> {
+        let value = self.long()?;
+        match usize::try_from(value) {
+            Ok(position) if position < count => Ok(position),
+            _ => invalid(format_args!("there is no {what} at position {value}")),
+        }
+    }
+
+    /// A negative count is followed by the block's size, for readers that skip it.
+    fn block_count(&mut self) -> Result<u64, SchemaError> {
+        let count = self.long()?;
+        if count < 0 {
+            self.long()?;
+        }
+        Ok(count.unsigned_abs())
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {
+        let length = self.long()?;
+        match usize::try_from(length) {
+            Ok(length) => self.take(length),
+            Err(_) => invalid(format_args!("{length} is not a length")),
+        }
+    }
+
+    fn string(&mut self) -> Result<&'a str, SchemaError> {
+        str::from_utf8(self.bytes()?).or_else(|_| invalid(format_args!("a string is not UTF-8")))
+    }
+}
+
+/// Never grows beyond [`DECODED_BYTES_MAX`].
+struct Output(String);
+
+impl Write for Output {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        if self.0.len() + text.len() > DECODED_BYTES_MAX {
+            return Err(fmt::Error);
+        }
+        self.0.push_str(text);
+        Ok(())
+    }
+}
+
+impl Output {
+    fn put(&mut self, text: &str) -> Result<(), SchemaError> {
+        self.write_str(text).map_err(too_large)
+    }
+
+    fn print(&mut self, text: fmt::Arguments<'_>) -> Result<(), SchemaError> {
+        self.write_fmt(text).map_err(too_large)
+    }
+
+    fn string(&mut self, text: &str) -> Result<(), SchemaError> {
+        self.print(format_args!("{}", Quoted(text)))
+    }
+
+    fn key(&mut self, text: &str) -> Result<(), SchemaError> {
+        self.print(format_args!("{}:", Quoted(text)))
+    }
+
+    /// Each byte is the character with its number.
+    fn bytes(&mut self, bytes: &[u8]) -> Result<(), SchemaError> {
+        if bytes.len() > DECODED_BYTES_MAX {
+            return Err(too_large(fmt::Error));
+        }
+        self.string(&bytes.iter().copied().map(char::from).collect::<String>())
+    }
+
+    /// `digits` is `value` in its own precision.
+    fn real(&mut self, value: f64, digits: &dyn fmt::Debug) -> Result<(), SchemaError> {
+        match values::non_finite_name(value) {
+            Some(name) => self.string(name),
+            None => self.print(format_args!("{digits:?}")),
+        }
+    }
+}
+
+fn too_large(_: fmt::Error) -> SchemaError {
+    SchemaError::Limit(format!(
+        "the record has more than {DECODED_BYTES_MAX} bytes as JSON"
+    ))
+}
