@@ -61,6 +61,7 @@ pub(super) fn compare<'a>(
         steps,
         outcomes: HashMap::new(),
         aliases: HashMap::new(),
+        renamed: Vec::new(),
         pairs: Vec::new(),
     };
     Ok(Findings {
@@ -78,6 +79,8 @@ struct Comparison<'a, 's> {
     outcomes: HashMap<(TypeId, TypeId), Outcome>,
     /// The branches of the reader's unions by alias. Indexing all unions when parsing would take quadratic space.
     aliases: HashMap<TypeId, HashMap<&'a str, Vec<usize>>>,
+    /// The enclosing pairs whose names do not match.
+    renamed: Vec<(TypeId, TypeId)>,
     pairs: Vec<Pair<'a>>,
 }
 
@@ -132,6 +135,14 @@ impl<'a> Comparison<'a, '_> {
 
     fn problems(&mut self, reader_id: TypeId, writer_id: TypeId, depth: usize) -> Problems<'a> {
         let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        let is_renamed = match (&reader.named, &writer.named) {
+            (Some(ours), Some(theirs)) if reader.kind == writer.kind => {
+                !self.names_match(ours, theirs)?
+            }
+            _ => false,
+        };
+        self.renamed
+            .extend(is_renamed.then_some((reader_id, writer_id)));
         let mut problems = match (&reader.shape, &writer.shape) {
             (_, Shape::Union(union)) => return self.writer_branches(reader_id, union, depth),
             (Shape::Union(union), _) => {
@@ -154,9 +165,8 @@ impl<'a> Comparison<'a, '_> {
             }
             _ => Vec::new(),
         };
-        if let (Some(ours), Some(theirs)) = (&reader.named, &writer.named)
-            && !self.names_match(ours, theirs)?
-        {
+        if is_renamed {
+            self.renamed.pop();
             problems.insert(0, Problem::Name);
         }
         Ok(problems)
@@ -215,6 +225,7 @@ impl<'a> Comparison<'a, '_> {
         match &writer.named {
             _ if is_read => {}
             None => is_read = union.count_of(readers_of(writer.kind)) > 0,
+            Some(_) if self.has_renamed_branch(union, writer_id)? => is_read = true,
             Some(named) => {
                 let similar = union
                     .by_simple_name
@@ -229,6 +240,23 @@ impl<'a> Comparison<'a, '_> {
         Ok(Vec::from_iter(
             (!is_read).then_some(Problem::Branch { writer, cause }),
         ))
+    }
+
+    /// A recursive record that was renamed is reported for its name, and not again for each union inside it.
+    fn has_renamed_branch(
+        &mut self,
+        union: &Union,
+        writer_id: TypeId,
+    ) -> Result<bool, SchemaError> {
+        self.steps.take(self.renamed.len())?;
+        for (reader_id, _) in self.renamed.iter().filter(|it| it.1 == writer_id) {
+            let name = self.reader[*reader_id].full_name();
+            self.steps.take(steps_of(name))?;
+            if union.by_full_name.contains_key(name) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn any_reads(

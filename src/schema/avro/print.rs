@@ -21,18 +21,22 @@ pub(super) enum Form {
 }
 
 pub(super) fn print(types: &Types, form: Form) -> Result<String, SchemaError> {
+    // A schema that is just an imported type stands for the import's definition, however it is spelled.
+    let root = types[types.root].named.as_ref();
+    let is_own = root.is_none_or(|it| !types.imported_names.contains(it.name.full()));
     let mut printer = Printer {
         types,
-        is_normalized: form == Form::Normalized,
+        is_normalized: form == Form::Normalized && is_own,
         known: HashSet::new(),
         text: String::new(),
     };
     if form != Form::Resolved {
-        let named = types
-            .imported
-            .iter()
-            .filter_map(|it| types[*it].named.as_ref());
-        printer.known.extend(named.map(|it| it.name.full()));
+        let imported = types.imported.iter().map(|it| &types[*it]);
+        printer.known.extend(
+            imported
+                .filter(|it| it.kind != Kind::Union)
+                .map(Type::full_name),
+        );
     }
     printer.any(types.root, "", 0)?;
     Ok(printer.text)
@@ -91,7 +95,10 @@ impl<'a> Printer<'a> {
                 });
                 self.any(*items, namespace, depth)?;
             }
-            Shape::Record(record) => self.fields(record, namespace, depth)?,
+            Shape::Record(record) => {
+                let is_imported = self.types.imported_names.contains(it.full_name());
+                self.fields(record, is_imported, namespace, depth)?;
+            }
             Shape::Enum(symbols) => {
                 self.strings("symbols", &symbols.symbols);
                 self.string("default", symbols.default.as_deref());
@@ -140,6 +147,7 @@ impl<'a> Printer<'a> {
     fn fields(
         &mut self,
         record: &Record,
+        is_imported: bool,
         namespace: &str,
         depth: usize,
     ) -> Result<(), SchemaError> {
@@ -151,20 +159,26 @@ impl<'a> Printer<'a> {
             self.string("name", Some(&field.name));
             self.key("type");
             self.any(field.type_id, namespace, deeper(deeper(depth)?)?)?;
-            self.field_attributes(field);
+            self.field_attributes(field, is_imported);
             self.text.push('}');
         }
         self.text.push(']');
         Ok(())
     }
 
-    fn field_attributes(&mut self, field: &Field) {
+    fn field_attributes(&mut self, field: &Field, is_imported: bool) {
         self.string("doc", field.doc.as_deref());
         if !self.is_normalized {
             field
                 .default
                 .iter()
                 .for_each(|it| self.member("default", it));
+        } else if is_imported {
+            // With a converted default, the definition would contradict the import's.
+            field
+                .default
+                .iter()
+                .for_each(|it| self.member("default", &values::sorted(it)));
         } else if let Some(default) = normalize::default(self.types, field) {
             self.member("default", &default);
         }

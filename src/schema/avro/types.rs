@@ -18,6 +18,8 @@ pub(super) struct Types {
     pub root: TypeId,
     /// The outermost type of each import.
     pub imported: Vec<TypeId>,
+    /// The full names of all types in the imports.
+    pub imported_names: HashSet<String>,
 }
 
 impl Index<TypeId> for Types {

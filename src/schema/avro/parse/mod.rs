@@ -43,12 +43,14 @@ pub(super) fn parse(
         let in_import = |it| located(it, format_args!("reference `{}`", Brief(import.name)));
         imported.push(parser.document(import.text).map_err(in_import)?);
     }
+    let imported_names = parser.scope.names();
     let own_start = parser.scope.len();
     parser.is_strict = checks != Checks::Lenient;
     let types = Types {
         root: parser.document(text)?,
         list: parser.scope.into_list(),
         imported,
+        imported_names,
     };
     if checks == (Checks::Strict { defaults: true }) {
         defaults::check(&types, &types.list[own_start..])?;

@@ -46,6 +46,10 @@ impl Scope {
         self.list.len()
     }
 
+    pub fn names(&self) -> HashSet<String> {
+        self.defined.keys().cloned().collect()
+    }
+
     pub fn into_list(self) -> Vec<Type> {
         self.list
     }
