@@ -1,6 +1,7 @@
 mod comparing;
 mod generator;
 mod hostile;
+mod oracle;
 mod parsing;
 mod records;
 
