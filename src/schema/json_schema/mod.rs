@@ -1,19 +1,60 @@
-use crate::limits::Steps;
+//! JSON Schema: drafts 4, 6, 7 (the default), 2019-09 and 2020-12.
+//!
+//! Reading order: [`text`] prints a schema. [`load`] turns it into a [`graph`], with the help of [`references`],
+//! [`decimal`] and [`pattern`]. [`compare`] and [`validate`] work on graphs.
+//!
+//! Deliberately absent: checks of `format`, which is an annotation, and dynamic scopes. `$dynamicRef` and `$recursiveRef`
+//! resolve as `$ref` does.
+
+mod compare;
+mod decimal;
+mod graph;
+mod load;
+mod pattern;
+mod references;
+#[cfg(test)]
+mod tests;
+mod text;
+mod validate;
+
+use self::graph::Graph;
+use crate::json::Json;
+use crate::limits::{self, DECODED_BYTES_MAX, Steps};
 use crate::{Checks, Import, Incompatibility, SchemaError, Sides};
 
-pub(crate) struct Schema(String);
+pub(crate) struct Schema {
+    json: Json,
+    /// A stored schema that exceeds a limit still has its text.
+    graph: Result<Graph, SchemaError>,
+}
 
 impl Schema {
-    pub fn parse(text: &str, _: &[Import<'_>], _: Checks) -> Result<Self, SchemaError> {
-        crate::json::Json::parse_with_comments(text).map(|it| Self(it.to_string()))
+    pub fn parse(text: &str, imports: &[Import<'_>], checks: Checks) -> Result<Self, SchemaError> {
+        let is_strict = checks != Checks::Lenient;
+        let mut json = Json::parse(text)?;
+        let are_numbers_in_range = text::respell_numbers(&mut json);
+        if is_strict {
+            if !are_numbers_in_range {
+                let problem = "a number's exponent does not fit 32 bits; use a smaller one";
+                return Err(SchemaError::Invalid(problem.to_owned()));
+            }
+            // Numbers can grow when they are respelled, and the stored text must parse again.
+            limits::check_sizes(&json.to_string(), imports)?;
+        }
+        match load::load(&json, imports, is_strict) {
+            Err(error) if is_strict => Err(error),
+            graph => Ok(Self { json, graph }),
+        }
     }
 
     pub fn text(&self) -> String {
-        self.0.clone()
+        self.json.to_string()
     }
 
     pub fn normalized_text(&self) -> String {
-        self.0.clone()
+        let mut json = self.json.clone();
+        text::sort_members(&mut json);
+        json.to_string()
     }
 
     pub fn formatted_text(&self, _: &str) -> Result<Option<String>, SchemaError> {
@@ -22,18 +63,49 @@ impl Schema {
 
     pub fn incompatibilities(
         &self,
-        _: &Self,
-        _: Sides,
-        _: &mut Steps,
+        writer: &Self,
+        sides: Sides,
+        steps: &mut Steps,
     ) -> Result<Vec<Incompatibility>, SchemaError> {
-        Err(SchemaError::Invalid("not implemented".to_owned()))
+        compare::incompatibilities(self.graph()?, writer.graph()?, sides, steps)
     }
 
-    pub fn decode(&self, _: &[u8]) -> Result<String, SchemaError> {
-        Err(SchemaError::Invalid("not implemented".to_owned()))
+    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
+        check_record_size(payload.len())?;
+        text::compact(payload)
     }
 
-    pub fn encode(&self, _: &str) -> Result<Vec<u8>, SchemaError> {
-        Err(SchemaError::Invalid("not implemented".to_owned()))
+    pub fn encode(&self, json: &str) -> Result<Vec<u8>, SchemaError> {
+        check_record_size(json.len())?;
+        let record = Json::parse(json)?;
+        validate::validate(self.graph()?, &record, json.len())?;
+        Ok(record.to_string().into_bytes())
+    }
+
+    fn graph(&self) -> Result<&Graph, SchemaError> {
+        self.graph.as_ref().map_err(Clone::clone)
+    }
+}
+
+fn check_record_size(size_bytes: usize) -> Result<(), SchemaError> {
+    match size_bytes <= DECODED_BYTES_MAX {
+        true => Ok(()),
+        false => Err(SchemaError::Limit(format!(
+            "the record has more than {DECODED_BYTES_MAX} bytes of JSON"
+        ))),
+    }
+}
+
+/// What is left of the work that loading a schema or validating a record may take.
+struct Budget {
+    left: usize,
+    problem: &'static str,
+}
+
+impl Budget {
+    fn take(&mut self, count: usize) -> Result<(), SchemaError> {
+        let left = self.left.checked_sub(count);
+        self.left = left.ok_or_else(|| SchemaError::Limit(self.problem.to_owned()))?;
+        Ok(())
     }
 }
