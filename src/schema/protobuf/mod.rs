@@ -1,39 +1,170 @@
-use crate::limits::Steps;
-use crate::{Checks, Import, Incompatibility, SchemaError, Sides};
+//! Protobuf, as Confluent's registry treats it.
+//!
+//! Reading order: [`ast`] and [`budget`]; [`text`] and [`descriptor`], the two forms of a file; [`types`], [`linker`] and
+//! [`known`], which resolve names; [`checks`], [`normalize`] and [`compare`]; [`wire`] and [`record`].
+//!
+//! Deliberately absent: `protox` and `prost-reflect`. Their descriptors lose what Confluent's text shows, they refuse
+//! schemas that it accepts, and they do not bound their work on a record.
 
-pub(crate) struct Schema(String);
+mod ast;
+mod budget;
+mod checks;
+mod compare;
+mod descriptor;
+mod known;
+mod linker;
+mod normalize;
+mod record;
+#[cfg(test)]
+mod tests;
+mod text;
+mod types;
+mod wire;
+
+use std::sync::OnceLock;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+
+use crate::limits::{Steps, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
+use crate::{Checks, Import, Incompatibility, SchemaError, Sides};
+use ast::File;
+use budget::Budget;
+use text::Extensions;
+use types::{Id, Types};
+
+pub(crate) struct Schema {
+    text: String,
+    /// The references with their paths, and last the schema itself.
+    files: Vec<(String, File)>,
+    types: OnceLock<Result<Types, SchemaError>>,
+}
 
 impl Schema {
-    pub fn parse(text: &str, _: &[Import<'_>], _: Checks) -> Result<Self, SchemaError> {
-        crate::json::Json::parse_with_comments(text).map(|it| Self(it.to_string()))
+    pub fn parse(text: &str, imports: &[Import<'_>], checks: Checks) -> Result<Self, SchemaError> {
+        let is_strict = checks != Checks::Lenient;
+        let mut budgets = Budgets {
+            text: Budget::declarations(),
+            descriptors: Budget::declarations(),
+        };
+        let file = parse_file(text, is_strict, &mut budgets)?;
+        let mut files = Vec::new();
+        for import in imports {
+            match parse_file(import.text, false, &mut budgets) {
+                Ok(file) => files.push((import.name.to_owned(), file)),
+                Err(SchemaError::Invalid(problem)) if is_strict => {
+                    let problem = format!("in the reference \"{}\": {problem}", import.name);
+                    return Err(SchemaError::Invalid(problem));
+                }
+                Err(SchemaError::Invalid(_)) => {}
+                Err(limit) => return Err(limit),
+            }
+        }
+        // The printed text is what gets stored and parsed again.
+        let bytes_max = if is_strict {
+            TEXT_BYTES_MAX
+        } else {
+            TOTAL_BYTES_MAX
+        };
+        let text = text::print(&file, Extensions::Kept, bytes_max)?;
+        files.push((String::new(), file));
+        let types = OnceLock::new();
+        let schema = Self { text, files, types };
+        if is_strict {
+            checks::check(schema.file(), schema.types()?)?;
+        }
+        Ok(schema)
     }
 
     pub fn text(&self) -> String {
-        self.0.clone()
+        self.text.clone()
     }
 
+    /// A schema stays as it is if its normal form would exceed a limit, and so could not be stored.
     pub fn normalized_text(&self) -> String {
-        self.0.clone()
+        let normalized = || {
+            let file = normalize::normalized(self.file(), self.types()?)?;
+            let text = text::print(&file, Extensions::Kept, TEXT_BYTES_MAX)?;
+            text::parse(&text, false, &mut Budget::declarations()).map(|_| text)
+        };
+        normalized().unwrap_or_else(|_| self.text())
     }
 
-    pub fn formatted_text(&self, _: &str) -> Result<Option<String>, SchemaError> {
-        Ok(None)
+    pub fn formatted_text(&self, format: &str) -> Result<Option<String>, SchemaError> {
+        Ok(Some(match format.to_ascii_lowercase().as_str() {
+            "serialized" => STANDARD.encode(descriptor::write(self.file(), self.types()?)?),
+            "ignore_extensions" => text::print(self.file(), Extensions::Ignored, TOTAL_BYTES_MAX)?,
+            _ => return Ok(None),
+        }))
     }
 
     pub fn incompatibilities(
         &self,
-        _: &Self,
-        _: Sides,
-        _: &mut Steps,
+        writer: &Self,
+        sides: Sides,
+        steps: &mut Steps,
     ) -> Result<Vec<Incompatibility>, SchemaError> {
-        Err(SchemaError::Invalid("not implemented".to_owned()))
+        compare::incompatibilities(self.types()?, writer.types()?, sides, steps)
     }
 
-    pub fn decode(&self, _: &[u8]) -> Result<String, SchemaError> {
-        Err(SchemaError::Invalid("not implemented".to_owned()))
+    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
+        record::decode(self.types()?, self.top_messages()?, payload)
     }
 
-    pub fn encode(&self, _: &str, _: Option<&str>) -> Result<Vec<u8>, SchemaError> {
-        Err(SchemaError::Invalid("not implemented".to_owned()))
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
+        record::encode(self.types()?, self.top_messages()?, json, message)
     }
+
+    /// A file that only imports one other publicly stands for that file.
+    fn top_messages(&self) -> Result<&[Id], SchemaError> {
+        let (file, types) = (self.file(), self.types()?);
+        if let [path] = file.public_imports.as_slice()
+            && file.messages.is_empty()
+            && let Some(source) = types.files.iter().rfind(|it| it.path == *path)
+        {
+            return Ok(&source.messages);
+        }
+        Ok(&types.own_file().messages)
+    }
+
+    fn file(&self) -> &File {
+        &self.files.last().expect("a schema has a file").1
+    }
+
+    fn types(&self) -> Result<&Types, SchemaError> {
+        let types = self.types.get_or_init(|| linker::link(&self.files));
+        types.as_ref().map_err(SchemaError::clone)
+    }
+}
+
+/// What is left for a schema and its references. A descriptor's declarations count in both.
+struct Budgets {
+    text: Budget,
+    descriptors: Budget,
+}
+
+/// A descriptor goes through its text, so that the schema is the same before and after it is stored.
+fn parse_file(text: &str, is_strict: bool, budgets: &mut Budgets) -> Result<File, SchemaError> {
+    // Text with a declaration has a brace or a semicolon, which base64 lacks.
+    let Some(bytes) = from_base64(text.trim()).filter(|_| !text.trim().starts_with("//")) else {
+        return text::parse(text, is_strict, &mut budgets.text);
+    };
+    let file = descriptor::read(&bytes, &mut budgets.descriptors)
+        .and_then(|it| text::print(&it, Extensions::Kept, TOTAL_BYTES_MAX))
+        .and_then(|it| text::parse(&it, is_strict, &mut budgets.text));
+    file.map_err(|error| match error {
+        SchemaError::Invalid(problem) => SchemaError::Invalid(format!(
+            "the schema is neither Protobuf's text nor a valid descriptor in base64: {problem}"
+        )),
+        limit => limit,
+    })
+}
+
+/// Takes both alphabets, with or without padding.
+fn from_base64(text: &str) -> Option<Vec<u8>> {
+    let text = text
+        .trim_end_matches('=')
+        .replace('-', "+")
+        .replace('_', "/");
+    STANDARD_NO_PAD.decode(text).ok()
 }

@@ -1,0 +1,318 @@
+//! A file as it was written, without comments and with its names unresolved.
+//!
+//! It keeps what Confluent's layout shows and a descriptor loses: `map<…>`, the ranges that share a statement, and the
+//! spelling of options.
+
+use std::collections::HashMap;
+
+pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct File {
+    /// Without one, the file is proto2.
+    pub syntax: Option<Syntax>,
+    /// Empty if there is none.
+    pub package: String,
+    pub imports: Vec<String>,
+    pub public_imports: Vec<String>,
+    pub options: Vec<Setting>,
+    pub messages: Vec<Message>,
+    pub enums: Vec<Enum>,
+    pub extends: Vec<Extend>,
+    pub services: Vec<Service>,
+}
+
+impl File {
+    pub fn is_proto3(&self) -> bool {
+        self.syntax == Some(Syntax::Proto3)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Syntax {
+    Proto2,
+    Proto3,
+    /// Only in schemas that another registry stored.
+    Edition(String),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Message {
+    pub name: String,
+    pub reserved: Vec<Ranges>,
+    pub options: Vec<Setting>,
+    pub members: Members,
+    pub oneofs: Vec<Oneof>,
+    pub extensions: Vec<Ranges>,
+    pub extends: Vec<Extend>,
+    pub messages: Vec<Message>,
+    pub enums: Vec<Enum>,
+}
+
+impl Message {
+    /// Each field with the index of its oneof.
+    pub fn fields(&self) -> impl Iterator<Item = (&Field, Option<usize>)> {
+        let oneofs = self.oneofs.iter().enumerate();
+        let within = oneofs.flat_map(|(index, it)| {
+            let fields = it.members.fields.iter();
+            fields.map(move |field| (field, Some(index)))
+        });
+        let outside = self.members.fields.iter().map(|it| (it, None));
+        outside.chain(within)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Members {
+    pub fields: Vec<Field>,
+    /// As in Confluent, groups are printed, but not compared, decoded or put in descriptors.
+    pub groups: Vec<Group>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Field {
+    pub label: Option<Label>,
+    /// Set for `map<…>`, whose values have `type_name`.
+    pub key: Option<Scalar>,
+    pub type_name: String,
+    pub name: String,
+    pub number: i32,
+    /// `default` and `json_name` come last.
+    pub options: Vec<Setting>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Group {
+    pub label: Option<Label>,
+    pub name: String,
+    pub number: i32,
+    pub fields: Vec<Field>,
+}
+
+/// Numbered as in descriptors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Label {
+    Optional = 1,
+    Required,
+    Repeated,
+}
+
+impl Label {
+    pub const ALL: [Self; 3] = [Self::Optional, Self::Required, Self::Repeated];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Optional => "optional",
+            Self::Required => "required",
+            Self::Repeated => "repeated",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Oneof {
+    pub name: String,
+    pub options: Vec<Setting>,
+    pub members: Members,
+}
+
+/// A `reserved` or an `extensions` statement.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Ranges {
+    pub ranges: Vec<Range>,
+    pub options: Vec<Setting>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Range {
+    One(i32),
+    /// Includes both ends.
+    Span(i32, i32),
+    Name(String),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Enum {
+    pub name: String,
+    pub reserved: Vec<Ranges>,
+    pub options: Vec<Setting>,
+    pub constants: Vec<Constant>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Constant {
+    pub name: String,
+    pub number: i32,
+    pub options: Vec<Setting>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Extend {
+    pub extendee: String,
+    pub fields: Vec<Field>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Service {
+    pub name: String,
+    pub options: Vec<Setting>,
+    pub methods: Vec<Method>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Method {
+    pub name: String,
+    pub request: Argument,
+    pub response: Argument,
+    pub options: Vec<Setting>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Argument {
+    pub is_stream: bool,
+    pub type_name: String,
+}
+
+/// An option with its value.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Setting {
+    pub name: String,
+    /// Whether the name is in parentheses.
+    pub is_custom: bool,
+    pub value: Value,
+}
+
+impl Setting {
+    pub fn standard(name: &str, value: Value) -> Self {
+        Self {
+            name: name.to_owned(),
+            is_custom: false,
+            value,
+        }
+    }
+}
+
+/// The text of the last standard option with this name.
+pub(super) fn option<'a>(options: &'a [Setting], name: &str) -> Option<&'a str> {
+    let is_it = |it: &&Setting| !it.is_custom && it.name == name;
+    options.iter().rfind(is_it)?.value.text()
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Value {
+    String(String),
+    /// A number, a boolean or an enum's constant.
+    Word(String),
+    List(Vec<Value>),
+    Map(Vec<(String, Value)>),
+    /// The `b = 1` of `(a).b = 1`.
+    Path(Box<Setting>),
+}
+
+impl Value {
+    pub fn text(&self) -> Option<&str> {
+        match self {
+            Self::String(text) | Self::Word(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// A list's items, or the value alone.
+    pub fn into_items(self) -> Vec<Self> {
+        match self {
+            Self::List(items) => items,
+            other => vec![other],
+        }
+    }
+}
+
+/// The values of each key, in the order in which the keys first appear.
+pub(super) fn grouped<T>(entries: Vec<(String, T)>) -> Vec<(String, Vec<T>)> {
+    let mut places = HashMap::new();
+    let mut groups: Vec<(String, Vec<T>)> = Vec::new();
+    for (key, value) in entries {
+        let place = *places.entry(key.clone()).or_insert(groups.len());
+        match groups.get_mut(place) {
+            Some((_, values)) => values.push(value),
+            None => groups.push((key, vec![value])),
+        }
+    }
+    groups
+}
+
+/// `foo_bar` as `fooBar`, which is a field's default name in JSON.
+pub(super) fn camel_case(name: &str) -> String {
+    let mut parts = name.split('_');
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |all, part| all + &capitalized(part))
+}
+
+/// The message that `protoc` declares for the map `field`.
+pub(super) fn entry_name(field: &str) -> String {
+    capitalized(&camel_case(field)) + "Entry"
+}
+
+fn capitalized(word: &str) -> String {
+    let mut word = word.to_owned();
+    if let Some(first) = word.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    word
+}
+
+/// Numbered as in descriptors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scalar {
+    Double = 1,
+    Float,
+    Int64,
+    Uint64,
+    Int32,
+    Fixed64,
+    Fixed32,
+    Bool,
+    String,
+    Bytes = 12,
+    Uint32,
+    Sfixed32 = 15,
+    Sfixed64,
+    Sint32,
+    Sint64,
+}
+
+impl Scalar {
+    const NAMES: [(Self, &str); 15] = [
+        (Self::Double, "double"),
+        (Self::Float, "float"),
+        (Self::Int64, "int64"),
+        (Self::Uint64, "uint64"),
+        (Self::Int32, "int32"),
+        (Self::Fixed64, "fixed64"),
+        (Self::Fixed32, "fixed32"),
+        (Self::Bool, "bool"),
+        (Self::String, "string"),
+        (Self::Bytes, "bytes"),
+        (Self::Uint32, "uint32"),
+        (Self::Sfixed32, "sfixed32"),
+        (Self::Sfixed64, "sfixed64"),
+        (Self::Sint32, "sint32"),
+        (Self::Sint64, "sint64"),
+    ];
+
+    pub fn of_name(name: &str) -> Option<Self> {
+        Some(Self::NAMES.iter().find(|it| it.1 == name)?.0)
+    }
+
+    pub fn of_number(number: i32) -> Option<Self> {
+        Some(Self::NAMES.iter().find(|it| it.0 as i32 == number)?.0)
+    }
+
+    pub fn name(self) -> &'static str {
+        let row = Self::NAMES.iter().find(|it| it.0 == self);
+        row.expect("every scalar has a name").1
+    }
+
+    pub fn can_be_key(self) -> bool {
+        !matches!(self, Self::Double | Self::Float | Self::Bytes)
+    }
+}

@@ -1,0 +1,306 @@
+//! Writes the descriptor of `format=serialized`.
+
+use std::collections::HashSet;
+
+use super::options;
+use crate::protobuf::ast::{
+    self, Enum, Extend, Field, File, Label, Message, Range, Ranges, Service, Setting, Syntax, Value,
+};
+use crate::protobuf::budget::Budget;
+use crate::protobuf::types::{Id, Kind, Types};
+use crate::protobuf::wire::Writer;
+use crate::{SchemaError, limits};
+
+type Done = Result<(), SchemaError>;
+
+const TYPE_MESSAGE: i64 = 11;
+const TYPE_ENUM: i64 = 14;
+
+pub(in crate::protobuf) fn write(file: &File, types: &Types) -> Result<Vec<u8>, SchemaError> {
+    let mut it = Describer {
+        out: Writer::default(),
+        types,
+        is_proto3: file.is_proto3(),
+        lookups: Budget::lookups(),
+        bytes: Budget::bytes(limits::TOTAL_BYTES_MAX),
+    };
+    let package = types.own_file().package;
+    // Confluent's name for every file. Clients replace it.
+    it.out.string(1, "default");
+    if !file.package.is_empty() {
+        it.out.string(2, &file.package);
+    }
+    // A client could not load a file with a dependency that it cannot get.
+    let mut paths = types.paths();
+    let mut count = 0;
+    for (imports, is_public) in [(&file.imports, false), (&file.public_imports, true)] {
+        for path in imports.iter().filter(|it| paths.remove(it.as_str())) {
+            it.out.string(3, path);
+            if is_public {
+                it.out.integer(10, count);
+            }
+            count += 1;
+        }
+    }
+    (file.messages.iter()).try_for_each(|message| it.message(4, package, message))?;
+    file.enums.iter().for_each(|each| it.enumeration(5, each));
+    (file.services.iter()).try_for_each(|service| it.service(package, service))?;
+    it.extends(7, package, &file.extends)?;
+    options::FILE.write(&file.options, &mut it.out);
+    match file.syntax {
+        Some(Syntax::Proto2) => it.out.string(12, "proto2"),
+        Some(Syntax::Proto3) => it.out.string(12, "proto3"),
+        Some(Syntax::Edition(_)) | None => {}
+    }
+    Ok(it.out.0)
+}
+
+struct Describer<'a> {
+    out: Writer,
+    types: &'a Types,
+    is_proto3: bool,
+    lookups: Budget,
+    /// For all that is written more often than it was declared.
+    bytes: Budget,
+}
+
+impl Describer<'_> {
+    fn message(&mut self, number: i32, scope: Id, message: &Message) -> Done {
+        let id = self.types.inside(scope, &message.name);
+        let start = self.out.open(number);
+        self.out.string(1, &message.name);
+        for nested in &message.messages {
+            self.message(3, id, nested)?;
+        }
+        // The entries of maps come after the declared messages, whose indexes must stay.
+        self.fields(id, message)?;
+        message.enums.iter().for_each(|it| self.enumeration(4, it));
+        self.extension_ranges(&message.extensions)?;
+        self.extends(6, id, &message.extends)?;
+        options::MESSAGE.write(&message.options, &mut self.out);
+        self.reserved(9, &message.reserved, 1);
+        self.out.close(start);
+        Ok(())
+    }
+
+    fn fields(&mut self, id: Id, message: &Message) -> Done {
+        let mut oneof_count = 0;
+        for oneof in &message.oneofs {
+            if !oneof.members.fields.is_empty() {
+                self.oneof(&oneof.name);
+                for field in &oneof.members.fields {
+                    self.field(id, field, Some(oneof_count))?;
+                }
+                oneof_count += 1;
+            }
+        }
+        let fields = message.fields().map(|it| it.0.name.clone());
+        let oneofs = message.oneofs.iter().map(|it| it.name.clone());
+        let mut names: HashSet<_> = fields.chain(oneofs).collect();
+        for field in &message.members.fields {
+            if !self.is_proto3_optional(field) {
+                self.field(id, field, None)?;
+                continue;
+            }
+            // Such a field has a oneof of its own, after the declared ones.
+            let mut name = format!("_{}", field.name);
+            while !names.insert(name.clone()) {
+                self.bytes.take(name.len())?;
+                name.insert(0, 'X');
+            }
+            self.oneof(&name);
+            self.field(id, field, Some(oneof_count))?;
+            oneof_count += 1;
+        }
+        Ok(())
+    }
+
+    fn oneof(&mut self, name: &str) {
+        let start = self.out.open(8);
+        self.out.string(1, name);
+        self.out.close(start);
+    }
+
+    fn field(&mut self, scope: Id, field: &Field, oneof: Option<i64>) -> Done {
+        if field.key.is_some() {
+            self.entry(scope, field)?;
+        }
+        let start = self.out.open(2);
+        self.field_body(scope, field)?;
+        if let Some(index) = oneof {
+            self.out.integer(9, index);
+        }
+        self.out.close(start);
+        Ok(())
+    }
+
+    fn entry(&mut self, scope: Id, map: &Field) -> Done {
+        let start = self.out.open(3);
+        self.out.string(1, &ast::entry_name(&map.name));
+        let key = map.key.map_or("", |it| it.name());
+        for (number, name, type_name) in [(1, "key", key), (2, "value", &map.type_name)] {
+            let field = Field {
+                type_name: type_name.to_owned(),
+                name: name.to_owned(),
+                number,
+                ..Field::default()
+            };
+            self.field(scope, &field, None)?;
+        }
+        let option = Setting::standard("map_entry", Value::Word("true".to_owned()));
+        options::MESSAGE.write(&[option], &mut self.out);
+        self.out.close(start);
+        Ok(())
+    }
+
+    fn extends(&mut self, number: i32, scope: Id, extends: &[Extend]) -> Done {
+        for extend in extends {
+            for field in &extend.fields {
+                let start = self.out.open(number);
+                self.type_name(2, scope, &extend.extendee)?;
+                self.field_body(scope, field)?;
+                self.out.close(start);
+            }
+        }
+        Ok(())
+    }
+
+    fn field_body(&mut self, scope: Id, field: &Field) -> Done {
+        self.out.string(1, &field.name);
+        self.out.integer(3, field.number.into());
+        if field.key.is_some() {
+            let name = format!(
+                ".{}.{}",
+                self.types.full_name(scope),
+                ast::entry_name(&field.name)
+            );
+            self.bytes.take(name.len())?;
+            self.out.integer(4, Label::Repeated as i64);
+            self.out.integer(5, TYPE_MESSAGE);
+            self.out.string(6, &name);
+        } else {
+            (self.out).integer(4, field.label.unwrap_or(Label::Optional) as i64);
+            let code = match self.type_name(6, scope, &field.type_name)? {
+                Kind::Scalar(scalar) => scalar as i64,
+                Kind::Enum(_) => TYPE_ENUM,
+                Kind::Message(_) | Kind::Unknown => TYPE_MESSAGE,
+            };
+            self.out.integer(5, code);
+        }
+        match ast::option(&field.options, "default").filter(|_| !self.is_proto3) {
+            Some(text) if field.type_name == "bytes" => self.out.string(7, &escaped(text)),
+            Some(text) => self.out.string(7, text),
+            None => {}
+        }
+        options::FIELD.write(&field.options, &mut self.out);
+        if let Some(name) = ast::option(&field.options, "json_name") {
+            self.out.string(10, name);
+        }
+        if self.is_proto3_optional(field) {
+            self.out.integer(17, 1);
+        }
+        Ok(())
+    }
+
+    fn is_proto3_optional(&self, field: &Field) -> bool {
+        self.is_proto3 && field.label == Some(Label::Optional)
+    }
+
+    /// Writes nothing for a scalar.
+    fn type_name(&mut self, number: i32, scope: Id, name: &str) -> Result<Kind, SchemaError> {
+        let kind = self.types.resolve(scope, name, &mut self.lookups)?;
+        let name = match kind {
+            Kind::Scalar(_) => return Ok(kind),
+            Kind::Enum(id) | Kind::Message(id) => format!(".{}", self.types.full_name(id)),
+            Kind::Unknown => name.to_owned(),
+        };
+        self.bytes.take(name.len())?;
+        self.out.string(number, &name);
+        Ok(kind)
+    }
+
+    fn enumeration(&mut self, number: i32, it: &Enum) {
+        let start = self.out.open(number);
+        self.out.string(1, &it.name);
+        for constant in &it.constants {
+            let start = self.out.open(2);
+            self.out.string(1, &constant.name);
+            self.out.integer(2, constant.number.into());
+            options::CONSTANT.write(&constant.options, &mut self.out);
+            self.out.close(start);
+        }
+        options::ENUM.write(&it.options, &mut self.out);
+        self.reserved(4, &it.reserved, 0);
+        self.out.close(start);
+    }
+
+    /// The ranges go in the field `number`, and the names in the next.
+    fn reserved(&mut self, number: i32, statements: &[Ranges], past_end: i32) {
+        for range in statements.iter().flat_map(|it| &it.ranges) {
+            match range {
+                Range::Name(name) => self.out.string(number + 1, name),
+                _ => self.range(number, range, past_end, &[]),
+            }
+        }
+    }
+
+    fn extension_ranges(&mut self, statements: &[Ranges]) -> Done {
+        for statement in statements {
+            let mut options = Writer::default();
+            options::RANGE.write(&statement.options, &mut options);
+            for range in &statement.ranges {
+                self.bytes.take(options.0.len())?;
+                self.range(5, range, 1, &options.0);
+            }
+        }
+        Ok(())
+    }
+
+    /// `past_end` is 1 where a range excludes its end, as those of messages do.
+    fn range(&mut self, number: i32, range: &Range, past_end: i32, options: &[u8]) {
+        let (&Range::One(first @ last) | &Range::Span(first, last)) = range else {
+            return;
+        };
+        let start = self.out.open(number);
+        self.out.integer(1, first.into());
+        self.out.integer(2, last.saturating_add(past_end).into());
+        self.out.0.extend_from_slice(options);
+        self.out.close(start);
+    }
+
+    fn service(&mut self, scope: Id, service: &Service) -> Done {
+        let start = self.out.open(6);
+        self.out.string(1, &service.name);
+        for method in &service.methods {
+            let start = self.out.open(2);
+            self.out.string(1, &method.name);
+            for (argument, name, is_stream) in [(&method.request, 2, 5), (&method.response, 3, 6)] {
+                self.type_name(name, scope, &argument.type_name)?;
+                if argument.is_stream {
+                    self.out.integer(is_stream, 1);
+                }
+            }
+            options::METHOD.write(&method.options, &mut self.out);
+            self.out.close(start);
+        }
+        options::SERVICE.write(&service.options, &mut self.out);
+        self.out.close(start);
+        Ok(())
+    }
+}
+
+/// A descriptor holds the default of `bytes` with C's escapes. A character up to U+00FF stands for one byte.
+fn escaped(text: &str) -> String {
+    let mut bytes = Vec::new();
+    for character in text.chars() {
+        match u8::try_from(character) {
+            Ok(byte) => bytes.push(byte),
+            Err(_) => bytes.extend(character.to_string().bytes()),
+        }
+    }
+    let escape = |byte: u8| match byte {
+        b' '..=b'~' if !b"\\\"'".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("\\{byte:03o}"),
+    };
+    bytes.into_iter().map(escape).collect()
+}

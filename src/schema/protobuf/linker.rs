@@ -1,0 +1,269 @@
+//! Builds [`Types`]. It refuses nothing but excess: a name that cannot be resolved stays unknown.
+//!
+//! As in Confluent, a file sees every reference and every known file, whether it imports them or not. Of two
+//! declarations with one name or number, the later counts.
+
+use std::sync::Arc;
+
+use super::ast::{self, Extend, File, Label, Message, Syntax};
+use super::budget::Budget;
+use super::known;
+use super::types::{
+    Definition, EnumType, Id, Kind, Member, MessageType, Node, ROOT, Source, Special, Types,
+};
+use super::wire::WireType;
+use crate::SchemaError;
+
+/// `files` have their paths, and end with the schema itself.
+pub(super) fn link(files: &[(String, File)]) -> Result<Types, SchemaError> {
+    extended(known::TYPES.clone(), files)
+}
+
+pub(super) fn link_known(files: &[(String, File)]) -> Result<Types, SchemaError> {
+    let mut types = Types::default();
+    types.nodes.push(Arc::default());
+    let mut types = extended(types, files)?;
+    for (id, node) in types.nodes.iter_mut().enumerate() {
+        let path = types.files[node.file].path.strip_prefix("google/protobuf/");
+        let special = match (path, node.name.as_str()) {
+            _ if matches!(node.definition, Definition::Package) => continue,
+            (Some("any.proto"), _) => Special::Any,
+            (Some("timestamp.proto"), _) => Special::Timestamp,
+            (Some("duration.proto"), _) => Special::Duration,
+            (Some("field_mask.proto"), _) => Special::FieldMask,
+            (Some("wrappers.proto"), _) | (Some(_), "Struct" | "ListValue") => Special::Wrapper,
+            (Some(_), "Value") => Special::Value,
+            (Some(_), "NullValue") => Special::Null,
+            _ => continue,
+        };
+        Arc::make_mut(node).special = Some((special, Id(id)));
+    }
+    Ok(types)
+}
+
+fn extended(types: Types, files: &[(String, File)]) -> Result<Types, SchemaError> {
+    let mut linker = Linker {
+        types,
+        lookups: Budget::lookups(),
+        messages: Vec::new(),
+        extends: Vec::new(),
+    };
+    for (path, file) in files {
+        linker.declare_file(path, file)?;
+    }
+    for (id, file, message) in std::mem::take(&mut linker.messages) {
+        linker.define_message(id, file, message)?;
+    }
+    for (scope, file, extend) in std::mem::take(&mut linker.extends) {
+        linker.define_extensions(scope, file, extend)?;
+    }
+    Ok(linker.types)
+}
+
+struct Linker<'a> {
+    types: Types,
+    lookups: Budget,
+    /// What is declared, and waits until all names are.
+    messages: Vec<(Id, &'a File, &'a Message)>,
+    extends: Vec<(Id, &'a File, &'a Extend)>,
+}
+
+impl<'a> Linker<'a> {
+    fn declare_file(&mut self, path: &str, file: &'a File) -> Result<(), SchemaError> {
+        let mut package = ROOT;
+        for part in file.package.split_terminator('.') {
+            // A node costs far more than a lookup.
+            self.lookups.take(32)?;
+            package = match self.types[package].children.get(part) {
+                Some(id) => *id,
+                None => self.declare(package, part, Definition::Package),
+            };
+        }
+        let messages = self.declare_types(package, file, &file.messages, &file.enums);
+        (self.extends).extend(file.extends.iter().map(|it| (package, file, it)));
+        self.types.files.push(Arc::new(Source {
+            path: path.to_owned(),
+            package,
+            messages,
+        }));
+        Ok(())
+    }
+
+    fn declare_types(
+        &mut self,
+        scope: Id,
+        file: &'a File,
+        messages: &'a [Message],
+        enums: &[ast::Enum],
+    ) -> Vec<Id> {
+        for it in enums {
+            self.declare(scope, &it.name, Definition::Enum(enum_type(it)));
+        }
+        let mut ids = Vec::new();
+        for it in messages {
+            let id = self.declare(scope, &it.name, Definition::Message(MessageType::default()));
+            self.message_mut(id).nested = self.declare_types(id, file, &it.messages, &it.enums);
+            self.messages.push((id, file, it));
+            (self.extends).extend(it.extends.iter().map(|it| (id, file, it)));
+            ids.push(id);
+        }
+        ids
+    }
+
+    fn declare(&mut self, scope: Id, name: &str, definition: Definition) -> Id {
+        let id = self.add(scope, name, definition);
+        let Some(earlier) = self.node_mut(scope).children.insert(name.to_owned(), id) else {
+            return id;
+        };
+        match (self.types.kind_of(earlier), self.types.kind_of(id)) {
+            (Kind::Message(_), Kind::Message(_)) | (Kind::Enum(_), Kind::Enum(_)) => {
+                self.node_mut(id).special = self.types[earlier].special;
+            }
+            // What a package with the same name holds stays visible.
+            (Kind::Unknown, _) => self.node_mut(id).children = self.types[earlier].children.clone(),
+            _ => {}
+        }
+        id
+    }
+
+    /// Adds a node that no name leads to.
+    fn add(&mut self, parent: Id, name: &str, definition: Definition) -> Id {
+        self.types.nodes.push(Arc::new(Node {
+            name: name.to_owned(),
+            parent,
+            file: self.types.files.len(),
+            definition,
+            ..Node::default()
+        }));
+        Id(self.types.nodes.len() - 1)
+    }
+
+    /// Adds a node once all files are declared.
+    fn add_late(&mut self, parent: Id, name: &str, definition: Definition) -> Id {
+        let id = self.add(parent, name, definition);
+        self.node_mut(id).file = self.types[parent].file;
+        id
+    }
+
+    fn define_message(&mut self, id: Id, file: &File, it: &Message) -> Result<(), SchemaError> {
+        let mut fields = Vec::new();
+        for (field, oneof) in it.fields() {
+            let json_name = ast::option(&field.options, "json_name").map(str::to_owned);
+            let json_name = json_name.unwrap_or_else(|| ast::camel_case(&field.name));
+            fields.push((self.member(id, file, field, oneof)?, json_name));
+        }
+        fields.reverse();
+        fields.sort_by_key(|it| it.0.number);
+        fields.dedup_by_key(|it| it.0.number);
+
+        let message = self.message_mut(id);
+        for (index, (field, json_name)) in fields.into_iter().enumerate() {
+            message.by_name.entry(json_name).or_insert(index);
+            message.by_name.insert(field.name.clone(), index);
+            message.required_count += usize::from(field.label == Some(Label::Required));
+            message.fields.push(field);
+        }
+        message.oneofs = it.oneofs.iter().map(|it| it.name.clone()).collect();
+        message.is_map_entry =
+            ast::option(&it.options, "map_entry") == Some("true") && is_entry(&message.fields);
+        Ok(())
+    }
+
+    fn define_extensions(
+        &mut self,
+        scope: Id,
+        file: &File,
+        it: &Extend,
+    ) -> Result<(), SchemaError> {
+        let extendee = self.types.resolve(scope, &it.extendee, &mut self.lookups)?;
+        for field in &it.fields {
+            let mut member = self.member(scope, file, field, None)?;
+            member.has_presence = true;
+            let id = self.add_late(scope, &field.name, Definition::Extension(member));
+            (self.node_mut(scope).extensions).insert(field.name.clone(), id);
+            if let Kind::Message(extendee) = extendee {
+                self.types.extensions.insert((extendee, field.number), id);
+            }
+        }
+        Ok(())
+    }
+
+    fn member(
+        &mut self,
+        scope: Id,
+        file: &File,
+        field: &ast::Field,
+        oneof: Option<usize>,
+    ) -> Result<Member, SchemaError> {
+        let mut kind = (self.types).resolve(scope, &field.type_name, &mut self.lookups)?;
+        let mut label = field.label;
+        if let Some(key) = field.key {
+            let fields = vec![
+                entry_member("key", 1, Kind::Scalar(key), key.name()),
+                entry_member("value", 2, kind, &field.type_name),
+            ];
+            let entry = Definition::Message(MessageType {
+                fields,
+                is_map_entry: true,
+                ..MessageType::default()
+            });
+            kind = Kind::Message(self.add_late(scope, &ast::entry_name(&field.name), entry));
+            label = Some(Label::Repeated);
+        }
+        let is_proto2 = matches!(file.syntax, None | Some(Syntax::Proto2));
+        let wants_packing =
+            ast::option(&field.options, "packed").map_or(!is_proto2, |it| it == "true");
+        Ok(Member {
+            name: field.name.clone(),
+            number: field.number,
+            label,
+            kind,
+            type_name: field.type_name.clone(),
+            oneof,
+            is_packed: wants_packing && WireType::of(kind) != WireType::Bytes,
+            has_presence: !file.is_proto3()
+                || label.is_some()
+                || oneof.is_some()
+                || matches!(kind, Kind::Message(_)),
+        })
+    }
+
+    fn node_mut(&mut self, id: Id) -> &mut Node {
+        Arc::make_mut(&mut self.types.nodes[id.0])
+    }
+
+    fn message_mut(&mut self, id: Id) -> &mut MessageType {
+        match &mut self.node_mut(id).definition {
+            Definition::Message(message) => message,
+            _ => unreachable!("the id is not a message's"),
+        }
+    }
+}
+
+fn enum_type(it: &ast::Enum) -> EnumType {
+    let constants = it.constants.iter().rev();
+    EnumType {
+        numbers: (constants.clone().map(|it| (it.name.clone(), it.number))).collect(),
+        names: constants.map(|it| (it.number, it.name.clone())).collect(),
+    }
+}
+
+fn is_entry(fields: &[Member]) -> bool {
+    let [key, value] = fields else { return false };
+    matches!(key.kind, Kind::Scalar(scalar) if scalar.can_be_key())
+        && (key.name.as_str(), key.number, key.is_repeated()) == ("key", 1, false)
+        && (value.name.as_str(), value.number, value.is_repeated()) == ("value", 2, false)
+}
+
+fn entry_member(name: &str, number: i32, kind: Kind, type_name: &str) -> Member {
+    Member {
+        name: name.to_owned(),
+        number,
+        label: None,
+        kind,
+        type_name: type_name.to_owned(),
+        oneof: None,
+        is_packed: false,
+        has_presence: true,
+    }
+}

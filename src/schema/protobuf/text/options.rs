@@ -1,0 +1,161 @@
+//! Parses options. They need no declaration, so their values have no types.
+
+use super::scanner::{Scanner, is_literal};
+use crate::SchemaError;
+use crate::protobuf::ast::{Setting, Value, grouped};
+use crate::protobuf::budget::OPTION_DEPTH_MAX;
+
+impl Scanner<'_> {
+    /// What follows the word `option`.
+    pub fn option_statement(&mut self) -> Result<Setting, SchemaError> {
+        let setting = self.setting(0)?;
+        self.expect(b';')?;
+        Ok(setting)
+    }
+
+    /// `[a = 1, b = 2]`, if it is there.
+    pub fn option_list(&mut self) -> Result<Vec<Setting>, SchemaError> {
+        let mut options = Vec::new();
+        if self.skip(b'[') {
+            options.push(self.setting(0)?);
+            while self.skip(b',') {
+                options.push(self.setting(0)?);
+            }
+            self.expect(b']')?;
+        }
+        Ok(options)
+    }
+
+    /// Confluent moves `default` and `json_name` to the end, and quotes a default only if the field is a string.
+    pub fn field_options(&mut self, type_name: &str) -> Result<Vec<Setting>, SchemaError> {
+        let mut options = self.option_list()?;
+        for (name, is_string) in [("default", type_name == "string"), ("json_name", true)] {
+            let is_it = |it: &mut Setting| !it.is_custom && it.name == name;
+            let Some(last) = options.extract_if(.., is_it).last() else {
+                continue;
+            };
+            let Some(text) = last.value.text() else {
+                return Err(self.error(&format!("`{name}` must have a single value")));
+            };
+            let value = match is_string || !is_literal(text) {
+                true => Value::String(text.to_owned()),
+                false => Value::Word(text.to_owned()),
+            };
+            options.push(Setting::standard(name, value));
+        }
+        Ok(options)
+    }
+
+    fn setting(&mut self, depth: usize) -> Result<Setting, SchemaError> {
+        let is_custom = self.skip(b'(');
+        let name = self.word("an option's name")?.to_owned();
+        if is_custom {
+            self.expect(b')')?;
+        }
+        let value = self.assignment(depth)?;
+        Ok(Setting {
+            name,
+            is_custom,
+            value,
+        })
+    }
+
+    /// The rest of an option's name, and its value.
+    fn assignment(&mut self, mut depth: usize) -> Result<Value, SchemaError> {
+        if !self.skip(b'.') {
+            self.expect(b'=')?;
+            return self.value(depth);
+        }
+        if self.peek() == Some(b'(') {
+            return Ok(Value::Path(Box::new(self.setting(deeper(depth)?)?)));
+        }
+        let word = self.word("a field's name")?;
+        let names = word.strip_suffix('.').unwrap_or(word);
+        for name in names.split('.') {
+            depth = deeper(depth)?;
+            self.declarations.take(1)?;
+            if name.is_empty() {
+                return Err(self.error("expected a field's name"));
+            }
+        }
+        let value = if names == word {
+            self.assignment(depth)?
+        } else if self.is_strict || self.peek() != Some(b'(') {
+            return Err(
+                self.error("Java clients cannot read `.a.(b) = c`; write `.a = { [b]: c }`")
+            );
+        } else {
+            Value::Path(Box::new(self.setting(deeper(depth)?)?))
+        };
+        let wrap = |value, name| Value::Path(Box::new(Setting::standard(name, value)));
+        Ok(names.rsplit('.').fold(value, wrap))
+    }
+
+    fn value(&mut self, depth: usize) -> Result<Value, SchemaError> {
+        self.declarations.take(1)?;
+        if self.skip(b'{') {
+            self.map(deeper(depth)?)
+        } else if self.skip(b'[') {
+            self.list(deeper(depth)?)
+        } else if self.is_at_string() {
+            self.string().map(Value::String)
+        } else {
+            Ok(Value::Word(self.literal()?.to_owned()))
+        }
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Value, SchemaError> {
+        let mut items = Vec::new();
+        while !self.skip(b']') {
+            items.push(self.value(depth)?);
+            if !self.skip(b',') && self.peek() != Some(b']') {
+                return Err(self.error("expected `,` or `]`"));
+            }
+        }
+        Ok(Value::List(items))
+    }
+
+    /// A repeated key becomes a list. A key's list is therefore free, or the printed text could exceed a limit.
+    fn map(&mut self, depth: usize) -> Result<Value, SchemaError> {
+        let mut entries = Vec::new();
+        while !self.skip(b'}') {
+            let key = self.key()?;
+            if self.peek() != Some(b'{') {
+                self.expect(b':')?;
+            }
+            let value = match self.skip(b'[') {
+                true => self.declarations.take(1).and_then(|()| self.list(depth))?,
+                false => self.value(depth)?,
+            };
+            entries.push((key, value));
+            let _ = self.skip(b',') || self.skip(b';');
+        }
+        let joined = |(key, mut values): (String, Vec<Value>)| match values.len() {
+            1 => (key, values.remove(0)),
+            _ => {
+                let items = values.into_iter().flat_map(Value::into_items);
+                (key, Value::List(items.collect()))
+            }
+        };
+        let entries = grouped(entries).into_iter().map(joined);
+        Ok(Value::Map(entries.collect()))
+    }
+
+    fn key(&mut self) -> Result<String, SchemaError> {
+        if !self.skip(b'[') {
+            return Ok(self.word("a field's name or `}`")?.to_owned());
+        }
+        let name = self.word("an extension's name")?;
+        self.expect(b']')?;
+        Ok(format!("[{name}]"))
+    }
+}
+
+fn deeper(depth: usize) -> Result<usize, SchemaError> {
+    match depth < OPTION_DEPTH_MAX {
+        true => Ok(depth + 1),
+        false => Err(SchemaError::Limit(format!(
+            "an option is nested more than {OPTION_DEPTH_MAX} levels deep; flatten it"
+        ))),
+    }
+}

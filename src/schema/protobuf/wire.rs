@@ -1,0 +1,175 @@
+//! Protobuf's binary encoding, which records and descriptors share.
+
+use super::ast::{FIELD_NUMBER_MAX, Scalar};
+use super::types::Kind;
+use crate::SchemaError;
+
+/// Numbered as in a field's tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WireType {
+    Varint = 0,
+    Fixed64 = 1,
+    Bytes = 2,
+    Fixed32 = 5,
+}
+
+impl WireType {
+    pub fn of(kind: Kind) -> Self {
+        use Scalar::*;
+        match kind {
+            Kind::Scalar(Double | Fixed64 | Sfixed64) => Self::Fixed64,
+            Kind::Scalar(Float | Fixed32 | Sfixed32) => Self::Fixed32,
+            Kind::Scalar(String | Bytes) | Kind::Message(_) | Kind::Unknown => Self::Bytes,
+            Kind::Scalar(Int32 | Int64 | Uint32 | Uint64 | Sint32 | Sint64 | Bool)
+            | Kind::Enum(_) => Self::Varint,
+        }
+    }
+}
+
+/// A value whose type is not known yet. The default is every type's zero.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Raw<'a> {
+    pub bits: u64,
+    pub bytes: &'a [u8],
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tagged<'a> {
+    pub number: i32,
+    pub wire_type: WireType,
+    pub raw: Raw<'a>,
+}
+
+/// Holds what is left to read.
+pub(super) struct Reader<'a>(pub &'a [u8]);
+
+impl<'a> Reader<'a> {
+    /// Skips groups.
+    pub fn field(&mut self) -> Result<Option<Tagged<'a>>, SchemaError> {
+        let mut open_groups = 0_usize;
+        while open_groups > 0 || !self.0.is_empty() {
+            let tag = self.varint()?;
+            if !(1..=FIELD_NUMBER_MAX as u64).contains(&(tag >> 3)) {
+                return Err(malformed("a field's number is out of range"));
+            }
+            let wire_type = match tag & 7 {
+                0 => WireType::Varint,
+                1 => WireType::Fixed64,
+                2 => WireType::Bytes,
+                5 => WireType::Fixed32,
+                3 => {
+                    open_groups += 1;
+                    continue;
+                }
+                4 if open_groups > 0 => {
+                    open_groups -= 1;
+                    continue;
+                }
+                _ => return Err(malformed("a field has an invalid wire type")),
+            };
+            let raw = self.value(wire_type)?;
+            if open_groups == 0 {
+                return Ok(Some(Tagged {
+                    number: (tag >> 3) as i32,
+                    wire_type,
+                    raw,
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    pub fn value(&mut self, wire_type: WireType) -> Result<Raw<'a>, SchemaError> {
+        let little_endian = |it: &[u8]| it.iter().rfold(0, |all, it| all << 8 | u64::from(*it));
+        let mut raw = Raw::default();
+        match wire_type {
+            WireType::Varint => raw.bits = self.varint()?,
+            WireType::Fixed64 => raw.bits = little_endian(self.take(8)?),
+            WireType::Fixed32 => raw.bits = little_endian(self.take(4)?),
+            WireType::Bytes => raw.bytes = self.varint().and_then(|it| self.take(it))?,
+        }
+        Ok(raw)
+    }
+
+    pub fn varint(&mut self) -> Result<u64, SchemaError> {
+        let mut bits = 0;
+        for (index, byte) in self.0.iter().take(10).enumerate() {
+            bits |= u64::from(byte & 0x7F) << (7 * index);
+            if byte & 0x80 == 0 {
+                self.0 = &self.0[index + 1..];
+                return Ok(bits);
+            }
+        }
+        Err(malformed("a number does not end"))
+    }
+
+    fn take(&mut self, count: u64) -> Result<&'a [u8], SchemaError> {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        (self.0.split_off(..count)).ok_or_else(|| malformed("a value is longer than what holds it"))
+    }
+}
+
+fn malformed(problem: &str) -> SchemaError {
+    SchemaError::Invalid(problem.to_owned())
+}
+
+#[derive(Default)]
+pub(super) struct Writer(pub Vec<u8>);
+
+impl Writer {
+    pub fn integer(&mut self, number: i32, value: i64) {
+        self.tag(number, WireType::Varint);
+        self.varint(value as u64);
+    }
+
+    pub fn bytes(&mut self, number: i32, bytes: &[u8]) {
+        self.tag(number, WireType::Bytes);
+        self.varint(bytes.len() as u64);
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub fn string(&mut self, number: i32, text: &str) {
+        self.bytes(number, text.as_bytes());
+    }
+
+    /// Starts a field whose length is not known yet. The result is for [`Self::close`].
+    pub fn open(&mut self, number: i32) -> usize {
+        self.tag(number, WireType::Bytes);
+        self.0.len()
+    }
+
+    pub fn close(&mut self, start: usize) {
+        let mut length = Self::default();
+        length.varint((self.0.len() - start) as u64);
+        self.0.splice(start..start, length.0);
+    }
+
+    pub fn tag(&mut self, number: i32, wire_type: WireType) {
+        self.varint((number as u64) << 3 | wire_type as u64);
+    }
+
+    /// A number without its tag.
+    pub fn bits(&mut self, wire_type: WireType, bits: u64) {
+        match wire_type {
+            WireType::Fixed64 => self.0.extend(bits.to_le_bytes()),
+            WireType::Fixed32 => self.0.extend((bits as u32).to_le_bytes()),
+            WireType::Varint | WireType::Bytes => self.varint(bits),
+        }
+    }
+
+    pub fn varint(&mut self, mut bits: u64) {
+        while bits >= 0x80 {
+            self.0.push(bits as u8 | 0x80);
+            bits >>= 7;
+        }
+        self.0.push(bits as u8);
+    }
+}
+
+pub(super) fn zigzag(value: i64) -> u64 {
+    (value << 1 ^ value >> 63) as u64
+}
+
+pub(super) fn unzigzag(bits: u64) -> i64 {
+    (bits >> 1) as i64 ^ -((bits & 1) as i64)
+}
