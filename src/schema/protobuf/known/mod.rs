@@ -1,6 +1,7 @@
 //! The files that need no reference: `google/protobuf/*`, `google/type/*` and `confluent/*`.
 //!
-//! They declare only names, numbers and types. A comment with its path starts each file.
+//! They declare only names, numbers and types. A comment with its path starts each file. `FeatureSet` and
+//! `FeatureSupport` have only the fields that Confluent prints.
 
 use std::sync::LazyLock;
 

@@ -1,0 +1,123 @@
+use super::*;
+
+/// From `protoc`, as Python's serializer sends it.
+const DESCRIPTOR: &str = "\
+    Cgp1c2VyLnByb3RvEgNhcHAaH2dvb2dsZS9wcm90b2J1Zi90aW1lc3RhbXAucHJvdG8i9wEKBFVzZXISGAoEbmljaxgBIAEoCUgBUgVhbGlhc4gB\
+    ARIsCgp0ZWFtX3JvbGVzGAIgAygLMhguYXBwLlVzZXIuVGVhbVJvbGVzRW50cnkSDgoEbWFpbBgDIAEoCUgAEi4KBHNlZW4YBCABKAsyGi5nb29n\
+    bGUucHJvdG9idWYuVGltZXN0YW1wQgIYAUgAGkAKDlRlYW1Sb2xlc0VudHJ5EgsKA2tleRgBIAEoCRIdCgV2YWx1ZRgCIAEoDjIOLmFwcC5Vc2Vy\
+    LlJvbGU6AjgBIhEKBFJvbGUSCQoFR1VFU1QQAEIJCgdjb250YWN0QgcKBV9uaWNrYgZwcm90bzM=";
+const SOURCE: &str = r#"syntax = "proto3"; package app; import "google/protobuf/timestamp.proto";
+    message User {
+      optional string nick = 1 [json_name = "alias"];
+      map<string, Role> team_roles = 2;
+      oneof contact { string mail = 3; google.protobuf.Timestamp seen = 4 [deprecated = true]; }
+      enum Role { GUEST = 0; }
+    }"#;
+
+#[test]
+fn a_descriptor_is_printed_with_its_entry_messages_and_without_its_synthetic_oneofs() {
+    assert_eq!(
+        parse(DESCRIPTOR).unwrap().text(),
+        include_str!("user.proto")
+    );
+}
+
+#[test]
+fn a_descriptor_finds_the_schema_that_was_registered_as_text() {
+    let (descriptor, source) = (parse(DESCRIPTOR).unwrap(), parse(SOURCE).unwrap());
+    assert_eq!(descriptor.normalized_text(), source.normalized_text());
+    for schema in [&descriptor, &source] {
+        assert_eq!(
+            parse(&serialized(schema)).unwrap().text(),
+            descriptor.text()
+        );
+    }
+}
+
+#[test]
+fn a_descriptor_keeps_what_clients_need() {
+    for (text, expected) in [
+        (
+            "message M { optional bytes a = 1 [default = '\\0\\377\\\"']; }",
+            "[default = \"\0\u{FF}\\\"\"]",
+        ),
+        (
+            "message M { optional float a = 1 [default = -inf]; }",
+            "[default = -inf]",
+        ),
+        (
+            "message M { extensions 5 to max; } extend M { optional M a = 5; }",
+            "extend .M {\n  optional .M a = 5;",
+        ),
+        (
+            "message M { reserved 2, 4 to 6; }",
+            "reserved 2;\n  reserved 4 to 6;",
+        ),
+        (
+            "enum E { A = -1; reserved 2 to 3; }",
+            "reserved 2 to 3;\n  A = -1;",
+        ),
+        (
+            "message M {} service S { rpc R (M) returns (stream M); }",
+            "rpc R (.M) returns (stream .M);",
+        ),
+        (
+            "import 'lost.proto'; import public 'google/type/date.proto';",
+            "\nimport public \"google/type/date.proto\";",
+        ),
+        (
+            "option (undeclared) = 1; option optimize_for = SPEED; option go_package = {};",
+            "\noption optimize_for = SPEED;\n",
+        ),
+        (
+            "option (confluent.file_meta).tags = 'a'; option (confluent.file_meta).tags = 'b';",
+            "\"a\",\n    \"b\"",
+        ),
+        (
+            "option (confluent.file_meta) = { params: { key: 'scale', value: '2' } };",
+            "value: \"2\",\n      key: \"scale\"",
+        ),
+    ] {
+        let again = parse(&serialized(&parse(text).unwrap())).unwrap().text();
+        assert!(again.contains(expected), "{text}: {again}");
+        assert!(
+            !again.contains("lost") && !again.contains("undeclared"),
+            "{text}: {again}"
+        );
+    }
+}
+
+#[test]
+fn a_hostile_descriptor_is_refused() {
+    let name = |name: &str| nested(1, &[name.as_bytes()]);
+    let field = |rest: &[u8]| {
+        nested(
+            4,
+            &[&name("M"), &nested(2, &[&name("a"), b"\x18\x01", rest])],
+        )
+    };
+    for (bytes, expected) in [
+        (field(b"\x28\x08\x48\x07"), "`M.a` is in oneof 7"),
+        (
+            field(b"\x28\x08\x48\xFF\xFF\xFF\xFF\x0F"),
+            "`M.a` is in oneof -1",
+        ),
+        (field(b"\x28\x63"), "`a` has no type"),
+        (
+            field(&nested(6, &[b"bool b = 2; optional bool"])),
+            "is not a name",
+        ),
+        (nested(4, &[&name("M {} message N")]), "is not a name"),
+        (nested(4, &[]), "is not a name"),
+        (nested(2, &[b"a; option b = 1"]), "is not a name"),
+        (
+            b"\x22\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x7F".to_vec(),
+            "longer than what holds it",
+        ),
+    ] {
+        let error = error_of(parse_with(&base64(&bytes), &[], Checks::Lenient));
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+    let import = parse(&base64(&nested(3, &[b"a\"; message M {} import \"b"]))).unwrap();
+    assert!(import.file().messages.is_empty());
+}
