@@ -185,17 +185,21 @@ impl<'a> Decoder<'a> {
             let start = self.out.len();
             self.plain(&fields[0], last(of_field(&entry, 1)))?;
             let key = self.out.split_off(start);
-            let place = *places.entry(key.clone()).or_insert(entries.len());
+            let place = *places.entry(key).or_insert(entries.len());
             match entries.get_mut(place) {
-                Some(earlier) => *earlier = (key, entry),
-                None => entries.push((key, entry)),
+                Some(earlier) => *earlier = item,
+                None => entries.push(item),
             }
         }
+        let mut keys = vec![""; entries.len()];
+        places.iter().for_each(|(key, place)| keys[*place] = key);
         self.out.push('{');
-        for (key, entry) in entries {
+        for (key, item) in keys.into_iter().zip(entries) {
+            // Reading it twice takes far less memory than keeping its fields.
+            let entry = self.items(id, &[*item])?;
             self.separate()?;
             let quote = if key.starts_with('"') { "" } else { "\"" };
-            self.out.extend([quote, &key, quote, ":"]);
+            self.out.extend([quote, key, quote, ":"]);
             self.value(&fields[1], of_field(&entry, 2), depth)?;
         }
         self.out.push('}');

@@ -9,6 +9,7 @@ mod encoder;
 mod scalars;
 mod well_known;
 
+use super::budget::JSON_BYTES_MAX;
 use super::types::{Id, Types};
 use super::wire::{Reader, Writer, unzigzag, zigzag};
 use crate::json::Json;
@@ -29,10 +30,9 @@ pub(super) fn encode(
     json: &str,
     name: Option<&str>,
 ) -> Result<Vec<u8>, SchemaError> {
-    if json.len() > limits::DECODED_BYTES_MAX {
-        let max = limits::DECODED_BYTES_MAX;
+    if json.len() > JSON_BYTES_MAX {
         return Err(SchemaError::Limit(format!(
-            "the record has more than {max} bytes of JSON"
+            "the record has more than {JSON_BYTES_MAX} bytes of JSON; make it smaller"
         )));
     }
     let id = match name {

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::Sides;
-use crate::limits::{DEPTH_MAX, INCOMPATIBILITIES_MAX, Steps};
+use crate::limits::{COMPARISON_STEPS_MAX, DEPTH_MAX, INCOMPATIBILITIES_MAX, Steps};
 use crate::protobuf::budget::{
-    DECLARATIONS_MAX, NAME_BYTES_MAX, OPTION_DEPTH_MAX, RECORD_FIELDS_MAX,
+    DECLARATIONS_MAX, JSON_BYTES_MAX, NAME_BYTES_MAX, OPTION_DEPTH_MAX, RECORD_FIELDS_MAX,
 };
 
 fn repeated(count: usize, each: impl Fn(usize) -> String) -> String {
@@ -103,12 +103,10 @@ fn a_comparison_stops_at_its_limits() {
     };
     let (new, old) = (wide("bool"), wide("bytes"));
     let mut steps = Steps::default();
+    steps.take(COMPARISON_STEPS_MAX - 35_000).unwrap();
     let mut compare = |it| new.incompatibilities(it, Sides::BACKWARD, &mut steps);
     assert_eq!(compare(&old).unwrap().len(), INCOMPATIBILITIES_MAX);
-    assert_eq!(
-        (0..1_000).take_while(|_| compare(&new).is_ok()).count(),
-        198
-    );
+    assert_eq!((0..10).take_while(|_| compare(&new).is_ok()).count(), 2);
 }
 
 #[test]
@@ -163,4 +161,8 @@ fn excess_in_a_record_is_refused() {
     assert_limit(schema.decode(&long), "when it is printed");
     let many = [vec![0], b"\x10\0".repeat(RECORD_FIELDS_MAX + 1)].concat();
     assert_limit(schema.decode(&many), "fields");
+    assert_limit(
+        schema.encode(&" ".repeat(JSON_BYTES_MAX + 1), None),
+        "bytes of JSON",
+    );
 }
