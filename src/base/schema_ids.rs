@@ -3,7 +3,7 @@
 /// The registry's only store.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
     Id(i32),
     Guid([u8; 16]),
@@ -18,4 +18,18 @@ pub enum SubjectStrategy {
     RecordName,
     /// `TOPIC-RECORD`.
     TopicRecordName,
+}
+
+/// By which strategy a topic checks the ids of its keys and of its values; `None` where it does not.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SchemaValidation {
+    pub key: Option<SubjectStrategy>,
+    pub value: Option<SubjectStrategy>,
+}
+
+impl SchemaValidation {
+    #[inline]
+    pub fn is_on(self) -> bool {
+        self.key.is_some() || self.value.is_some()
+    }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::alter::BrokerScope;
 use super::families;
 use super::layers::{BrokerSettings, Entries, Source};
+use super::schema_registry;
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
@@ -45,9 +46,11 @@ pub fn describe_topic(
     names: Option<&[String]>,
 ) -> Vec<DescribedSetting> {
     let defaults = TopicDefaults::from_broker(broker);
+    // Tools that copy a description to Kafka, or to an earlier release, must not meet Confluent's names.
+    let is_hidden = |name| table::is_internal(name) || schema_registry::is_topic_setting(name);
     table::topic_settings()
         .filter(|setting| is_wanted(setting.name, names))
-        .filter(|setting| !table::is_internal(setting.name) || overrides.contains_key(setting.name))
+        .filter(|setting| !is_hidden(setting.name) || overrides.contains_key(setting.name))
         .map(|setting| {
             let value = defaults.effective(setting.name, overrides);
             let mut synonyms = match table::topic_synonyms(setting.name).first() {

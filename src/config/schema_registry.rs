@@ -1,13 +1,32 @@
-//! The settings of the schema registry.
+//! The settings of the schema registry, and those by which a topic validates schema ids.
 
 use super::broker::BrokerConfig;
 use super::endpoint::Endpoint;
 use super::error::Problem;
-use super::layers::{BrokerSettings, Reader};
+use super::layers::{BrokerSettings, Entries, Reader};
+use super::tier::is_true;
 use super::{cluster, listeners};
+use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
 
 pub const LISTEN: &str = "ringmain.schema.registry.listen";
 pub const SECURITY_LISTENER: &str = "ringmain.schema.registry.security.listener";
+
+/// For keys, then for values: the topic setting that turns validation on, and the one with its strategy.
+pub const TOPIC_SETTINGS: [(&str, &str); 2] = [
+    (
+        "confluent.key.schema.validation",
+        "confluent.key.subject.name.strategy",
+    ),
+    (
+        "confluent.value.schema.validation",
+        "confluent.value.subject.name.strategy",
+    ),
+];
+
+const TOPIC_NAME: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+const RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+const TOPIC_RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+pub(super) const STRATEGY_CLASSES: [&str; 3] = [TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME];
 
 impl BrokerConfig {
     /// Where the registry listens. `None` if this node runs none, which a dedicated controller never does.
@@ -22,6 +41,37 @@ impl BrokerConfig {
     pub fn schema_registry_listener(&self) -> Option<String> {
         text(&self.settings, SECURITY_LISTENER)
     }
+}
+
+pub fn is_topic_setting(name: &str) -> bool {
+    (TOPIC_SETTINGS.iter()).any(|(switch, strategy)| name == *switch || name == *strategy)
+}
+
+/// Brokers have no defaults for these, so a topic's own entries tell.
+pub fn validation(overrides: &Entries) -> SchemaValidation {
+    let [key, value] = TOPIC_SETTINGS.map(|(switch, strategy)| {
+        is_true(overrides, switch).then(|| match overrides.get(strategy).map(|it| it.trim()) {
+            Some(RECORD_NAME) => SubjectStrategy::RecordName,
+            Some(TOPIC_RECORD_NAME) => SubjectStrategy::TopicRecordName,
+            _ => SubjectStrategy::TopicName,
+        })
+    });
+    SchemaValidation { key, value }
+}
+
+/// Refuses to turn a topic's validation on, for a broker that runs no registry. Where it is on already, other changes pass.
+pub fn check_change_without_registry(before: &Entries, after: &Entries) -> Result<(), String> {
+    let mut switches = TOPIC_SETTINGS.iter().map(|(switch, _)| switch);
+    match switches.find(|it| is_true(after, it) && !is_true(before, it)) {
+        Some(switch) => Err(format!(
+            "{switch} needs the schema registry, which this broker does not run. Set {LISTEN} on all brokers first."
+        )),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn is_set(settings: &BrokerSettings) -> bool {
+    text(settings, LISTEN).is_some()
 }
 
 pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
@@ -46,4 +96,55 @@ fn endpoint(settings: &BrokerSettings) -> Result<Option<Endpoint>, Problem> {
 fn text(settings: &BrokerSettings, key: &str) -> Option<String> {
     let text = Reader(|name: &str| settings.value(name)).text(key);
     text.filter(|it| !it.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::describe::describe_topic;
+
+    fn entries(pairs: &[(&str, &str)]) -> Entries {
+        pairs
+            .iter()
+            .map(|(name, text)| (name.to_string(), text.to_string()))
+            .collect()
+    }
+
+    #[test]
+    fn a_strategy_counts_only_where_validation_is_on() {
+        let [(_, key_strategy), (switch, strategy)] = TOPIC_SETTINGS;
+        for (class, expected) in [
+            (TOPIC_NAME, SubjectStrategy::TopicName),
+            (RECORD_NAME, SubjectStrategy::RecordName),
+            (TOPIC_RECORD_NAME, SubjectStrategy::TopicRecordName),
+        ] {
+            let own = entries(&[(key_strategy, class), (switch, " TRUE"), (strategy, class)]);
+            let found = validation(&own);
+            assert_eq!((found.key, found.value), (None, Some(expected)));
+        }
+    }
+
+    #[test]
+    fn without_a_registry_only_turning_validation_on_is_refused() {
+        for (switch, _) in TOPIC_SETTINGS {
+            let (on, off) = (entries(&[(switch, "true")]), entries(&[(switch, "false")]));
+            let error = check_change_without_registry(&off, &on).unwrap_err();
+            assert!(error.contains(LISTEN), "{error}");
+            for (before, after) in [(&on, &on), (&on, &off), (&Entries::new(), &off)] {
+                assert_eq!(check_change_without_registry(before, after), Ok(()));
+            }
+        }
+    }
+
+    #[test]
+    fn a_topic_is_described_with_only_those_that_it_has() {
+        let (switch, _) = TOPIC_SETTINGS[0];
+        let own = entries(&[(switch, "false")]);
+        let described = describe_topic(&BrokerSettings::default(), &own, None);
+        let names = described.iter().map(|it| it.name);
+        assert_eq!(
+            names.filter(|it| is_topic_setting(it)).collect::<Vec<_>>(),
+            [switch]
+        );
+    }
 }

@@ -300,7 +300,7 @@ impl TierConfig {
     }
 }
 
-fn is_true(overrides: &Entries, name: &str) -> bool {
+pub(super) fn is_true(overrides: &Entries, name: &str) -> bool {
     let text = overrides.get(name);
     text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
 }

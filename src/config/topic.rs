@@ -12,6 +12,7 @@ use ringmain_base::compact::CollectCompact;
 pub struct TopicDefaults {
     values: BTreeMap<&'static str, Value>,
     has_object_store: bool,
+    has_schema_registry: bool,
 }
 
 impl TopicDefaults {
@@ -31,11 +32,17 @@ impl TopicDefaults {
         Self {
             values: defaults.collect_compact(),
             has_object_store: super::tier::has_store(settings),
+            has_schema_registry: super::schema_registry::is_set(settings),
         }
     }
 
     pub(super) fn has_object_store(&self) -> bool {
         self.has_object_store
+    }
+
+    #[doc(hidden)]
+    pub fn has_schema_registry(&self) -> bool {
+        self.has_schema_registry
     }
 
     /// `max.decompressed.message.bytes` of a topic with these entries of its own.

@@ -50,7 +50,12 @@ fn every_key_without_our_prefix_is_kafkas() {
         for Setting { name, .. } in rows(resource) {
             let is_kafkas =
                 UNDEFINED.contains(name) || keys().any(|it| it[..2] == [resource, *name]);
-            assert!(is_kafkas || name.starts_with("ringmain."), "{name}");
+            let is_confluents =
+                resource == "topic" && crate::schema_registry::is_topic_setting(name);
+            assert!(
+                is_kafkas || is_confluents || name.starts_with("ringmain."),
+                "{name}"
+            );
         }
     }
 }

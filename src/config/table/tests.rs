@@ -95,6 +95,10 @@ fn only_settings_of_topics_alone_have_no_synonym() {
     assert_eq!(
         alone,
         [
+            "confluent.key.schema.validation",
+            "confluent.key.subject.name.strategy",
+            "confluent.value.schema.validation",
+            "confluent.value.subject.name.strategy",
             "errors.deadletterqueue.group.enable",
             "follower.replication.throttled.replicas",
             "internal.segment.bytes",

@@ -1,7 +1,8 @@
-//! Settings of a topic (Kafka 4.4, `LogConfig`).
+//! Settings of a topic (Kafka 4.4, `LogConfig`), and Confluent's for schema validation.
 
 use super::reasons::*;
 use super::{Setting, settings};
+use crate::schema_registry::STRATEGY_CLASSES;
 
 pub(super) const ROWS: &[Setting] = settings! {
     ["cleanup.policy", List, "delete", EachOf(&["compact", "delete"]), Medium, ClusterWide,
@@ -18,6 +19,18 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["compression.zstd.level", Int, "3", Between(-131072, 22), Medium, ClusterWide,
       Effective,
       "The Zstandard level used when the broker compresses."],
+    ["confluent.key.schema.validation", Boolean, "false", Any, Medium, ClusterWide, Effective,
+      "Whether a key that is not null needs a schema id that is registered under its subject. Needs \
+       `ringmain.schema.registry.listen` on all brokers."],
+    ["confluent.key.subject.name.strategy", String, "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+      OneOf(&STRATEGY_CLASSES), Medium, ClusterWide, Effective,
+      "How `confluent.key.schema.validation` names the subject."],
+    ["confluent.value.schema.validation", Boolean, "false", Any, Medium, ClusterWide, Effective,
+      "Whether a value that is not null needs a schema id that is registered under its subject. Needs \
+       `ringmain.schema.registry.listen` on all brokers."],
+    ["confluent.value.subject.name.strategy", String, "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+      OneOf(&STRATEGY_CLASSES), Medium, ClusterWide, Effective,
+      "How `confluent.value.schema.validation` names the subject."],
     ["delete.retention.ms", Long, "86400000", AtLeast(0), Medium, ClusterWide, Effective,
       "How long a compacted topic keeps tombstones, in milliseconds."],
     ["errors.deadletterqueue.group.enable", Boolean, "false", Any, Medium, ClusterWide, Effective,

@@ -30,6 +30,7 @@ use ringmain_config::alter::{self, Altered, BrokerScope, Change};
 use ringmain_config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
 };
+use ringmain_config::schema_registry::check_change_without_registry;
 use ringmain_config::{AlterError, BrokerConfig, BrokerSettings, Entries, group_overrides};
 use ringmain_io::executor;
 
@@ -253,6 +254,7 @@ fn edit(broker: &Broker, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
     let config = broker.config();
     let scope = match resource {
         ConfigResource::Topic(_) => {
+            let has_registry = broker.shard.registry().is_some();
             return ConfigEdit::from_fn(move |present| {
                 let defaults = &config.topic_defaults;
                 let altered = match &wish {
@@ -260,7 +262,12 @@ fn edit(broker: &Broker, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
                     Wish::Change(changes) => alter::alter_topic(defaults, present, changes),
                 };
                 // The controller has its check of topics warn about settings without effect.
-                Ok(altered.map_err(refused)?.entries)
+                let entries = altered.map_err(refused)?.entries;
+                if !has_registry {
+                    check_change_without_registry(present, &entries)
+                        .map_err(|it| ControllerErrorKind::InvalidConfig.with(it))?;
+                }
+                Ok(entries)
             });
         }
         ConfigResource::Broker(_) => BrokerScope::ThisBroker,

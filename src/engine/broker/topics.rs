@@ -13,8 +13,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 
-use super::Broker;
 use super::errors::{ResponseError, controller_code, text};
+use super::{Broker, repeated};
 use crate::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringmain_base::{NodeId, TopicId};
 use ringmain_cluster::controller::{
@@ -24,9 +24,11 @@ use ringmain_cluster::controller::{
 use ringmain_cluster::image::{
     DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, NUM_PARTITIONS, Overrides,
 };
-use ringmain_cluster::{Command, ControllerError, MetadataImage, Reply, TopicImage};
-use ringmain_config::BrokerConfig;
+use ringmain_cluster::{
+    Command, ControllerError, ControllerErrorKind, MetadataImage, Reply, TopicImage,
+};
 use ringmain_config::describe::{DescribedSetting, describe_topic};
+use ringmain_config::{BrokerConfig, Entries, schema_registry};
 use ringmain_io::executor;
 
 impl Broker {
@@ -130,7 +132,11 @@ fn as_requested(configs: Overrides) -> Vec<(String, Option<String>)> {
     configs.map(|(key, value)| (key, Some(value))).collect()
 }
 
-pub async fn create_topics(broker: &Broker, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub async fn create_topics(
+    broker: &Broker,
+    mut request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let refused = take_needing_registry(broker, &mut request.topics);
     let names: Vec<TopicName> = request
         .topics
         .iter()
@@ -140,7 +146,7 @@ pub async fn create_topics(broker: &Broker, request: CreateTopicsRequest) -> Cre
         topics: request.topics.into_iter().map(new_topic).collect(),
         validate_only: request.validate_only,
     };
-    let topics = match broker.control.submit(command).await {
+    let mut topics = match broker.control.submit(command).await {
         Ok(Reply::TopicsCreated(results)) => {
             // Describing the settings of thousands of topics takes a while.
             let _turn = broker.describing.acquire(1).await;
@@ -161,7 +167,40 @@ pub async fn create_topics(broker: &Broker, request: CreateTopicsRequest) -> Cre
             .map(|name| created_topic(broker, name, Err(error.clone())))
             .collect(),
     };
+    topics.extend(refused);
     CreateTopicsResponse::default().with_topics(topics)
+}
+
+/// Refuses the topics that would validate schema ids, unless this node runs a registry. The controller's own check of settings
+/// also serves restores and changes to existing topics, which must pass.
+fn take_needing_registry(
+    broker: &Broker,
+    topics: &mut Vec<CreatableTopic>,
+) -> Vec<CreatableTopicResult> {
+    let refusal = |topic: &CreatableTopic| {
+        let configs = topic
+            .configs
+            .iter()
+            .filter(|it| schema_registry::is_topic_setting(&it.name));
+        let entries =
+            configs.filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
+        schema_registry::check_change_without_registry(&Entries::new(), &entries.collect()).err()
+    };
+    let mut refused = Vec::new();
+    if broker.shard.registry().is_some() || topics.iter().all(|it| refusal(it).is_none()) {
+        return refused;
+    }
+    // The controller refuses those.
+    let repeated = repeated(topics.iter().map(|it| it.name.clone()));
+    topics.retain(|topic| {
+        let Some(message) = refusal(topic).filter(|_| !repeated.contains(&topic.name)) else {
+            return true;
+        };
+        let error = ControllerErrorKind::InvalidConfig.with(message);
+        refused.push(created_topic(broker, topic.name.clone(), Err(error)));
+        false
+    });
+    refused
 }
 
 fn new_topic(topic: CreatableTopic) -> NewTopic {

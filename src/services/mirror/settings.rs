@@ -8,8 +8,8 @@ use ringmain_client::TopicInfo;
 use ringmain_client::configs::{ConfigSource, DescribedConfig};
 use ringmain_cluster::controller::links::following::{SourceTopic, is_local_setting};
 use ringmain_cluster::image::Overrides;
-use ringmain_config::TopicDefaults;
 use ringmain_config::table::{Support, topic_setting};
+use ringmain_config::{TopicDefaults, schema_registry};
 
 /// These carry over also where the source has them by default, since defaults differ.
 const EFFECTIVE_SETTINGS: [&str; 12] = [
@@ -59,6 +59,23 @@ pub(super) fn source_topic(
                 );
                 notes.push(Note::new("setting", subject, reason));
             }
+        }
+    }
+    for (switch, strategy) in schema_registry::TOPIC_SETTINGS {
+        // With another strategy than the source's, validation would refuse sound records.
+        let is_lost = |it: &DescribedConfig| {
+            it.name == strategy && is_changed(strategy, it.value.as_deref().unwrap_or_default())
+        };
+        if !settings.contains_key(strategy)
+            && configs.iter().any(is_lost)
+            && settings.remove(switch).is_some()
+        {
+            let subject = format!("{}: {switch}", shortened(&topic.name));
+            notes.push(Note::new(
+                "setting",
+                subject,
+                format!("its {strategy} does not carry over"),
+            ));
         }
     }
     SourceTopic {
@@ -117,7 +134,15 @@ fn carries_over(
     {
         return Err("a link cannot copy records in a message format from before Kafka 0.11; raise it at the source".to_owned());
     }
-    let is_tuned = TUNED_SETTINGS.contains(&name) && is_changed(name, value);
+    let is_of_registry = schema_registry::is_topic_setting(name);
+    if is_of_registry && !defaults.has_schema_registry() {
+        let reason = format!(
+            "it needs the schema registry; set {} on all brokers",
+            schema_registry::LISTEN
+        );
+        return if is_own { Err(reason) } else { Ok(false) };
+    }
+    let is_tuned = (is_of_registry || TUNED_SETTINGS.contains(&name)) && is_changed(name, value);
     if !is_own && !is_tuned && !EFFECTIVE_SETTINGS.contains(&name) {
         return Ok(false);
     }
@@ -135,6 +160,43 @@ fn carries_over(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn schema_validation_carries_over_only_with_a_registry_and_its_strategy() {
+        const RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+        let (switch, strategy) = schema_registry::TOPIC_SETTINGS[1];
+        let topic = TopicInfo {
+            name: "orders".to_owned(),
+            id: ringmain_base::TopicId::ZERO,
+            error_code: 0,
+            is_internal: false,
+            partitions: Vec::new(),
+        };
+        for (listen, source, class, carried, noted) in [
+            ("", ConfigSource::Topic, RECORD_NAME, 0, 2),
+            ("", ConfigSource::Default, RECORD_NAME, 0, 0),
+            (":8081", ConfigSource::Topic, RECORD_NAME, 2, 0),
+            (":8081", ConfigSource::Default, RECORD_NAME, 2, 0),
+            (":8081", ConfigSource::Topic, "org.example.Strategy", 0, 2),
+        ] {
+            let defaults = TopicDefaults::from_broker(&ringmain_config::BrokerSettings {
+                static_entries: [(schema_registry::LISTEN.to_owned(), listen.to_owned())].into(),
+                ..Default::default()
+            });
+            let configs =
+                [(switch, "true"), (strategy, class)].map(|(name, value)| DescribedConfig {
+                    name: name.to_owned(),
+                    value: Some(value.to_owned()),
+                    source,
+                    is_read_only: false,
+                    is_sensitive: false,
+                });
+            let mut notes = Vec::new();
+            let mirror = source_topic(&topic, configs.into(), &defaults, &mut notes);
+            let found = (mirror.settings.len(), notes.len());
+            assert_eq!(found, (carried, noted), "{listen} {source:?} {class}");
+        }
+    }
 
     #[test]
     fn the_timestamp_limit_of_kafka_3_holds_where_no_newer_one_does() {
