@@ -31,14 +31,25 @@ use ringmain::protocol::frame::RequestHeader;
 use ringmain::protocol::produce::ProduceRequest;
 use ringmain::protocol::records::{ValidationRules, validate};
 use ringmain::storage::index::{IndexedBatch, SegmentIndex};
+use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
+use ringmain_protocol::ingest::Ingest;
 
 use engine::{Engine, Failure, NOW, placed};
 
 const RECORD_BYTES: usize = 1024;
 const PARTITIONS: i32 = 8;
+const RULES: ValidationRules = ValidationRules {
+    produce_version: 9,
+    batch_bytes_max: 1 << 20,
+    keys_required: false,
+    log_append_time: false,
+    timestamp_before_ms_max: i64::MAX,
+    timestamp_after_ms_max: 3_600_000,
+    now: NOW,
+};
 
 criterion_group!(
-    hot_paths, checksums, batches, copies, appends, requests, producers, indexes
+    hot_paths, checksums, batches, schema_ids, copies, appends, requests, producers, indexes
 );
 criterion_main!(hot_paths);
 
@@ -96,15 +107,6 @@ fn batches(criterion: &mut Criterion) {
             },
         );
     }
-    let rules = ValidationRules {
-        produce_version: 9,
-        batch_bytes_max: 1 << 20,
-        keys_required: false,
-        log_append_time: false,
-        timestamp_before_ms_max: i64::MAX,
-        timestamp_after_ms_max: 3_600_000,
-        now: NOW,
-    };
     for compression in [
         Compression::None,
         Compression::Gzip,
@@ -117,13 +119,42 @@ fn batches(criterion: &mut Criterion) {
             ("validate", batch(250, compression)),
             ("validate_16_kib", sized_batch(148, 100, compression)),
         ] {
-            validate(&bytes, &rules).expect("the batch is sound");
+            validate(&bytes, &RULES).expect("the batch is sound");
             group.throughput(Throughput::Bytes(bytes.len() as u64));
             let name = format!("{compression:?}").to_lowercase();
             group.bench_function(BenchmarkId::new(case, name), |bencher| {
-                bencher.iter(|| validate(black_box(&bytes), &rules));
+                bencher.iter(|| validate(black_box(&bytes), &RULES));
             });
         }
+    }
+    group.finish();
+}
+
+/// What schema validation adds to the ingest of a Java producer's default batch, full of small records with one id.
+fn schema_ids(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("ingest");
+    let (mut builder, mut value) = (BatchBuilder::new(NOW), [7; 100]);
+    value[0] = 0;
+    for _ in 0..148 {
+        builder.push(NOW, None, Some(&value), &[]);
+    }
+    let bytes = builder.build(Compression::None);
+    group.throughput(Throughput::Bytes(bytes.len() as u64));
+    for (case, value) in [
+        ("without_ids", None),
+        ("with_ids", Some(SubjectStrategy::TopicName)),
+    ] {
+        let ingest = Ingest {
+            rules: RULES,
+            record_bytes_max: None,
+            compression: None,
+            level: None,
+            schema_validation: SchemaValidation { key: None, value },
+        };
+        group.bench_function(case, |bencher| {
+            let run = |records| ingest.run(records).expect("the batch is sound");
+            bencher.iter_batched(|| BytesMut::from(&bytes[..]), run, BatchSize::LargeInput);
+        });
     }
     group.finish();
 }

@@ -30,6 +30,17 @@ pub const BATCH_HEADER_BYTES: usize = 61;
 /// and consumers hold them in memory at once; librdkafka gives up at 100 MB. Beyond it: INVALID_RECORD.
 pub const PRODUCED_RECORDS_BYTES_MAX: u64 = 64 << 20;
 
+/// Different schema ids among the keys, or among the values, of a batch whose topic validates them. It bounds a question to
+/// the schema registry. Beyond it: INVALID_RECORD.
+pub const SCHEMA_IDS_PER_BATCH_MAX: usize = 1000;
+
+/// Schema ids that a core remembers as allowed, counted once for each topic. Beyond it, the core forgets all and asks again.
+pub const ALLOWED_SCHEMA_IDS_PER_CORE_MAX: usize = 16_384;
+const _: () = assert!(ALLOWED_SCHEMA_IDS_PER_CORE_MAX >= 2 * SCHEMA_IDS_PER_BATCH_MAX);
+
+/// How long a batch waits for the schema registry. Beyond it: KAFKA_STORAGE_ERROR, after which producers retry.
+pub const SCHEMA_ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Threads of one core for each lane of CPU-heavy work. Further jobs wait.
 pub const WORKER_THREADS_PER_LANE_MAX: usize = 2;
 

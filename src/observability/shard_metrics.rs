@@ -46,6 +46,7 @@ pub struct ShardMetrics {
     pub(super) successful_authentications: Count,
     pub(super) failed_authentications: Count,
     pub(super) throttled_requests: Count,
+    pub(super) schema_refusals: Count,
     pub(super) share_delivered: Count,
     pub(super) share_redelivered: Count,
     pub(super) share_accepted: Count,
@@ -124,6 +125,7 @@ impl ShardMetrics {
             successful_authentications: Count::default(),
             failed_authentications: Count::default(),
             throttled_requests: Count::default(),
+            schema_refusals: Count::default(),
             share_delivered: Count::default(),
             share_redelivered: Count::default(),
             share_accepted: Count::default(),
@@ -270,6 +272,11 @@ impl ShardMetrics {
     #[doc(hidden)]
     pub fn count_throttled_request(&self) {
         self.throttled_requests.add(1);
+    }
+
+    #[doc(hidden)]
+    pub fn count_schema_refusal(&self) {
+        self.schema_refusals.add(1);
     }
 
     #[doc(hidden)]

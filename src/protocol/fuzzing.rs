@@ -7,6 +7,7 @@ use super::batch::Compression;
 use super::ingest::{Attempt, Effort, Ingest};
 use super::records::{RecordsError, ValidBatch, ValidationRules};
 use super::{share, transcode};
+use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
 
 /// The version in which `kafka-protocol` encodes a request that is to be sent in `version`.
 pub fn request_version(api_key: i16, version: i16) -> i16 {
@@ -30,9 +31,14 @@ pub fn ingest(
         record_bytes_max: None,
         compression,
         level: Some(1),
+        schema_validation: SchemaValidation {
+            key: None,
+            // Collecting ids changes no result, so both walks meet the same oracle.
+            value: is_inline.then_some(SubjectStrategy::TopicName),
+        },
     };
     let ingested = match is_inline {
-        true => match ingest.run_within(Effort::INLINE, &|| false, batch.into()) {
+        true => match ingest.run_within(Effort::INLINE, &|| false, &|_| true, batch.into()) {
             Ok(Attempt::Expensive(_)) => return None,
             Ok(Attempt::Done(ingested)) => Ok(ingested),
             Err(error) => Err(error),

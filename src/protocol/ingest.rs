@@ -5,9 +5,12 @@ use bytes::BytesMut;
 
 use super::batch::{BatchHeader, Compression};
 use super::compression::{Framing, is_cheap_to_decode, is_cheap_to_encode};
+use super::records::schema_ids::BatchIds;
 use super::records::{
-    Inspected, RecordsError, ValidBatch, ValidationRules, inspect, inspect_within, recompress_sized,
+    IdCollection, Inspected, RecordsError, ValidBatch, ValidationRules, inspect, inspect_within,
+    recompress_sized,
 };
+use ringmain_base::schema_ids::SchemaValidation;
 
 /// How much work [`Ingest::run_within`] does before it gives up.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +44,8 @@ pub struct Ingest {
     pub compression: Option<Compression>,
     /// The level of that compression.
     pub level: Option<i32>,
+    /// Which schema ids to collect. The caller judges them.
+    pub schema_validation: SchemaValidation,
 }
 
 /// A batch that is ready for the log.
@@ -49,10 +54,15 @@ pub struct Ingested {
     pub records: BytesMut,
     pub valid: ValidBatch,
     pub log_append_time: bool,
+    pub schema_ids: BatchIds,
 }
 
 /// See [`Ingest::run_within`].
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost every batch an allocation"
+)]
 pub enum Attempt {
     Done(Ingested),
     /// The batch, unchanged.
@@ -62,16 +72,19 @@ pub enum Attempt {
 impl Ingest {
     /// May take minutes.
     pub fn run(&self, records: BytesMut) -> Result<Ingested, RecordsError> {
-        let inspected = inspect(&records, &self.rules)?;
-        self.finish(records, &inspected)
+        let mut ids = BatchIds::default();
+        let inspected = inspect(&records, &self.rules, self.collection(&mut ids))?;
+        self.finish(records, &inspected, ids)
     }
 
     /// The same as [`run`](Self::run), if that takes no more than `effort`. The caller's clock,
     /// `is_overdue`, bounds the decoding of gzip, so that ordinary batches need not be judged by the worst case.
+    /// A batch is also expensive unless the caller `can_judge` its schema ids at once.
     pub fn run_within(
         &self,
         effort: Effort,
         is_overdue: &dyn Fn() -> bool,
+        can_judge: &dyn Fn(&BatchIds) -> bool,
         records: BytesMut,
     ) -> Result<Attempt, RecordsError> {
         let header = BatchHeader::parse(&records).ok();
@@ -96,12 +109,18 @@ impl Ingest {
                     )
             })
         };
-        match inspect_within(&records, &self.rules, effort.records_bytes_max, is_overdue)?
-            .filter(is_cheap)
-        {
-            Some(inspected) => self.finish(records, &inspected).map(Attempt::Done),
+        let (mut ids, bytes_max) = (BatchIds::default(), effort.records_bytes_max);
+        let collection = self.collection(&mut ids);
+        let inspected = inspect_within(&records, &self.rules, bytes_max, is_overdue, collection)?;
+        match inspected.filter(|it| is_cheap(it) && can_judge(&ids)) {
+            Some(inspected) => self.finish(records, &inspected, ids).map(Attempt::Done),
             None => Ok(Attempt::Expensive(records)),
         }
+    }
+
+    fn collection<'a>(&self, ids: &'a mut BatchIds) -> IdCollection<'a> {
+        let validation = self.schema_validation;
+        validation.is_on().then_some((validation, ids))
     }
 
     /// The codec with which the records must be compressed again, if they must.
@@ -115,6 +134,7 @@ impl Ingest {
         &self,
         mut records: BytesMut,
         inspected: &Inspected,
+        schema_ids: BatchIds,
     ) -> Result<Ingested, RecordsError> {
         let bytes = inspected.largest_decompressed_bytes;
         if let Some(limit) = self.record_bytes_max.filter(|it| bytes > u64::from(*it)) {
@@ -132,6 +152,7 @@ impl Ingest {
             records,
             valid: inspected.valid,
             log_append_time: self.rules.log_append_time,
+            schema_ids,
         })
     }
 }

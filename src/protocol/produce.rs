@@ -215,7 +215,8 @@ fn put_partition(buffer: &mut BytesMut, partition: &ProducePartitionResponse, ve
         buffer.put_count(partition.record_errors.len(), flexible);
         for error in &partition.record_errors {
             buffer.put_i32(error.batch_index);
-            buffer.put_nullable_string(Some(error.message), flexible);
+            let own = Some(error.message).filter(|it| !it.is_empty());
+            buffer.put_nullable_string(own.or(partition.error_message.as_deref()), flexible);
             buffer.put_no_tags(flexible);
         }
         buffer.put_nullable_string(partition.error_message.as_deref(), flexible);
@@ -292,7 +293,7 @@ mod tests {
                 base_offset: Offset(offset),
                 log_append_time: TimestampMs(-1),
                 log_start_offset: Offset(2),
-                record_errors: vec![RecordError { batch_index: 4, message: "no" }],
+                record_errors: vec![RecordError { batch_index: 4, message: "no" }, RecordError::with_message_of_batch(5)],
                 error_message: Some("all of it".to_owned()),
             };
             let response = [ProduceTopicResponse { topic, partitions: vec![partition] }];
@@ -309,6 +310,8 @@ mod tests {
             prop_assert_eq!(partition.error_code, 87);
             if version >= 8 {
                 prop_assert_eq!(partition.record_errors[0].batch_index, 4);
+                let messages = partition.record_errors.iter().map(|it| it.batch_index_error_message.as_deref());
+                prop_assert_eq!(messages.collect::<Vec<_>>(), [Some("no"), Some("all of it")]);
                 prop_assert_eq!(partition.error_message.as_deref(), Some("all of it"));
             }
         }

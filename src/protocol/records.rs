@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod equivalence_tests;
+pub mod schema_ids;
 mod walk;
 
 use std::io::{self, Read};
@@ -14,8 +15,10 @@ use super::compression::{
     with_single_block,
 };
 use ringmain_base::limits::{BATCH_HEADER_BYTES, PRODUCED_RECORDS_BYTES_MAX};
+use ringmain_base::schema_ids::SchemaValidation;
 use ringmain_base::{Offset, TimestampMs};
-use walk::{SliceSource, Source, StreamSource, SummedSource, damaged, walk};
+use schema_ids::BatchIds;
+use walk::{SliceSource, Source, StreamSource, SummedSource, damaged, walk, walk_fields};
 
 /// What a topic demands of records.
 #[derive(Debug, Clone, Copy)]
@@ -62,6 +65,17 @@ pub struct RecordError {
     pub message: &'static str,
 }
 
+impl RecordError {
+    /// For a message that is not static: a response repeats the batch's in place of an empty one.
+    #[doc(hidden)]
+    pub fn with_message_of_batch(batch_index: i32) -> Self {
+        Self {
+            batch_index,
+            message: "",
+        }
+    }
+}
+
 /// What the validation learnt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValidBatch {
@@ -82,19 +96,26 @@ pub(super) struct Inspected {
     pub framing: Framing,
 }
 
+/// Which schema ids to collect, and where.
+pub(super) type IdCollection<'a> = Option<(SchemaValidation, &'a mut BatchIds)>;
+
 /// The most single errors that a reply lists.
 const RECORD_ERRORS_MAX: usize = 100;
 
 /// Checks the records of one partition in a Produce request: exactly one sound batch of magic 2.
 pub fn validate(records: &[u8], rules: &ValidationRules) -> Result<ValidBatch, RecordsError> {
-    inspect(records, rules).map(|inspected| inspected.valid)
+    inspect(records, rules, None).map(|inspected| inspected.valid)
 }
 
 /// [`validate`], with all that it learnt.
-pub(super) fn inspect(records: &[u8], rules: &ValidationRules) -> Result<Inspected, RecordsError> {
+pub(super) fn inspect(
+    records: &[u8],
+    rules: &ValidationRules,
+    ids: IdCollection<'_>,
+) -> Result<Inspected, RecordsError> {
     let bytes_max = rules.batch_bytes_max;
     let limit = (bytes_max as u64).clamp(PRODUCED_RECORDS_BYTES_MAX, DECOMPRESSED_BYTES_MAX - 1);
-    inspect_within(records, rules, limit, &|| false)?.ok_or_else(|| {
+    inspect_within(records, rules, limit, &|| false, ids)?.ok_or_else(|| {
         RecordsError::Invalid(format!(
             "the records of the batch decompress to more than {limit} bytes: send smaller batches, or raise \
              max.message.bytes to their uncompressed size (below {DECOMPRESSED_BYTES_MAX})"
@@ -108,12 +129,13 @@ pub(super) fn inspect_within(
     rules: &ValidationRules,
     records_bytes_max: u64,
     is_overdue: &dyn Fn() -> bool,
+    mut ids: IdCollection<'_>,
 ) -> Result<Option<Inspected>, RecordsError> {
     let (header, compression) = check_envelope(records, rules)?;
     let packed = &records[BATCH_HEADER_BYTES..];
     if compression == Compression::None {
         let mut source = SummedSource::new(records);
-        let checked = check_records(&header, &mut source, rules);
+        let checked = check_records(&header, &mut source, rules, &mut ids);
         // A wrong checksum explains all else that is wrong.
         header.check_crc(source.crc())?;
         return Ok(Some(Inspected {
@@ -126,7 +148,7 @@ pub(super) fn inspect_within(
     BatchHeader::parse_checked(records)?;
     let checked = with_single_block(compression, packed, records_bytes_max, |plain| {
         let (valid, largest_decompressed_bytes) =
-            check_records(&header, &mut SliceSource(plain), rules)?;
+            check_records(&header, &mut SliceSource(plain), rules, &mut ids)?;
         Ok(Inspected {
             valid,
             records_bytes: plain.len() as u64,
@@ -144,6 +166,7 @@ pub(super) fn inspect_within(
             rules,
             records_bytes_max,
             is_overdue,
+            ids,
         ),
     }
 }
@@ -156,6 +179,7 @@ fn inspect_stream(
     rules: &ValidationRules,
     records_bytes_max: u64,
     is_overdue: &dyn Fn() -> bool,
+    mut ids: IdCollection<'_>,
 ) -> Result<Option<Inspected>, RecordsError> {
     let mut decoder = Decoder::new(compression, packed, is_overdue).map_err(unreadable)?;
     // Given room for a whole frame, libzstd skips checks that a consumer with a smaller buffer makes.
@@ -165,7 +189,7 @@ fn inspect_stream(
         .map_err(unreadable)
         .and_then(|()| {
             let stream = first.chain(decoder.by_ref().take(records_bytes_max));
-            check_records(header, &mut StreamSource::new(stream), rules)
+            check_records(header, &mut StreamSource::new(stream), rules, &mut ids)
         });
     let records_bytes = decoder.decoded_bytes();
     if records_bytes > records_bytes_max || (checked.is_err() && is_overdue()) {
@@ -307,6 +331,7 @@ fn check_records(
     header: &BatchHeader,
     source: &mut impl Source,
     rules: &ValidationRules,
+    ids: &mut IdCollection<'_>,
 ) -> Result<(ValidBatch, u64), RecordsError> {
     check_header(header).map_err(RecordsError::Invalid)?;
     if header.attributes.is_log_append_time() {
@@ -329,8 +354,14 @@ fn check_records(
         error_count: 0,
         invalid_timestamp: false,
     };
-    let largest_bytes =
-        walk(header, source, &mut |record| checks.check(&record)).map_err(unreadable)?;
+    let walked = match ids {
+        None => walk(header, source, &mut |record| checks.check(&record)),
+        Some((validation, ids)) => walk_fields(header, source, &mut |record, fields| {
+            ids.add(*validation, checks.next_delta, &fields);
+            checks.check(&record);
+        }),
+    };
+    let largest_bytes = walked.map_err(unreadable)?;
     Ok((checks.finish(header)?, largest_bytes))
 }
 
@@ -346,7 +377,7 @@ struct RecordChecks<'a> {
 }
 
 impl RecordChecks<'_> {
-    #[inline]
+    #[inline(always)]
     fn check(&mut self, record: &RecordView) {
         if record.offset_delta != self.next_delta {
             self.fail("the record's offset does not follow the one before");

@@ -157,16 +157,20 @@ pub enum StorageError {
 }
 
 /// Why a healthy leader has a producer try again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Busy {
     #[error(
         "no memory for another producer's state; reuse producers, or raise ringmain.producer.state.bytes"
     )]
     ProducerStateFull,
-    #[error("too many batches wait for compression work on this core; try again")]
+    #[error(
+        "too many batches wait for compression work or the schema registry on this core; try again"
+    )]
     QueueFull,
     #[error("the topic is a mirror until its promotion ends; try again")]
     Unpromoted,
+    #[error("the schema registry cannot check the batch's schema ids: {0}; try again")]
+    SchemaRegistry(Box<str>),
 }
 
 impl From<RecordsError> for ReplicaError {

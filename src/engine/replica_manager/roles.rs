@@ -6,6 +6,7 @@ use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
 use ringmain_cluster::reports::BrokerEpoch;
+use ringmain_config::schema_registry;
 use ringmain_io::runtime::Runtime;
 use ringmain_storage::lost;
 
@@ -123,6 +124,7 @@ impl<R: Runtime> ReplicaManager<R> {
         }
         let (config, image) = (self.config(), self.image());
         let (mut topic_id, mut tier, mut record_bytes_max) = (None, None, None);
+        let mut validation = None;
         for key in keys {
             let (Ok(partition), Some(store)) = (self.get(key), self.store_with(key)) else {
                 continue;
@@ -132,7 +134,9 @@ impl<R: Runtime> ReplicaManager<R> {
                 tier = topic.and_then(|it| self.0.hooks.tier_config(&config, it));
                 record_bytes_max =
                     topic.map(|it| config.topic_defaults.record_bytes_max(&it.overrides));
+                validation = topic.map(|it| schema_registry::validation(&it.overrides));
             }
+            partition.set_schema_validation(validation.unwrap_or_default());
             partition.limit_record_bytes(record_bytes_max);
             partition.configure_tier(tier, &image);
             if partition.is_tiered() {

@@ -1,7 +1,8 @@
 //! Produced batches on their way into the logs of this shard.
 //!
 //! A batch is validated and appended when its call starts. One that would stall the core goes to a worker thread
-//! instead. **Invariant:** later batches of that partition queue behind it, so the partition's order is kept.
+//! instead, as does one with a schema id that the registry must be asked about.
+//! **Invariant:** later batches of that partition queue behind it, so the partition's order is kept.
 
 use std::cell::{LazyCell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -12,6 +13,7 @@ use super::commits::AppendedBatch;
 use super::core::Shard;
 use super::mailbox::Stopping;
 use super::messages::{PartitionKey, ProduceItem, ShardDisk};
+use super::schema_checks::IdCheck;
 
 use crate::partition::{Busy, Partition, PartitionError, ReplicaError};
 use ringmain_base::TimestampMs;
@@ -20,7 +22,8 @@ use ringmain_io::executor;
 use ringmain_io::local::{Notify, OneshotReceiver, OneshotSender, Permit, Semaphore, oneshot};
 use ringmain_io::workers::{self, Lane};
 use ringmain_protocol::batch::BatchHeader;
-use ringmain_protocol::ingest::{Attempt, Effort, Ingested};
+use ringmain_protocol::ingest::{Attempt, Effort, Ingest, Ingested};
+use ringmain_protocol::records::schema_ids::BatchIds;
 
 /// After this much time on the executor, the remaining batches of a call are queued, however cheap.
 const CALL_TIME_MAX: Duration = Duration::from_millis(10);
@@ -237,10 +240,31 @@ impl Shard {
         let partition = self
             .writable(item.key, item.requires_all)
             .map_err(|error| self.refuse(&item, error))?;
-        let ingest = partition.ingest(item.produce_version, now);
+        let (topic, validation) = (
+            item.key.topic_id,
+            partition.schema_validation_of(&item.records),
+        );
+        let ingest = Ingest {
+            schema_validation: validation,
+            ..partition.ingest(item.produce_version, now)
+        };
+        let can_judge = |ids: &BatchIds| {
+            self.can_judge_ids(IdCheck {
+                topic,
+                validation,
+                ids,
+            })
+        };
+        let is_overdue = deadline(CALL_TIME_MAX);
         Ok(
-            match ingest.run_within(Effort::INLINE, &deadline(CALL_TIME_MAX), item.records)? {
+            match ingest.run_within(Effort::INLINE, &is_overdue, &can_judge, item.records)? {
                 Attempt::Done(ingested) => {
+                    let ids = &ingested.schema_ids;
+                    self.check_ids(IdCheck {
+                        topic,
+                        validation,
+                        ids,
+                    })?;
                     Outcome::Appended(self.append(item.key, partition, ingested, now)?)
                 }
                 Attempt::Expensive(records) => Outcome::Deferred(ProduceItem { records, ..item }),
@@ -265,6 +289,8 @@ impl Shard {
         } = item;
 
         let mut ingest = partition.ingest(produce_version, TimestampMs::now());
+        let validation = partition.schema_validation_of(&records);
+        ingest.schema_validation = validation;
         if BatchHeader::parse(&records).is_ok_and(|header| partition.is_retry(&header)) {
             // It is not stored again, and recompression may be what made the first attempt time out.
             (ingest.compression, ingest.level) = (None, None);
@@ -274,6 +300,7 @@ impl Shard {
             ingest.run_within(
                 Effort::SHORT,
                 &|| executor::thread_cpu_time() > end,
+                &|_| true,
                 records,
             )
         };
@@ -285,12 +312,26 @@ impl Shard {
                 workers::run(Lane::Long, move || ingest.run(records)).await?
             }
         };
-        let now = TimestampMs::now();
+        let refuse =
+            |error| self.refuse_batch(key, &ingested.valid.header, error, TimestampMs::now());
+        let (topic, ids) = (key.topic_id, &ingested.schema_ids);
+        let confirmed = self.confirm_ids(IdCheck {
+            topic,
+            validation,
+            ids,
+        });
+        confirmed.await.map_err(refuse)?;
         // The topic may have been deleted meanwhile, or another leader elected.
         let partition = self
             .writable(key, requires_all)
-            .map_err(|error| self.refuse_batch(key, &ingested.valid.header, error, now))?;
-        self.append(key, partition, ingested, now)
+            .map_err(|error| refuse(error.into()))?;
+        // Its settings may have changed, or the partition may have forgotten the batch that this one repeats.
+        let demanded = partition.schema_validation_of(&ingested.records);
+        if demanded.is_on() && demanded != validation {
+            let reason = "what the topic demands has changed meanwhile";
+            return Err(refuse(Busy::SchemaRegistry(reason.into()).into()));
+        }
+        self.append(key, partition, ingested, TimestampMs::now())
     }
 
     pub(super) fn writable(

@@ -186,3 +186,59 @@ fn refusal(error: impl Into<ReplicaError>) -> AppendIfError {
         error => AppendIfError::Refused(error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::zip;
+
+    use super::*;
+    use crate::shard::testing::{Leader, NOW, batch_of, with_leader};
+    use ringmain_io::ring::across_threads;
+    use ringmain_protocol::batch::Compression;
+    use ringmain_protocol::builder::BatchBuilder;
+
+    async fn append(
+        leader: &Leader,
+        epoch: i32,
+        end: i64,
+        value: &[u8],
+    ) -> Result<(), AppendIfError> {
+        let batch = batch_of(BatchBuilder::new(NOW), &[value], Compression::None);
+        let (topic, timeout) = (leader.key.topic_id, Duration::from_secs(60));
+        across_threads(
+            leader
+                .handle
+                .append_if(topic, 0, epoch, end, batch, timeout),
+        )
+        .await
+    }
+
+    #[test]
+    fn a_batch_is_appended_only_in_its_epoch_and_at_its_offset() {
+        with_leader(async |leader| {
+            assert_eq!(append(&leader, 0, 0, b"a").await, Ok(()));
+            assert_eq!(leader.partition.high_watermark(), Offset(1));
+            for (epoch, end) in [(0, 0), (0, 2), (1, 1), (-1, 1)] {
+                let outcome = append(&leader, epoch, end, b"b").await;
+                assert_eq!(outcome, Err(AppendIfError::Conflict), "{epoch} {end}");
+            }
+            let outcome = append(&leader, 0, 1, &vec![0; 2 << 20]).await;
+            assert_eq!(outcome, Err(AppendIfError::TooLarge));
+            assert_eq!(leader.partition.log_end(), Offset(1));
+        });
+    }
+
+    #[test]
+    fn of_two_writers_at_one_offset_one_wins() {
+        with_leader(async |leader| {
+            let both = zip(append(&leader, 0, 0, b"a"), append(&leader, 0, 0, b"b"));
+            let outcomes: [_; 2] = both.await.into();
+            assert!(outcomes.contains(&Ok(())), "{outcomes:?}");
+            assert!(
+                outcomes.contains(&Err(AppendIfError::Conflict)),
+                "{outcomes:?}"
+            );
+            assert_eq!(leader.partition.log_end(), Offset(1));
+        });
+    }
+}

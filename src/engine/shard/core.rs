@@ -20,6 +20,7 @@ use super::partitions::{Found, Partitions, Replicas};
 use super::produce::Produces;
 use super::registry_link::RegistryLink;
 use super::replication::Peers;
+use super::schema_checks::AllowedIds;
 use super::tiering::{ShardHost, TierLink};
 use crate::net::{CoreUnsent, RequestBudget};
 use crate::partition::tier::Tiering;
@@ -66,6 +67,7 @@ pub struct Shard {
     peers: Peers,
     security: OnceCell<Arc<NodeSecurity>>,
     registry: OnceCell<Arc<RegistryLink>>,
+    allowed_ids: AllowedIds,
     tiering: OnceCell<Rc<Tiering<ShardHost>>>,
     metrics: Arc<ShardMetrics>,
     request_observer: Rc<RequestObserver>,
@@ -118,6 +120,7 @@ impl Shard {
             peers: Peers::new(config.cluster().session_timeout),
             security: OnceCell::new(),
             registry: OnceCell::new(),
+            allowed_ids: AllowedIds::default(),
             tiering: OnceCell::new(),
             router,
             image: RefCell::new(own_copy(&image)),
@@ -182,6 +185,10 @@ impl Shard {
     /// `None` on a node that runs no schema registry.
     pub(crate) fn registry(&self) -> Option<&RegistryLink> {
         self.registry.get().map(Arc::as_ref)
+    }
+
+    pub(super) fn allowed_ids(&self) -> &AllowedIds {
+        &self.allowed_ids
     }
 
     pub(super) fn set_tier_link(&self, link: TierLink) {

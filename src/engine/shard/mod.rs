@@ -8,7 +8,7 @@
 //! shards of the process). In a cluster also: `commits` (requests that wait for the ISR),
 //! `replication` (connections between brokers), `contacts` (who is heard), `verification` (of transactions).
 //! Consumers are served by `reads` and share groups by `share`; `snapshots` and `watermarks` feed the metrics. Links use `mirrors`.
-//! The schema registry uses [`registry_link`] and `conditional_appends`.
+//! The schema registry uses [`registry_link`] and `conditional_appends`; `schema_checks` asks it about produced ids.
 //!
 //! Deliberately absent: Kafka's request and response types (the broker translates), and locks on the way of a
 //! record.
@@ -40,8 +40,11 @@ pub mod registry_link;
 mod replicas;
 mod replication;
 pub mod runtime;
+mod schema_checks;
 pub mod share;
 mod snapshots;
+#[cfg(test)]
+mod testing;
 pub mod tiering;
 mod verification;
 pub(crate) mod watermarks;

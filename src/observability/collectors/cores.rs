@@ -20,7 +20,7 @@ type Read = fn(&ShardMetrics) -> u64;
 type ReadPerApi = fn(&ShardMetrics) -> Vec<(Option<i16>, u64)>;
 
 /// Name (a counter's gets `_total`), help, how to read it.
-const COUNTERS: [(&str, &str, Read); 44] = [
+const COUNTERS: [(&str, &str, Read); 45] = [
     ("received_bytes", "Bytes of requests received", |m| {
         m.received_bytes.get()
     }),
@@ -57,6 +57,11 @@ const COUNTERS: [(&str, &str, Read); 44] = [
         "throttled_requests",
         "Requests after which a quota paused their connection",
         |m| m.throttled_requests.get(),
+    ),
+    (
+        "schema_refused_batches",
+        "Produced batches that schema validation has refused with INVALID_RECORD",
+        |m| m.schema_refusals.get(),
     ),
     (
         "share_delivered_records",

@@ -99,8 +99,8 @@ fn assert_agreement(batch: &[u8], compression: Compression, packed: &[u8], limit
             it.framing,
         )
     };
-    let chosen = inspect_within(&batch, &RULES, limit, &|| false).map(|it| it.map(fields));
-    let streamed = inspect_stream(&header, compression, packed, &RULES, limit, &|| false);
+    let chosen = inspect_within(&batch, &RULES, limit, &|| false, None).map(|it| it.map(fields));
+    let streamed = inspect_stream(&header, compression, packed, &RULES, limit, &|| false, None);
     assert_eq!(chosen, streamed.map(|it| it.map(fields)), "{packed:02x?}");
     matches!(chosen, Ok(Some(_)))
 }

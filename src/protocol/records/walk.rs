@@ -13,11 +13,20 @@ pub(super) fn walk(
     source: &mut impl Source,
     visit: &mut impl FnMut(RecordView),
 ) -> io::Result<u64> {
+    walk_fields(header, source, &mut |record, ()| visit(record))
+}
+
+/// [`walk`], with what `F` takes from each record.
+pub(super) fn walk_fields<F: Fields>(
+    header: &BatchHeader,
+    source: &mut impl Source,
+    visit: &mut impl FnMut(RecordView, F),
+) -> io::Result<u64> {
     let mut largest_bytes = 0_u64;
     for _ in 0..header.record_count {
         let buffered = source.buffered();
         let mut slice = SliceSource(buffered);
-        let (record, bytes) = match read_record(header, &mut slice) {
+        let (record, fields, bytes) = match read_record(header, &mut slice) {
             Ok(record) => {
                 source.consume(buffered.len() - slice.0.len());
                 record
@@ -26,7 +35,7 @@ pub(super) fn walk(
             Err(_) => read_unbuffered_record(header, source).map_err(Into::into)?,
         };
         largest_bytes = largest_bytes.max(bytes);
-        visit(record);
+        visit(record, fields);
     }
     if source.is_at_end()? {
         Ok(largest_bytes)
@@ -36,10 +45,10 @@ pub(super) fn walk(
 }
 
 #[inline(never)]
-fn read_unbuffered_record<S: Source>(
+fn read_unbuffered_record<S: Source, F: Fields>(
     header: &BatchHeader,
     source: &mut S,
-) -> Result<(RecordView, u64), S::Error> {
+) -> Result<(RecordView, F, u64), S::Error> {
     read_record(header, source)
 }
 
@@ -48,27 +57,27 @@ fn read_unbuffered_record<S: Source>(
 ///
 /// This and its parts are always inlined, so that the position in a slice stays in registers.
 #[inline(always)]
-fn read_record<S: Source>(
+fn read_record<S: Source, F: Fields>(
     header: &BatchHeader,
     source: &mut S,
-) -> Result<(RecordView, u64), S::Error> {
+) -> Result<(RecordView, F, u64), S::Error> {
     let length = source.read_varint()?;
     let length = u64::try_from(length).map_err(|_| Damage::NegativeLength)?;
     let start = source.left();
     let _attributes = source.read_byte()?;
     let timestamp_delta = source.read_varlong()?;
     let offset_delta = source.read_varint()?;
-    let has_key = source.skip_field()?;
-    source.skip_field()?;
+    let mut fields = F::default();
+    let has_key = fields.read_key(source)?;
+    fields.read_value(source)?;
     let header_count = source.read_varint()?;
     if header_count < 0 {
         return Err(Damage::NegativeHeaderCount.into());
     }
     for _ in 0..header_count {
-        if !source.skip_field()? {
+        if !fields.read_header(source)? {
             return Err(Damage::NullHeaderKey.into());
         }
-        source.skip_field()?;
     }
     if start - source.left() != length {
         return Err(Damage::WrongLength.into());
@@ -78,7 +87,49 @@ fn read_record<S: Source>(
         timestamp: header.timestamp_at(timestamp_delta),
         has_key,
     };
-    Ok((record, length))
+    Ok((record, fields, length))
+}
+
+/// What a walk takes from the key, value and headers of one record. `()` takes nothing.
+pub(super) trait Fields: Default {
+    /// False if it is null.
+    fn read_key<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error>;
+    fn read_value<S: Source>(&mut self, source: &mut S) -> Result<(), S::Error>;
+    /// False if the header's key is null.
+    fn read_header<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error>;
+}
+
+impl Fields for () {
+    #[inline(always)]
+    fn read_key<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error> {
+        source.skip_field()
+    }
+
+    #[inline(always)]
+    fn read_value<S: Source>(&mut self, source: &mut S) -> Result<(), S::Error> {
+        source.skip_field().map(drop)
+    }
+
+    #[inline(always)]
+    fn read_header<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error> {
+        if !source.skip_field()? {
+            return Ok(false);
+        }
+        source.skip_field().map(|_| true)
+    }
+}
+
+/// The first bytes of a field, `N` at most.
+pub(super) struct Prefix<const N: usize> {
+    bytes: [u8; N],
+    len: usize,
+}
+
+impl<const N: usize> Prefix<N> {
+    #[inline(always)]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
 }
 
 /// Why bytes are not a record. Unlike an `io::Error` it allocates nothing: every buffer ends with one.
@@ -153,6 +204,26 @@ pub(super) trait Source: Sized {
             Err(_) if length == -1 => Ok(false),
             Err(_) => Err(Damage::NegativeFieldLength.into()),
         }
+    }
+
+    /// Like [`Self::skip_field`], but keeps the first bytes; `None` if it is null.
+    #[inline(always)]
+    fn read_prefix<const N: usize>(&mut self) -> Result<Option<Prefix<N>>, Self::Error> {
+        let length = match self.read_varint()? {
+            -1 => return Ok(None),
+            length => usize::try_from(length).map_err(|_| Damage::NegativeFieldLength)?,
+        };
+        let (mut bytes, len) = ([0; N], length.min(N));
+        if let Some(buffered) = self.buffered().first_chunk() {
+            bytes = *buffered;
+            self.skip(length as u64)?;
+        } else {
+            for byte in &mut bytes[..len] {
+                *byte = self.read_byte()?;
+            }
+            self.skip((length - len) as u64)?;
+        }
+        Ok(Some(Prefix { bytes, len }))
     }
 }
 

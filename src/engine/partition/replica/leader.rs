@@ -9,6 +9,7 @@ use crate::partition::producers::verification::{Guard, Opening};
 use crate::partition::producers::{AppendedBatch, Verdict};
 use crate::partition::replication::MarkerStamp;
 use crate::partition::{Busy, ReplicaError};
+use ringmain_base::schema_ids::SchemaValidation;
 use ringmain_base::{Offset, ProducerId, TimestampMs};
 use ringmain_config::{CompressionType, TimestampType, TopicConfig};
 use ringmain_io::disk::Disk;
@@ -32,7 +33,22 @@ impl<D: Disk> Partition<D> {
         self.replication.state.borrow_mut().record_bytes_max = bytes_max;
     }
 
-    /// How to validate and convert a produced batch, which any thread can do.
+    /// Takes the topic's settings for schema ids, for which [`TopicConfig`] has no field either.
+    pub(crate) fn set_schema_validation(&self, validation: SchemaValidation) {
+        self.replication.state.borrow_mut().schema_validation = validation;
+    }
+
+    /// What to demand of a client's batch. A retry of a stored batch is acknowledged, whatever has changed since.
+    pub(crate) fn schema_validation_of(&self, records: &[u8]) -> SchemaValidation {
+        let validation = self.replication.state.borrow().schema_validation;
+        let is_retry = || BatchHeader::parse(records).is_ok_and(|it| self.is_retry(&it));
+        match validation.is_on() && is_retry() {
+            true => SchemaValidation::default(),
+            false => validation,
+        }
+    }
+
+    /// How to validate and convert a produced batch, which any thread can do. It collects no schema ids.
     #[doc(hidden)]
     pub fn ingest(&self, produce_version: i16, now: TimestampMs) -> Ingest {
         let config = self.config.borrow();
@@ -52,6 +68,7 @@ impl<D: Disk> Partition<D> {
             record_bytes_max: self.replication.state.borrow().record_bytes_max,
             compression,
             level,
+            schema_validation: SchemaValidation::default(),
         }
     }
 
@@ -69,6 +86,7 @@ impl<D: Disk> Partition<D> {
             records,
             valid,
             log_append_time,
+            ..
         } = ingested;
         let config = self.config.borrow();
         let header = valid.header;

@@ -16,6 +16,7 @@ use crate::partition::leadership::Leadership;
 use crate::partition::replication::{ReplicaId, Watermarks};
 use crate::partition::state::Assignment;
 use crate::partition::tier::replica::Tiered;
+use ringmain_base::schema_ids::SchemaValidation;
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_cluster::reports::{Incarnation, IsrChange, LogEnd};
 use ringmain_cluster::{MetadataImage, PartitionImage};
@@ -67,6 +68,7 @@ pub(in crate::partition) struct RoleState {
     pub is_sealed: bool,
     /// See [`Partition::limit_record_bytes`].
     pub record_bytes_max: Option<u32>,
+    pub schema_validation: SchemaValidation,
     /// The time of the last tick, which is long ago if the replica is idle.
     pub now: Duration,
     /// As of the last tick that woke the followers' fetches for them.
