@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::ast::{Enum, Extend, FIELD_NUMBER_MAX, Field, File, Members, Message};
+use super::ast::{Enum, Extend, FIELD_NUMBER_MAX, Field, File, Members, Message, Scalar};
 use super::budget::Budget;
 use super::types::{Id, Kind, Types};
 use crate::SchemaError;
@@ -26,8 +26,8 @@ pub(super) fn check(file: &File, types: &Types) -> Result<(), SchemaError> {
         }
         for method in &service.methods {
             let name = format!("{}.{}", service.name, method.name);
-            checker.known(package, &name, &method.request.type_name)?;
-            checker.known(package, &name, &method.response.type_name)?;
+            checker.named(package, &name, &method.request.type_name)?;
+            checker.named(package, &name, &method.response.type_name)?;
         }
     }
     Ok(())
@@ -84,7 +84,7 @@ impl Checker<'_> {
     fn extends(&mut self, scope: Id, extends: &[Extend]) -> Result<(), SchemaError> {
         for extend in extends {
             if let Some(first) = extend.fields.first() {
-                self.known(scope, &first.name, &extend.extendee)?;
+                self.named(scope, &first.name, &extend.extendee)?;
             }
             (extend.fields.iter()).try_for_each(|it| self.field(scope, it))?;
         }
@@ -97,6 +97,15 @@ impl Checker<'_> {
             return Err(self.invalid(scope, &field.name, &problem));
         }
         self.known(scope, &field.name, &field.type_name)
+    }
+
+    fn named(&mut self, scope: Id, user: &str, type_name: &str) -> Result<(), SchemaError> {
+        match Scalar::of_name(type_name) {
+            Some(_) => {
+                Err(self.invalid(scope, user, &format!("needs a message, not `{type_name}`")))
+            }
+            None => self.known(scope, user, type_name),
+        }
     }
 
     fn known(&mut self, scope: Id, user: &str, type_name: &str) -> Result<(), SchemaError> {

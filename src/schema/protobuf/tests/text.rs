@@ -132,6 +132,11 @@ fn an_error_names_its_place_and_a_stored_schema_may_have_it() {
             "`M.a` is declared twice",
             true,
         ),
+        (
+            "service S { rpc R (bool) returns (bool); }",
+            "`S.R` needs a message",
+            true,
+        ),
         ("message M {} enum M {}", "`M` is declared twice", true),
         (
             "message M { optional bool a = 0; }",
