@@ -155,7 +155,13 @@ fn read_map(fields: &Fields<'_>, id: Id, budget: &mut Budget) -> Result<Value, S
     let message = TYPES.message(id);
     let empty = Value::String(String::new());
     let mut entries = Vec::new();
-    for field in &message.fields {
+    // Confluent does not print the newer fields of these.
+    let number_max = match TYPES[id].name.as_str() {
+        "FeatureSet" => 6,
+        "FeatureSupport" => 4,
+        _ => i32::MAX,
+    };
+    for field in message.fields.iter().filter(|it| it.number <= number_max) {
         let mut values = read_values(fields, field, budget)?;
         let value = if field.is_repeated() {
             values.retain(|it| *it != Value::Map(Vec::new()));

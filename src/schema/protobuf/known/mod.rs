@@ -1,7 +1,6 @@
 //! The files that need no reference: `google/protobuf/*`, `google/type/*` and `confluent/*`.
 //!
-//! They declare only names, numbers and types. A comment with its path starts each file. `FeatureSet` and
-//! `FeatureSupport` have only the fields that Confluent prints.
+//! They declare only names, numbers and types. A comment with its path starts each file.
 
 use std::sync::LazyLock;
 
