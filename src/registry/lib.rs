@@ -11,6 +11,8 @@ pub mod client;
 mod content;
 mod contract;
 mod error;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod record;
 pub mod service;
 mod settings;

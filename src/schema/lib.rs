@@ -76,9 +76,19 @@ pub struct Incompatibility {
 }
 
 impl Incompatibility {
-    /// Whether the policy `LENIENT` lets it pass.
+    /// Whether the compatibility policy `LENIENT` lets it pass. That treats JSON Schema's objects as open and closed at once.
     pub fn is_waived_if_lenient(&self) -> bool {
-        false
+        matches!(
+            self.rule,
+            "ADDITIONAL_PROPERTIES_NARROWED"
+                | "ADDITIONAL_PROPERTIES_REMOVED"
+                | "UNEVALUATED_PROPERTIES_NARROWED"
+                | "UNEVALUATED_PROPERTIES_REMOVED"
+                | "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
+                | "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"
+                | "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+                | "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
+        )
     }
 }
 
@@ -159,7 +169,7 @@ impl Schema {
 
     /// The names that subjects can have after its records: Avro's full name, Protobuf's messages, or JSON Schema's title.
     pub fn record_names(&self) -> Vec<String> {
-        Vec::new()
+        each_format!(self, it => it.record_names())
     }
 
     /// Why this schema cannot read all that `writer` can write. Empty if it can.

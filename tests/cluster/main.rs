@@ -45,6 +45,7 @@ mod repair;
 mod replication;
 mod restores;
 mod scaling;
+mod schemas;
 mod security;
 mod share_groups;
 mod silent_sockets;

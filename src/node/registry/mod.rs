@@ -37,7 +37,7 @@ const NICENESS: i32 = 15;
 /// Of each channel from the shards.
 const CHANNEL_CAPACITY: usize = 1024;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(20);
-const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 // A permit is a thread. Each kind of work has its own, so that none waits behind a slower kind.
 static KNOWN_IDS: Semaphore = Semaphore::const_new(2);
@@ -128,7 +128,7 @@ impl SchemaRegistry {
         http::serve(setup.socket, this.clone(), access)?;
         spawn(this.clone().answer_questions(asked));
         spawn(this.clone().serve_forwarded(received));
-        spawn(this.clone().keep_reporting(setup.state, url));
+        spawn(this.clone().keep_up(setup.state, url));
         Ok((this, link))
     }
 
@@ -228,11 +228,15 @@ impl SchemaRegistry {
         }
     }
 
-    async fn keep_reporting(self, state: AdminState, url: String) {
+    async fn keep_up(self, state: AdminState, url: String) {
         loop {
-            sleep(STATUS_INTERVAL).await;
+            sleep(UPKEEP_INTERVAL).await;
             let (this, state, url) = (self.clone(), state.clone(), url.clone());
-            let _ = spawn_blocking(move || this.report(&state, &url)).await;
+            let work = move || {
+                this.report(&state, &url);
+                this.registry.repair_conflicts();
+            };
+            let _ = spawn_blocking(work).await;
         }
     }
 

@@ -9,7 +9,7 @@ use crate::settings::Config;
 use crate::state::Version;
 use crate::{RegistryError, subject};
 use ringmain_base::text::shortened_to;
-use ringmain_schema::limits::Steps;
+use ringmain_schema::limits::{INCOMPATIBILITIES_MAX, Steps};
 use ringmain_schema::{Checks, Schema, SchemaError, Sides};
 use ringmain_security::acl::Operation;
 
@@ -122,6 +122,9 @@ fn compare(
     if config.level().is_forward() {
         found.extend(old.incompatibilities(new, Sides::FORWARD, steps)?);
     }
-    found.retain(|it| !(config.is_lenient() && it.is_waived_if_lenient()));
+    // A comparison that has stopped early may have more to find.
+    if config.is_lenient() && found.len() < INCOMPATIBILITIES_MAX {
+        found.retain(|it| !it.is_waived_if_lenient());
+    }
     Ok(found.iter().map(ToString::to_string).collect())
 }

@@ -34,8 +34,18 @@ struct Round {
 }
 
 impl Registry {
+    /// As far as the leader in this node's metadata knows. That may have been replaced a moment ago.
     pub(super) fn catch_up(&self) -> Result<(), String> {
-        let (arrived, rounds) = (Instant::now(), &self.rounds);
+        self.join(&self.quick_rounds, false)
+    }
+
+    /// Also asks the controller, so that what is absent afterwards is known not to exist.
+    pub(super) fn catch_up_surely(&self) -> Result<(), String> {
+        self.join(&self.sure_rounds, true)
+    }
+
+    fn join(&self, rounds: &Rounds, asks_controller: bool) -> Result<(), String> {
+        let arrived = Instant::now();
         // During an outage, only one request at a time waits to find that it goes on.
         if let Some(Round {
             ended,
@@ -54,7 +64,7 @@ impl Registry {
         }
         let started = Instant::now();
         let result = self
-            .end(&mut connection)
+            .end(&mut connection, asks_controller)
             .and_then(|it| self.await_position(it));
         *lock(&rounds.last) = Some(Round {
             started,
@@ -89,8 +99,9 @@ impl Registry {
     fn end(
         &self,
         connection: &mut Option<(NodeId, Client)>,
+        asks_controller: bool,
     ) -> Result<Option<(TopicId, i64)>, String> {
-        if self.host.topic().is_none() {
+        if asks_controller || self.host.topic().is_none() {
             self.host.await_current_metadata()?;
         }
         let started = Instant::now();

@@ -31,7 +31,8 @@ pub struct Registry {
     progress: Mutex<Progress>,
     /// With `progress`: the follower has moved, or should look at the metadata again.
     changed: Condvar,
-    rounds: Rounds,
+    quick_rounds: Rounds,
+    sure_rounds: Rounds,
     /// Held from a decision until its records are applied.
     writing: Mutex<()>,
 }
@@ -61,7 +62,8 @@ impl Registry {
             replica: RwLock::default(),
             progress: Mutex::default(),
             changed: Condvar::new(),
-            rounds: Rounds::default(),
+            quick_rounds: Rounds::default(),
+            sure_rounds: Rounds::default(),
             writing: Mutex::default(),
         });
         let this = Arc::clone(&registry);
@@ -81,7 +83,23 @@ impl Registry {
     ///
     /// Without a leader, what is found may be out of date, and what is not found is an error of the store.
     pub fn read(&self, request: &Request, caller: &Caller) -> Option<Response> {
-        let caught_up = self.catch_up();
+        let is_absence = |error: &RegistryError| (40400..40500).contains(&error.error_code);
+        // An id that is not known has been looked for already.
+        if !request.is_read_by_id() {
+            let response = self.respond(request, caller, self.catch_up())?;
+            if !response.as_ref().is_err_and(is_absence) {
+                return Some(response);
+            }
+        }
+        self.respond(request, caller, self.catch_up_surely())
+    }
+
+    fn respond(
+        &self,
+        request: &Request,
+        caller: &Caller,
+        caught_up: Result<(), String>,
+    ) -> Option<Response> {
         let (replica, rights) = (self.replica(), self.host.rights(caller));
         match (api::respond(&replica.state, request, &*rights), caught_up) {
             (Ok(outcome), _) if !outcome.records.is_empty() => None,
@@ -104,7 +122,7 @@ impl Registry {
     }
 
     pub fn check_ids(&self, check: IdCheck<'_>, ids: &[SchemaId]) -> Result<(), IdRefusal> {
-        let caught_up = self.catch_up();
+        let caught_up = self.catch_up_surely();
         match (self.first_foreign(check, ids), caught_up) {
             (None, _) => Ok(()),
             (Some(refusal), Ok(())) => Err(refusal),

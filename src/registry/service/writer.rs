@@ -2,14 +2,15 @@
 //!
 //! So every decision has seen all records before its own, whatever other nodes, former leaders and other registries do.
 
+use std::sync::{MutexGuard, RwLockReadGuard};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::replica::batch_of;
+use super::replica::{Replica, batch_of};
 use super::{AppendError, Caller, ForwardError, Registry, Response, Topic};
-use crate::api::{self, Outcome, Request};
+use crate::api::{self, Request};
 use crate::record::Record;
 use crate::{RegistryError, TOPIC};
 use ringmain_base::TimestampMs;
@@ -58,6 +59,22 @@ impl Registry {
         result.map_err(
             |(Failure::Final(error) | Failure::Retriable(error) | Failure::Uncertain(error))| error,
         )
+    }
+
+    /// On the topic's leader, undoes another registry's conflicting records without waiting for the next change.
+    pub fn repair_conflicts(&self) {
+        let is_leader = || {
+            self.host
+                .topic()
+                .is_some_and(|it| it.leader == Some(self.host.node_id()))
+        };
+        if self.replica().state.has_conflicts()
+            && is_leader()
+            && let Ok(topic) = self.writable_topic()
+        {
+            // A failure is tried again at the next call.
+            drop(self.repair(&topic, &lock(&self.writing)));
+        }
     }
 
     /// Responds to another node's [`super::Host::forward`].
@@ -122,8 +139,11 @@ impl Registry {
 
     fn write(&self, topic: &Topic, request: &Request, caller: &Caller) -> Result<String, Failure> {
         self.catch_up().map_err(retriable)?;
-        let _writing = lock(&self.writing);
-        let (outcome, mut log_end) = self.decide(topic, request, caller)?;
+        let writing = lock(&self.writing);
+        let replica = self.repair(topic, &writing)?;
+        let outcome = api::respond(&replica.state, request, &*self.host.rights(caller));
+        let (outcome, mut log_end) = (outcome.map_err(Failure::Final)?, replica.next_offset);
+        drop(replica);
         let mut rest = &outcome.records[..];
         while !rest.is_empty() {
             let batch = rest.split_off(..batch_length(rest)).unwrap_or_default();
@@ -142,13 +162,12 @@ impl Registry {
         Ok(outcome.body)
     }
 
-    /// With the offset at which the decision holds.
-    fn decide(
+    /// Returns the replica once it needs no repairs.
+    fn repair(
         &self,
         topic: &Topic,
-        request: &Request,
-        caller: &Caller,
-    ) -> Result<(Outcome, i64), Failure> {
+        _writing: &MutexGuard<'_, ()>,
+    ) -> Result<RwLockReadGuard<'_, Replica>, Failure> {
         loop {
             let replica = self.replica();
             if replica.topic != Some(topic.id) {
@@ -156,20 +175,19 @@ impl Registry {
             }
             let (repairs, log_end) = (replica.state.repairs(), replica.next_offset);
             if repairs.is_empty() {
-                let outcome = api::respond(&replica.state, request, &*self.host.rights(caller));
-                return Ok((outcome.map_err(Failure::Final)?, log_end));
+                return Ok(replica);
             }
             drop(replica);
-            info!(
-                records = repairs.len(),
-                "the schema registry tidies `{TOPIC}` after another registry"
-            );
             let log_end =
                 self.append(topic, log_end, &repairs)
                     .map_err(|failure| match failure {
                         Failure::Uncertain(error) => Failure::Retriable(error),
                         failure => failure,
                     })?;
+            info!(
+                records = repairs.len(),
+                "the schema registry has repaired `{TOPIC}` after another registry"
+            );
             self.await_position(Some((topic.id, log_end)))
                 .map_err(retriable)?;
         }

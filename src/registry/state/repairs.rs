@@ -98,6 +98,11 @@ impl State {
         records
     }
 
+    /// Whether compaction could let a refused record replace one that counts.
+    pub fn has_conflicts(&self) -> bool {
+        self.repairs.pending.values().any(Option::is_some)
+    }
+
     pub fn tombstones(&self, key: &Key) -> Vec<Record> {
         match self.repairs.spellings.get(key) {
             Some(spellings) => {

@@ -21,6 +21,19 @@ pub(crate) struct Stored<'a> {
     pub author: Author,
 }
 
+#[cfg(any(test, fuzzing))]
+impl<'a> Stored<'a> {
+    pub fn of(record: &'a crate::record::Record, offset: i64) -> Self {
+        Self {
+            offset,
+            timestamp_ms: 0,
+            key: &record.key,
+            value: record.value.as_deref(),
+            author: record.author,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Applied {
     Done,

@@ -70,6 +70,10 @@ impl Schema {
             .transpose()
     }
 
+    pub fn record_names(&self) -> Vec<String> {
+        vec![self.types.list[self.types.root.0].full_name().to_owned()]
+    }
+
     pub fn incompatibilities(
         &self,
         writer: &Self,

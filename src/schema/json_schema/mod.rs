@@ -61,6 +61,15 @@ impl Schema {
         Ok(None)
     }
 
+    pub fn record_names(&self) -> Vec<String> {
+        Vec::from_iter(
+            self.json
+                .get("title")
+                .and_then(Json::as_str)
+                .map(str::to_owned),
+        )
+    }
+
     pub fn incompatibilities(
         &self,
         writer: &Self,

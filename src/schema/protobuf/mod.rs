@@ -98,6 +98,21 @@ impl Schema {
         }))
     }
 
+    /// With the nested messages.
+    pub fn record_names(&self) -> Vec<String> {
+        let (Ok(types), Ok(messages)) = (self.types(), self.top_messages()) else {
+            return Vec::new();
+        };
+        let (mut waiting, mut names, mut bytes) = (messages.to_vec(), Vec::new(), 0);
+        while let Some(message) = waiting.pop().filter(|_| bytes < TOTAL_BYTES_MAX) {
+            waiting.extend(&types.message(message).nested);
+            let name = types.full_name(message);
+            bytes += name.len();
+            names.push(name);
+        }
+        names
+    }
+
     pub fn incompatibilities(
         &self,
         writer: &Self,

@@ -13,6 +13,7 @@ mod injection;
 mod queue;
 mod readers;
 mod scaling;
+mod schemas;
 mod upgrade;
 mod workload;
 mod writers;
@@ -96,9 +97,11 @@ fn clients_lose_nothing_while_nodes_fail() {
         cluster.nodes.iter_mut().for_each(|it| store.configure(it));
         cluster.store = Some(store);
     }
+    cluster.enable_registry();
     cluster.revive();
     cluster.wait_healthy();
     let (mut writers, mut readers) = start_clients(&cluster, seed);
+    let schemas = schemas::Schemas::start(&cluster, &mut writers);
     let queue = queue::Queue::start(&mut readers);
     inject_faults(&mut cluster, network.as_ref(), &readers.shared, seed);
     cluster.wait_healthy();
@@ -107,6 +110,7 @@ fn clients_lose_nothing_while_nodes_fail() {
     writers.stop();
     wait_for_transactions(&cluster, &readers.shared);
     queue.check(&readers.shared);
+    schemas.check(&readers.shared);
     check_end_state(&mut cluster, writers, readers);
 }
 
@@ -121,7 +125,7 @@ fn check_end_state(cluster: &mut Cluster, mut writers: Workers, mut readers: Wor
         assert!(!store.logs().is_empty(), "nothing was uploaded");
         cluster.run("tier verify");
     }
-    cluster.stop_and_compare(&[COMPACTED]);
+    cluster.stop_and_compare(&[COMPACTED, "_schemas"]);
 }
 
 fn start_clients(cluster: &Cluster, seed: u64) -> (Workers, Workers) {

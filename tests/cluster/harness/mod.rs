@@ -8,6 +8,7 @@ pub mod network;
 pub mod node;
 pub mod object_store;
 pub mod reassigning;
+pub mod registry;
 pub mod replicas;
 pub mod requests;
 pub mod second_disk;
