@@ -24,7 +24,9 @@ const SINGLE: &[(&str, &str)] = &[
 fn start(mut cluster: Cluster) -> Cluster {
     cluster.enable_registry();
     cluster.revive();
-    cluster.wait_healthy();
+    if cluster.nodes.len() > 1 {
+        cluster.wait_healthy();
+    }
     cluster
 }
 

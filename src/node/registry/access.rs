@@ -19,7 +19,7 @@ pub(super) struct Access {
     pub listener: Arc<ListenerSecurity>,
     /// Whether the operator has chosen it.
     is_named: bool,
-    state: AdminState,
+    pub state: AdminState,
     security: Arc<NodeSecurity>,
 }
 

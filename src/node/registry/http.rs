@@ -8,6 +8,7 @@ use axum::body::to_bytes;
 use axum::extract::{ConnectInfo, Request as HttpRequest, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response as HttpResponse};
+use serde_json::{Value, json};
 
 use super::SchemaRegistry;
 use super::access::Access;
@@ -87,6 +88,12 @@ impl Server {
                 format!("A URL may have {TARGET_BYTES_MAX} bytes"),
             ));
         }
+        if let Some(body) = self
+            .metadata(head.uri.path())
+            .filter(|_| head.method == Method::GET)
+        {
+            return Ok(body.to_string());
+        }
         check_media_type(&head.method, &head.headers)?;
         let Ok(body) = peer.receiving(to_bytes(body, BODY_BYTES_MAX)).await else {
             let message = format!(
@@ -106,6 +113,20 @@ impl Server {
             )
         };
         self.registry.call(request, caller).await
+    }
+
+    /// The routes that describe the server.
+    fn metadata(&self, path: &str) -> Option<Value> {
+        match path.strip_prefix("/v1/metadata/")? {
+            "id" => {
+                let cluster = self.access.state.image().cluster_id().to_string();
+                let clusters =
+                    json!({"kafka-cluster": cluster, "schema-registry-cluster": "schema-registry"});
+                Some(json!({"scope": {"path": [], "clusters": clusters}}))
+            }
+            "version" => Some(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""})),
+            _ => None,
+        }
     }
 }
 

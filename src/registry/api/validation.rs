@@ -5,6 +5,7 @@ use uuid::Uuid;
 use crate::state::{Entry, State};
 use crate::subject::{self, DEFAULT_CONTEXT};
 use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
+use ringmain_base::text::shortened;
 
 #[derive(Debug, Clone, Copy)]
 pub struct IdCheck<'a> {
@@ -26,37 +27,39 @@ impl IdCheck<'_> {
                 )
             }
         };
-        let mut entries = ids
+        let mut wanted = None;
+        for entry in ids
             .iter()
-            .filter_map(|id| state.entry(DEFAULT_CONTEXT, *id));
-        if entries.any(|it| self.allows(state, it)) {
-            return Ok(());
+            .filter_map(|id| state.entry(DEFAULT_CONTEXT, *id))
+        {
+            let subjects = self.subjects(state, entry);
+            if subjects.iter().any(|it| is_live_version(state, it, entry)) {
+                return Ok(());
+            }
+            wanted = subjects.into_iter().next();
         }
-        let (part, subject) = (self.part(), self.subject("RECORD_NAME"));
+        let subject = match wanted {
+            None if self.strategy != SubjectStrategy::TopicName => {
+                "a subject with its record's name".to_owned()
+            }
+            _ => format!(
+                "the subject `{}`",
+                shortened(&wanted.unwrap_or_else(|| self.subject("")))
+            ),
+        };
+        let part = self.part();
         Err(format!(
-            "the {part}'s schema, {name}, is no version of the subject `{subject}`; register it there, or set confluent.{part}.schema.validation=false"
+            "the {part}'s schema, {name}, is no version of {subject}; register it there, or set confluent.{part}.schema.validation=false"
         ))
     }
 
-    fn allows(&self, state: &State, entry: &Entry) -> bool {
+    fn subjects(&self, state: &State, entry: &Entry) -> Vec<String> {
+        let parse = || state.parse(DEFAULT_CONTEXT, &entry.content);
         let names = match self.strategy {
             SubjectStrategy::TopicName => vec![String::new()],
-            _ => (state
-                .parse(DEFAULT_CONTEXT, &entry.content)
-                .map(|it| it.record_names()))
-            .unwrap_or_default(),
+            _ => parse().map(|it| it.record_names()).unwrap_or_default(),
         };
-        names.iter().any(|name| {
-            let subject = subject::normalized(&self.subject(name));
-            let subject = state.alias_target(&subject).unwrap_or(subject);
-            let uses = &entry.uses[entry.uses.partition_point(|it| *it.0 < *subject)..];
-            let mut uses = uses.iter().take_while(|it| *it.0 == *subject);
-            uses.any(|(_, number)| {
-                state
-                    .version(&subject, *number)
-                    .is_some_and(|it| !it.is_deleted)
-            })
-        })
+        names.iter().map(|it| self.subject(it)).collect()
     }
 
     fn subject(&self, record_name: &str) -> String {
@@ -70,4 +73,16 @@ impl IdCheck<'_> {
     fn part(&self) -> &'static str {
         if self.is_key { "key" } else { "value" }
     }
+}
+
+fn is_live_version(state: &State, subject: &str, entry: &Entry) -> bool {
+    let subject = subject::normalized(subject);
+    let subject = state.alias_target(&subject).unwrap_or(subject);
+    let uses = &entry.uses[entry.uses.partition_point(|it| *it.0 < *subject)..];
+    let mut uses = uses.iter().take_while(|it| *it.0 == *subject);
+    uses.any(|(_, number)| {
+        state
+            .version(&subject, *number)
+            .is_some_and(|it| !it.is_deleted)
+    })
 }

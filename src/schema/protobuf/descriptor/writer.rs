@@ -206,16 +206,13 @@ impl Describer<'_> {
         self.is_proto3 && field.label == Some(Label::Optional)
     }
 
-    /// Writes nothing for a scalar.
+    /// Writes nothing for a scalar. A name stays as written, so that the descriptor prints as the stored text.
     fn type_name(&mut self, number: i32, scope: Id, name: &str) -> Result<Kind, SchemaError> {
         let kind = self.types.resolve(scope, name, &mut self.lookups)?;
-        let name = match kind {
-            Kind::Scalar(_) => return Ok(kind),
-            Kind::Enum(id) | Kind::Message(id) => format!(".{}", self.types.full_name(id)),
-            Kind::Unknown => name.to_owned(),
-        };
-        self.bytes.take(name.len())?;
-        self.out.string(number, &name);
+        if !matches!(kind, Kind::Scalar(_)) {
+            self.bytes.take(name.len())?;
+            self.out.string(number, name);
+        }
         Ok(kind)
     }
 

@@ -26,12 +26,11 @@ fn a_descriptor_is_printed_with_its_entry_messages_and_without_its_synthetic_one
 fn a_descriptor_finds_the_schema_that_was_registered_as_text() {
     let (descriptor, source) = (parse(DESCRIPTOR).unwrap(), parse(SOURCE).unwrap());
     assert_eq!(descriptor.normalized_text(), source.normalized_text());
-    for schema in [&descriptor, &source] {
-        assert_eq!(
-            parse(&serialized(schema)).unwrap().text(),
-            descriptor.text()
-        );
-    }
+    let again = |schema| parse(&serialized(schema)).unwrap();
+    assert_eq!(again(&descriptor).text(), descriptor.text());
+    assert_eq!(again(&source).normalized_text(), source.normalized_text());
+    let relative = parse("package p; message A {} message B { optional A a = 1; }").unwrap();
+    assert_eq!(again(&relative).text(), relative.text());
 }
 
 #[test]
@@ -47,7 +46,7 @@ fn a_descriptor_keeps_what_clients_need() {
         ),
         (
             "message M { extensions 5 to max; } extend M { optional M a = 5; }",
-            "extend .M {\n  optional .M a = 5;",
+            "extend M {\n  optional M a = 5;",
         ),
         (
             "message M { reserved 2, 4 to 6; }",
@@ -59,7 +58,7 @@ fn a_descriptor_keeps_what_clients_need() {
         ),
         (
             "message M {} service S { rpc R (M) returns (stream M); }",
-            "rpc R (.M) returns (stream .M);",
+            "rpc R (M) returns (stream M);",
         ),
         (
             "import 'lost.proto'; import public 'google/type/date.proto';",

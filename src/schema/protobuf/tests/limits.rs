@@ -92,6 +92,9 @@ fn a_long_name_is_not_repeated_without_limit() {
         "p".repeat(1_000)
     ));
     assert_eq!(schema.normalized_text(), schema.text());
+    let maps = repeated(5_000, |it| format!("map<bool, bool> f{it} = {it};"));
+    let package = "p".repeat(1_000);
+    let schema = proto3(&format!("package {package}; message M {{ {maps} }}"));
     assert_limit(schema.formatted_text("serialized"), "when it is printed");
 }
 
