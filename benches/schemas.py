@@ -3,7 +3,7 @@
 
 load        the time and memory to load many versions, and the CPU of a look-up by id with many and with 100
 flood       produce p99 at a fixed rate, alone and beside floods of registry requests
-validation  the broker's CPU per record for a topic that validates ids, one that does not, and one without a registry
+validation  the broker's CPU per record for topics with validation, without it, and without a registry
 
 The broker and its registry share one core. The loads have the other, where a flood has the lowest priority.
 """
@@ -109,7 +109,7 @@ class Bench:
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
     def fill(self, name: str, versions: int) -> int:
-        """Writes versions as Confluent's registry does, five to a subject. Returns the size of their texts."""
+        """Writes versions as Confluent's registry does, five to a subject. Returns their texts' size."""
         texts, lines = [avro(str(it), 8) for it in range(versions)], []
         for number, text in enumerate(texts):
             place = {"subject": f"topic-{number // 5}-value", "version": number % 5 + 1}

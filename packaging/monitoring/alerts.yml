@@ -188,6 +188,14 @@ groups:
         annotations:
           summary: "The source of link {{ $labels.link }} has records that {{ $value }} promoted partitions lack"
           description: "A producer may still write there. `ringmain link status` names the topics."
+      - alert: RingmainSchemaRegistryProblem
+        expr: ringmain_schema_registry_problem + ringmain_schema_registry_other_writer > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The schema registry of {{ $labels.instance }} cannot use _schemas, or another registry writes there"
+          description: "`ringmain cluster status` has the cause."
       - alert: RingmainMetricsOmitted
         expr: ringmain_metrics_omitted > 0
         for: 30m

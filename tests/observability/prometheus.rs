@@ -121,7 +121,7 @@ fn alert_expectations(prometheus: &Prometheus) -> Vec<Expectation> {
 #[test]
 #[ignore = "gate"] // It needs prometheus and promtool.
 fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
-    let cluster = Cluster::start(&[]);
+    let cluster = Cluster::start(&[("ringmain.schema.registry.listen", "127.0.0.1:0")]);
     let nodes: Vec<Http> = cluster.up().map(Http::of_node).collect();
     let prometheus = Prometheus::start(nodes.iter().map(|it| it.address.as_str()), ALERTS);
     cluster.create("orders", &[1, 2, 3], &[]);

@@ -124,6 +124,7 @@ impl Server {
                     json!({"kafka-cluster": cluster, "schema-registry-cluster": "schema-registry"});
                 Some(json!({"scope": {"path": [], "clusters": clusters}}))
             }
+            "deployment" => Some(json!({"attributes": []})),
             "version" => Some(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""})),
             _ => None,
         }

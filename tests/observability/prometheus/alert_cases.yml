@@ -173,3 +173,23 @@ tests:
             exp_annotations:
               summary: Link throttled of ringmain does not copy everything
               description: "`ringmain link status` has the cause."
+
+  - name: another schema registry alerts, and a short election does not
+    interval: 1m
+    input_series:
+      - series: ringmain_schema_registry_problem{job="ringmain", instance="a"}
+        values: 0+0x10
+      - series: ringmain_schema_registry_other_writer{job="ringmain", instance="a"}
+        values: 1+0x10
+      - series: ringmain_schema_registry_problem{job="ringmain", instance="b"}
+        values: 0 0 0 0 0 0 0 0 0 1 1
+      - series: ringmain_schema_registry_other_writer{job="ringmain", instance="b"}
+        values: 0+0x10
+    alert_rule_test:
+      - alertname: RingmainSchemaRegistryProblem
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, instance: a }
+            exp_annotations:
+              summary: The schema registry of a cannot use _schemas, or another registry writes there
+              description: "`ringmain cluster status` has the cause."
