@@ -1,5 +1,6 @@
 """A broker under test: the built one, or a foreign one for checking the tests themselves."""
 
+import json
 import os
 import re
 import shutil
@@ -8,6 +9,7 @@ import socket
 import subprocess
 import tempfile
 import threading
+import urllib.request
 
 from waiting import wait_for
 
@@ -62,6 +64,11 @@ class Broker:
                 raise AssertionError(f"no ready line but {line!r}; the log:\n{file.read()}")
         self.bootstrap, self.admin = match.group(1), match.group(2)
         self.listen = self.bootstrap
+
+    def registry_urls(self):
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(f"http://{self.admin}/v1/status", timeout=30) as response:
+            return [json.load(response)["schema_registry"]["url"]]
 
     def stop(self):
         """SIGTERM; the exit code must be 0. A foreign broker stays."""

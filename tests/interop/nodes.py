@@ -101,6 +101,9 @@ class Cluster:
     def status(self, node):
         return json.loads(self.get(node, "/v1/status"))["cluster"]
 
+    def registry_urls(self):
+        return [json.loads(self.get(node, "/v1/status"))["schema_registry"]["url"] for node in self.ids]
+
     def is_healthy(self, node):
         for other, process in self.processes.items():
             assert process.poll() is None, f"node {other} ended with code {process.returncode}"
