@@ -22,6 +22,7 @@ LISTENERS = {
     "CONTROLLER": ("SSL", 19097),
 }
 ADMIN_PORT = 19098
+REGISTRY_PORT = 19099
 SCRAM = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 MECHANISMS = ("PLAIN", *SCRAM, "OAUTHBEARER")
 PLAIN_USERS = ("app", "slow", "newcomer")
@@ -170,9 +171,21 @@ class RingmainServers(Servers):
     def __init__(self, home: Path, nodes: int, binary: str):
         super().__init__(home, nodes)
         self.binary = binary
+        self.registry_listener: str | None = "SASL_SSL"
+        self.starts = 0
 
     def settings(self, node: int) -> dict[str, object]:
-        return super().settings(node) | {"ringmain.scram.initial.users": ";".join(INITIAL_USERS)}
+        settings = super().settings(node)
+        settings["ringmain.scram.initial.users"] = ";".join(INITIAL_USERS)
+        settings["ringmain.schema.registry.listen"] = f"{self.hosts[node - 1]}:{REGISTRY_PORT}"
+        if self.registry_listener:
+            settings["ringmain.schema.registry.security.listener"] = self.registry_listener
+        return settings
+
+    def start(self) -> None:
+        self.processes.clear()
+        self.starts += 1
+        super().start()
 
     def command(self, node: int, config: Path) -> list[str]:
         allowed = sorted(os.sched_getaffinity(0))
@@ -182,7 +195,7 @@ class RingmainServers(Servers):
         return [self.binary, "serve", "--config", str(config), *words]
 
     def is_ready(self, node: int) -> bool:
-        return "ringmain ready " in self.log(node)
+        return self.log(node).count("ringmain ready ") == self.starts
 
     def stop(self) -> None:
         for process in self.processes:
