@@ -322,6 +322,22 @@ def validation_of_compressed_batches(form: Format) -> None:
     topic.expect(form, len(good) * len(CODECS))
 
 
+def validation_by_record_name(form: Format) -> None:
+    strategies = {
+        "TopicRecordNameStrategy": sr.topic_record_subject_name_strategy,
+        "RecordNameStrategy": sr.record_subject_name_strategy,
+    }
+    for name, strategy in strategies.items():
+        config = {
+            "confluent.value.schema.validation": "true",
+            "confluent.value.subject.name.strategy": f"io.confluent.kafka.serializers.subject.{name}",
+        }
+        topic = Topic(f"{form.name}-{name}", config)
+        topic.refuse(topic.record(form))
+        topic.send(*(topic.record(form, it | {"subject.name.strategy": strategy}) for it in ({}, IN_HEADER)))
+        topic.expect(form, 2)
+
+
 FOR_EACH_FORMAT = (
     ids_in_payloads_and_guids_in_headers,
     referenced_versions_stay,
@@ -331,6 +347,7 @@ FOR_EACH_FORMAT = (
     compatibility_levels,
     contexts,
     validation,
+    validation_by_record_name,
 )
 FOR_AVRO = (deletion, modes, validation_of_keys, validation_of_compressed_batches)
 
