@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::contract::Contract;
 use ringmain_schema::Format;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reference {
     /// What the schema's text calls it.
     pub name: String,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use md5::{Digest, Md5};
+use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 
 use crate::RegistryError;
 use ringmain_base::text::shortened;
@@ -23,7 +25,7 @@ pub(crate) struct Contract {
 pub(crate) struct Metadata {
     #[serde(deserialize_with = "or_default", skip_serializing_if = "is_default")]
     tags: BTreeMap<String, BTreeSet<String>>,
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "texts", skip_serializing_if = "is_default")]
     properties: BTreeMap<String, String>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "is_default")]
     sensitive: BTreeSet<String>,
@@ -57,7 +59,7 @@ struct Rule {
     r#type: String,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "is_default")]
     tags: BTreeSet<String>,
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "texts", skip_serializing_if = "is_default")]
     params: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
     expr: Option<String>,
@@ -94,6 +96,23 @@ pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Defaul
     deserializer: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+}
+
+/// Confluent's registry takes numbers and booleans for strings.
+fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let mut texts = BTreeMap::new();
+    for (name, value) in or_default::<_, Map<String, Value>>(deserializer)? {
+        match value {
+            Value::String(text) => texts.insert(name, text),
+            Value::Number(_) | Value::Bool(_) => texts.insert(name, value.to_string()),
+            _ => {
+                return Err(D::Error::custom(
+                    "a property or a parameter must be a string",
+                ));
+            }
+        };
+    }
+    Ok(texts)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -147,14 +166,14 @@ impl Contract {
 
     /// Whether a request with this contract finds `version`, which has `stored`. Either may lack the version's property.
     pub fn finds(&self, stored: &Self, version: i32) -> bool {
-        let completed = |contract: &Self| {
-            let mut contract = contract.clone();
-            if contract.version().is_none() {
-                contract.set_version(version);
-            }
-            contract
-        };
-        self == stored || completed(self) == completed(stored)
+        let (none, version) = (Metadata::default(), version.to_string());
+        let [own, other] = [self, stored].map(|it| it.metadata.as_deref().unwrap_or(&none));
+        let [own_properties, other_properties] =
+            [own, other].map(|it| it.properties.iter().filter(|it| it.0 != VERSION_PROPERTY));
+        self.version().unwrap_or(&version) == stored.version().unwrap_or(&version)
+            && (&own.tags, &own.sensitive) == (&other.tags, &other.sensitive)
+            && own_properties.eq(other_properties)
+            && self.rule_set == stored.rule_set
     }
 
     pub fn check(&self) -> Result<(), RegistryError> {

@@ -5,7 +5,7 @@ use crate::{Import, SchemaError};
 /// Of one schema. With its escapes, it must also fit a record of `_schemas`.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Of a schema and all that it references.
-pub const TOTAL_BYTES_MAX: usize = 4 << 20;
+pub const TOTAL_BYTES_MAX: usize = 2 << 20;
 /// Direct and indirect references of one schema.
 pub const IMPORTS_MAX: usize = 1_000;
 /// Of a chain of references.
@@ -50,7 +50,7 @@ pub(crate) fn deeper(depth: usize) -> Result<usize, SchemaError> {
     }
 }
 
-pub(crate) fn check_sizes(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaError> {
+pub fn check_sizes(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaError> {
     let total = text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
     let problem = if text.len() > TEXT_BYTES_MAX {
         format!("the schema has more than {TEXT_BYTES_MAX} bytes; split it with references")

@@ -304,10 +304,11 @@ impl Shard {
                 records,
             )
         };
-        let ingested = match workers::run(Lane::Short, short).await? {
+        let attempt = workers::run(Lane::Short, short).await?;
+        drop(short_permit);
+        let ingested = match attempt {
             Attempt::Done(ingested) => ingested,
             Attempt::Expensive(records) => {
-                drop(short_permit);
                 let _permit = long.acquire(1).await;
                 workers::run(Lane::Long, move || ingest.run(records)).await?
             }

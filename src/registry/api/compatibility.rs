@@ -13,8 +13,6 @@ use ringmain_schema::limits::{INCOMPATIBILITIES_MAX, Steps};
 use ringmain_schema::{Checks, Schema, SchemaError, Sides};
 use ringmain_security::acl::Operation;
 
-/// Parsing so many bytes of an earlier version counts as a step of the comparison.
-const BYTES_PER_STEP: usize = 4;
 const SHOWN_SCHEMA_BYTES_MAX: usize = 2048;
 
 pub(super) fn checks_for_new(config: &Config) -> Checks {
@@ -81,14 +79,7 @@ impl Api<'_> {
             })
         });
         for (version, content) in in_group.take(count) {
-            let imports = self
-                .state
-                .imports(subject::context_of(subject), &content.references);
-            let texts = imports.iter().flatten().map(|it| it.text.len());
-            steps.take((content.text.len() + texts.sum::<usize>()) / BYTES_PER_STEP)?;
-            let parsed = imports
-                .and_then(|it| Schema::parse(content.format, &content.text, &it, Checks::Lenient));
-            let mut messages = match parsed {
+            let mut messages = match self.parse(subject::context_of(subject), content)? {
                 Ok(old) => compare(&candidate.schema, &old, config, &mut steps)?,
                 Err(error) => vec![format!(
                     "{{errorType:'OLD_SCHEMA_INVALID', description:'The old schema cannot be parsed ({error}); delete that version, or set the compatibility level to NONE'}}"

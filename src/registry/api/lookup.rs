@@ -1,6 +1,7 @@
 //! The schema in a request's body, and the version that it already is.
 
 use std::cell::OnceCell;
+use std::collections::HashSet;
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,10 +11,10 @@ use crate::content::{Content, Reference};
 use crate::contract::{Contract, Metadata, RuleSet, or_default};
 use crate::record::Author;
 use crate::settings::Config;
-use crate::state::{Fingerprint, Version, fingerprint};
+use crate::state::{Fingerprint, Version, fingerprint, parsed_bytes};
 use crate::{RegistryError, subject};
 use ringmain_base::text::shortened;
-use ringmain_schema::limits::{IMPORTS_MAX, TEXT_BYTES_MAX};
+use ringmain_schema::limits::{self, IMPORTS_MAX, TEXT_BYTES_MAX};
 use ringmain_schema::{Checks, Format, Schema};
 use ringmain_security::acl::Operation;
 
@@ -58,6 +59,12 @@ impl Api<'_> {
             if index > 0 && !self.state.has_subject(subject, with_deleted) {
                 continue;
             }
+            // The body's metadata is copied for each context, which costs less than parsing.
+            self.budget.parse(if index > 0 {
+                self.request.body.len()
+            } else {
+                0
+            })?;
             if let Some(version) = self.find_verbatim(subject, &body, with_deleted) {
                 return respond_with(self.version_json(subject, version)?);
             }
@@ -98,6 +105,8 @@ impl Api<'_> {
         let context = subject::context_of(subject);
         let references = self.resolved(context, &body.references, checks)?;
         let imports = self.state.imports(context, &references)?;
+        limits::check_sizes(&body.schema, &imports)?;
+        self.budget.parse(parsed_bytes(&body.schema, &imports))?;
         let schema = Schema::parse(format, &body.schema, &imports, checks)?;
         let mut content = Content {
             format,
@@ -209,20 +218,21 @@ impl Api<'_> {
         let versions = self.state.versions(subject).iter().rev();
         let versions = versions.filter(|it| with_deleted || !it.is_deleted);
         let entries = versions.map(|it| (it, self.state.entry_of(subject, it)));
-        let mut entries = entries.filter(|(version, entry)| {
-            entry.content.format == wanted.format
-                && wanted
-                    .contract
-                    .finds(&entry.content.contract, version.number)
-        });
+        let mut entries = entries.filter(|it| it.1.content.format == wanted.format);
+        let has_contract = |version: &Version, stored: &Content| {
+            wanted.contract.finds(&stored.contract, version.number)
+        };
         let exact = entries.clone().find(|(version, entry)| {
             let Content {
                 text, references, ..
             } = &entry.content;
             let is_as_sent = version.author != Author::Ringmain && **text == *candidate.sent;
-            (*text == wanted.text || is_as_sent) && *references == wanted.references
+            (*text == wanted.text || is_as_sent)
+                && *references == wanted.references
+                && has_contract(version, &entry.content)
         });
         let equivalent = || {
+            let wanted_references: HashSet<&Reference> = wanted.references.iter().collect();
             entries.find(|(version, entry)| {
                 let stored = &entry.content.references;
                 // Java's Avro serializer sends a schema with its references inlined.
@@ -231,14 +241,18 @@ impl Api<'_> {
                     && !stored.is_empty();
                 let is_foreign = version.author != Author::Ringmain
                     && stored.len() == wanted.references.len()
-                    && stored.iter().all(|it| wanted.references.contains(it));
+                    && stored.iter().all(|it| wanted_references.contains(it));
                 let print = || {
                     *candidate
                         .fingerprint
                         .get_or_init(|| fingerprint(&candidate.schema, wanted))
                 };
                 (is_inlined || is_foreign)
-                    && self.state.fingerprint_of(context, entry) == Some(print())
+                    && self
+                        .state
+                        .fingerprint_of(context, entry, &|it| self.budget.may_index(it))
+                        == Some(print())
+                    && has_contract(version, &entry.content)
             })
         };
         Some(exact.or_else(equivalent)?.0)

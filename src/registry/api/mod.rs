@@ -3,6 +3,7 @@
 //! Reading order: `request` and `access`, then one file for each group of routes.
 
 mod access;
+mod budget;
 mod compatibility;
 mod deletion;
 mod lookup;
@@ -18,13 +19,15 @@ mod validation;
 use serde_json::{Map, Value, json};
 
 use crate::RegistryError;
+use crate::content::Content;
 use crate::record::Record;
-use crate::state::{Entry, State, Version};
+use crate::state::{Entry, State, Version, parsed_bytes};
 use crate::subject;
 pub use access::{Rights, Unrestricted};
+use budget::Budget;
 use request::Params;
 pub use request::{BODY_BYTES_MAX, Request};
-use ringmain_schema::Format;
+use ringmain_schema::{Checks, Format, Schema, SchemaError};
 pub use validation::IdCheck;
 
 /// What the audit log calls the registry.
@@ -64,6 +67,7 @@ struct Api<'a> {
     params: Params,
     /// Of the path's prefix.
     context: Option<String>,
+    budget: Budget,
 }
 
 pub(crate) fn respond(state: &State, request: &Request, rights: &dyn Rights) -> Handled {
@@ -75,13 +79,17 @@ pub(crate) fn respond(state: &State, request: &Request, rights: &dyn Rights) -> 
         request,
         params,
         context,
+        budget: Budget::default(),
     };
     let method = match &*request.method {
         "HEAD" => "GET",
         method => method,
     };
     match api.route(method, &segments) {
-        Some(handler) => handler(),
+        Some(handler) => {
+            let handled = handler();
+            api.budget.check().and(handled)
+        }
         None if ["GET", "POST", "PUT", "DELETE"]
             .iter()
             .any(|it| api.route(it, &segments).is_some()) =>
@@ -163,6 +171,21 @@ impl Api<'_> {
         [subject.to_owned()].into_iter().chain(others).collect()
     }
 
+    /// For a stored schema. The outer error is the budget's.
+    fn parse(
+        &self,
+        context: &str,
+        content: &Content,
+    ) -> Result<Result<Schema, SchemaError>, RegistryError> {
+        let imports = self.state.imports(context, &content.references);
+        self.budget.parse(parsed_bytes(
+            &content.text,
+            imports.as_deref().unwrap_or_default(),
+        ))?;
+        Ok(imports
+            .and_then(|it| Schema::parse(content.format, &content.text, &it, Checks::Lenient)))
+    }
+
     /// The stored text, in the request's `format`.
     fn text(&self, context: &str, entry: &Entry) -> Result<String, RegistryError> {
         let formatted = match self
@@ -171,8 +194,7 @@ impl Api<'_> {
             .filter(|it| !it.trim().is_empty())
         {
             Some(format) => self
-                .state
-                .parse(context, &entry.content)?
+                .parse(context, &entry.content)??
                 .formatted_text(format)?,
             None => None,
         };

@@ -84,6 +84,14 @@ impl Api<'_> {
         self.require_altering(scope)?;
         subject::check_scope(scope)?;
         let body: Map<String, Value> = self.request.json()?;
+        if body.get("mode") == Some(&Value::Null) {
+            let records = self.state.tombstones(&Key::Mode(scope.to_owned()));
+            return Ok(Outcome::changing(
+                &json!({}),
+                records,
+                format!("delete mode of {}", described(scope)),
+            ));
+        }
         let mode = Mode::of_name(body.get("mode").and_then(Value::as_str).unwrap_or_default())?;
         let mut records = Vec::new();
         if mode == Mode::Import {

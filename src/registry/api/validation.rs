@@ -54,12 +54,11 @@ impl IdCheck<'_> {
     }
 
     fn subjects(&self, state: &State, entry: &Entry) -> Vec<String> {
-        let parse = || state.parse(DEFAULT_CONTEXT, &entry.content);
-        let names = match self.strategy {
-            SubjectStrategy::TopicName => vec![String::new()],
-            _ => parse().map(|it| it.record_names()).unwrap_or_default(),
-        };
-        names.iter().map(|it| self.subject(it)).collect()
+        if self.strategy == SubjectStrategy::TopicName {
+            return vec![self.subject("")];
+        }
+        let names = state.record_names(DEFAULT_CONTEXT, entry).iter();
+        names.map(|it| self.subject(it)).collect()
     }
 
     fn subject(&self, record_name: &str) -> String {

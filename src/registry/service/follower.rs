@@ -18,6 +18,7 @@ use ringmain_client::fetched::whole_batches;
 use ringmain_client::source::{FetchLimits, SourceFetch, SourceFetched};
 use ringmain_client::topics::EARLIEST;
 use ringmain_observability::rate_limit::RateLimit;
+use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::BatchContents;
 
 /// For how long the status names another registry after its last record.
@@ -98,53 +99,46 @@ impl Follower<'_> {
         let Some(fetched) = self.fetch(topic, offset, wait_ms)? else {
             return self.load_from_log_start(topic);
         };
-        let (high_watermark, batches) = (fetched.high_watermark, batches(fetched)?);
-        match &mut self.loading {
-            Some(replica) => {
-                apply(replica, &batches)?;
-                if let Some(loaded) = self.loading.take_if(|it| it.next_offset >= high_watermark) {
-                    let (subjects, versions) = loaded.state.counts();
-                    info!(
-                        subjects,
-                        versions, "the schema registry has loaded `{TOPIC}`"
-                    );
-                    self.install(loaded);
+        let high_watermark = fetched.high_watermark;
+        // One at a time, since a batch may be compressed.
+        for batch in whole_batches(fetched.batches.freeze()) {
+            let batch = BatchContents::read(&batch).map_err(|it| it.to_string())?;
+            match &mut self.loading {
+                Some(replica) => drop(apply(replica, &batch)?),
+                None if self.registry.replica().has_gap_before_end_of(&batch) => {
+                    self.start_load(topic, 0);
+                    return Ok(());
                 }
-                Ok(())
+                None => self.extend(topic, &batch)?,
             }
-            None if batches.is_empty() => Ok(()),
-            None => self.extend(topic, &batches),
         }
+        if let Some(loaded) = self.loading.take_if(|it| it.next_offset >= high_watermark) {
+            let (subjects, versions) = loaded.state.counts();
+            info!(
+                subjects,
+                versions, "the schema registry has loaded `{TOPIC}`"
+            );
+            self.install(loaded);
+        }
+        Ok(())
     }
 
-    fn extend(&mut self, topic: &Topic, batches: &[BatchContents]) -> Result<(), String> {
+    fn extend(&self, topic: &Topic, batch: &BatchContents) -> Result<(), String> {
         let registry = self.registry;
         let mut replica = registry
             .replica
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        let (deletions, mut foreign, mut result) = (replica.state.deletions, None, Ok(()));
-        for batch in batches {
-            if replica.has_gap_before_end_of(batch) {
-                self.start_load(topic, 0);
-                break;
-            }
-            match apply(&mut replica, std::slice::from_ref(batch)) {
-                Ok(findings) => foreign = findings.foreign.or(foreign),
-                Err(error) => {
-                    result = Err(error);
-                    break;
-                }
-            }
-        }
+        let deletions = replica.state.deletions;
+        let findings = apply(&mut replica, batch);
         if replica.state.deletions != deletions {
             registry.host.note_deletion();
         }
-        if let Some((offset, key)) = foreign.filter(|_| topic.link.is_none()) {
+        self.publish(&replica);
+        if let Some((offset, key)) = findings?.foreign.filter(|_| topic.link.is_none()) {
             self.report_other_writer(topic, offset, &key);
         }
-        self.publish(&replica);
-        result
+        Ok(())
     }
 
     fn start_load(&mut self, topic: &Topic, next_offset: i64) {
@@ -171,8 +165,7 @@ impl Follower<'_> {
             return Ok(());
         };
         let fetched = self.fetch(topic, next_offset - 1, 0)?;
-        let batches = fetched.map(batches).transpose()?.unwrap_or_default();
-        let header = batches.first().map(|it| it.header);
+        let header = fetched.and_then(|it| BatchHeader::parse(&it.batches).ok());
         if header.is_none_or(|it| (it.next_offset().0, it.leader_epoch.0) != (next_offset, epoch)) {
             self.start_load(topic, 0);
         }
@@ -268,19 +261,10 @@ impl Follower<'_> {
     }
 }
 
-fn batches(fetched: SourceFetched) -> Result<Vec<BatchContents>, String> {
-    let batches = whole_batches(fetched.batches.freeze());
-    batches
-        .map(|it| BatchContents::read(&it).map_err(|it| it.to_string()))
-        .collect()
-}
-
-fn apply(replica: &mut Replica, batches: &[BatchContents]) -> Result<Findings, String> {
+fn apply(replica: &mut Replica, batch: &BatchContents) -> Result<Findings, String> {
     static WARNINGS: RateLimit<20, 60> = RateLimit::new();
     let mut findings = Findings::default();
-    let result = batches
-        .iter()
-        .try_for_each(|it| replica.apply(it, &mut findings));
+    let result = replica.apply(batch, &mut findings);
     for (offset, reason) in findings.skipped.iter().filter(|_| WARNINGS.allows()) {
         warn!(
             offset,

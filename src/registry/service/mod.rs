@@ -85,7 +85,9 @@ impl Registry {
     pub fn read(&self, request: &Request, caller: &Caller) -> Option<Response> {
         let is_absence = |error: &RegistryError| (40400..40500).contains(&error.error_code);
         // An id that is not known has been looked for already.
-        if !request.is_read_by_id() {
+        if request.is_read_by_id() {
+            self.await_link();
+        } else {
             let response = self.respond(request, caller, self.catch_up())?;
             if !response.as_ref().is_err_and(is_absence) {
                 return Some(response);
@@ -122,6 +124,7 @@ impl Registry {
     }
 
     pub fn check_ids(&self, check: IdCheck<'_>, ids: &[SchemaId]) -> Result<(), IdRefusal> {
+        self.await_link();
         let caught_up = self.catch_up_surely();
         match (self.first_foreign(check, ids), caught_up) {
             (None, _) => Ok(()),

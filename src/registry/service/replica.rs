@@ -9,6 +9,8 @@ use ringmain_protocol::batch::Compression;
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_protocol::contents::{BatchContents, ContentsError};
 
+const LISTED_SKIPS_MAX: usize = 20;
+
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
     pub state: State,
@@ -25,7 +27,7 @@ pub(crate) struct Replica {
 pub(crate) struct Findings {
     /// The offset and the key of the last record that another registry has written.
     pub foreign: Option<(i64, Vec<u8>)>,
-    /// Offsets, and why their records do not count.
+    /// The first offsets whose records do not count, and why.
     pub skipped: Vec<(i64, String)>,
 }
 
@@ -69,6 +71,7 @@ impl Replica {
                 Applied::Conflict(reason) => Some(reason),
             };
             self.skipped_records += u64::from(reason.is_some());
+            let reason = reason.filter(|_| findings.skipped.len() < LISTED_SKIPS_MAX);
             findings.skipped.extend(reason.map(|it| (offset, it)));
             self.next_offset = offset + 1;
         }

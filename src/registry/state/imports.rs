@@ -84,16 +84,42 @@ impl State {
         Schema::parse(content.format, &content.text, &imports, Checks::Lenient)
     }
 
-    /// `None` if the schema does not parse.
-    pub fn fingerprint_of(&self, context: &str, entry: &Entry) -> Option<Fingerprint> {
+    /// `None` if the schema does not parse, or if it is not known yet and `may_parse` refuses so many bytes.
+    pub fn fingerprint_of(
+        &self,
+        context: &str,
+        entry: &Entry,
+        may_parse: &dyn Fn(usize) -> bool,
+    ) -> Option<Fingerprint> {
         if let Some(known) = entry.fingerprint.get() {
-            return Some(*known);
+            return *known;
         }
-        let schema = self.parse(context, &entry.content).ok()?;
-        Some(
-            *entry
-                .fingerprint
-                .get_or_init(|| fingerprint(&schema, &entry.content)),
-        )
+        let content = &entry.content;
+        let imports = self.imports(context, &content.references).ok()?;
+        may_parse(parsed_bytes(&content.text, &imports)).then_some(())?;
+        let schema = Schema::parse(content.format, &content.text, &imports, Checks::Lenient);
+        *entry
+            .fingerprint
+            .get_or_init(|| schema.ok().map(|it| fingerprint(&it, content)))
     }
+
+    /// Empty if the schema does not parse.
+    pub fn record_names<'a>(&self, context: &str, entry: &'a Entry) -> &'a [String] {
+        if let Some(known) = entry.record_names.get() {
+            return known;
+        }
+        match self.parse(context, &entry.content) {
+            Ok(schema) => entry
+                .record_names
+                .get_or_init(|| schema.record_names().into()),
+            Err(_) => &[],
+        }
+    }
+}
+
+/// What parsing costs, in bytes of text.
+pub(crate) fn parsed_bytes(text: &str, imports: &[Import<'_>]) -> usize {
+    const BYTES_PER_TEXT: usize = 64;
+    let texts = imports.iter().map(|it| it.text).chain([text]);
+    texts.map(|it| it.len() + BYTES_PER_TEXT).sum()
 }

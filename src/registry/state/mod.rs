@@ -15,7 +15,7 @@ use crate::content::Content;
 use crate::record::Author;
 use crate::settings::{Config, Mode};
 use crate::subject::{self, DEFAULT_CONTEXT};
-pub(crate) use imports::{Fingerprint, fingerprint};
+pub(crate) use imports::{Fingerprint, fingerprint, parsed_bytes};
 use repairs::Repairs;
 pub(crate) use replay::{Applied, Stored};
 
@@ -62,7 +62,9 @@ pub(crate) struct Entry {
     pub guid: Uuid,
     /// Subjects and version numbers, sorted.
     pub uses: Vec<(Arc<str>, i32)>,
-    fingerprint: OnceLock<Fingerprint>,
+    /// `None` if the schema does not parse.
+    fingerprint: OnceLock<Option<Fingerprint>>,
+    record_names: OnceLock<Box<[String]>>,
 }
 
 impl State {

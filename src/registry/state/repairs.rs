@@ -47,9 +47,9 @@ impl Repairs {
         }
     }
 
-    /// For a key that has left the state without a tombstone.
-    pub fn note_removal(&mut self, key: Key) {
-        self.spellings_of(&key, true);
+    /// For a key whose records alone would replay to something else than the state has.
+    pub fn note_stale(&mut self, existed: bool, key: Key) {
+        self.spellings_of(&key, existed);
         self.pending.entry(key).or_default();
     }
 

@@ -148,10 +148,16 @@ impl State {
         };
         let content = value.into_content();
         self.raise_highest_id(subject, version.id);
-        if record.author == Author::Other
-            && let Some(conflict) = self.conflict(subject, &version, &content)
-        {
-            return Applied::Conflict(conflict);
+        if record.author == Author::Other {
+            if let Some(conflict) = self.conflict(subject, &version, &content) {
+                return Applied::Conflict(conflict);
+            }
+            // The first text stands, and must be the one that compaction keeps.
+            let entry = self.entry(subject::context_of(subject), version.id);
+            if entry.is_some_and(|it| it.content != content) {
+                let key = Key::Schema(subject.to_owned(), number);
+                self.repairs.note_stale(self.has(&key), key);
+            }
         }
         // Compaction may have dropped the tombstone between two records of a key.
         if self
@@ -180,15 +186,26 @@ impl State {
                 "version {number} of `{subject}` has another id than {id}"
             ));
         }
-        let entry = self
-            .entry(context, *id)
-            .filter(|it| it.content != *content)?;
-        // Karapace and Redpanda may spell a schema differently when they write it again.
-        let print = |it: &Content| Some(fingerprint(&self.parse(context, it).ok()?, it));
-        let is_equivalent = print(content).is_some_and(|it| Some(it) == print(&entry.content));
-        let is_same_version = present.is_some_and(|it| it.id == *id && version.is_deleted);
-        (!is_equivalent && !is_same_version)
+        let is_other = match self.entry(context, *id) {
+            Some(entry) => !self.is_respelled(context, &entry.content, content),
+            None => self
+                .retired_guid(context, *id)
+                .is_some_and(|it| it != content.guid()),
+        };
+        is_other
             .then(|| format!("id {id}, which it gives to `{subject}`, belongs to another schema"))
+    }
+
+    /// Karapace and Redpanda may spell a schema differently when they write it again.
+    fn is_respelled(&self, context: &str, first: &Content, second: &Content) -> bool {
+        let print = |it: &Content| Some(fingerprint(&self.parse(context, it).ok()?, it));
+        first == second
+            || first.contract == second.contract
+                && print(first).is_some_and(|it| Some(it) == print(second))
+    }
+
+    fn retired_guid(&self, context: &str, id: i32) -> Option<Uuid> {
+        *self.context(context)?.retired.get(&id)?
     }
 
     fn insert_version(&mut self, subject: &str, version: Version, content: Content) {
@@ -213,6 +230,7 @@ impl State {
                 guid,
                 uses: Vec::new(),
                 fingerprint: OnceLock::new(),
+                record_names: OnceLock::new(),
             })
         });
         let used = (subject, version.number);
@@ -272,7 +290,7 @@ impl State {
         }
         for key in keys {
             self.remove(&key);
-            self.repairs.note_removal(key);
+            self.repairs.note_stale(true, key);
         }
     }
 }

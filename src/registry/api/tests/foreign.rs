@@ -256,3 +256,49 @@ fn confluents_import_after_a_clearance_keeps_the_imported_id() {
         json!(["new"])
     );
 }
+
+#[test]
+fn no_record_of_another_registry_changes_what_an_id_was() {
+    let mut it = Machine::default();
+    it.register("s", record("A"));
+    it.register(
+        "respelled",
+        json!({"schema": r#"{"type":"int","b":2,"a":1}"#}),
+    );
+    it.register("gone", record("G"));
+    it.ask("DELETE /subjects/gone");
+    it.ask("DELETE /subjects/gone?permanent=true");
+    let before = [1, 2].map(|id| it.ask(&format!("GET /schemas/ids/{id}"))["guid"].take());
+    for (key, value) in [
+        (
+            confluent("s", 1),
+            value(1, with(record("Z"), json!({"deleted": true}))),
+        ),
+        (
+            confluent("t", 1),
+            value(
+                1,
+                with(record("A"), json!({"metadata": {"properties": {"a": 1}}})),
+            ),
+        ),
+        (confluent("u", 1), value(3, record("Z"))),
+    ] {
+        assert!(
+            matches!(it.foreign(&key, &value), Applied::Conflict(_)),
+            "{key}"
+        );
+    }
+    let respelled = json!({"schema": r#"{"a": 1, "b": 2, "type": "int"}"#, "deleted": true});
+    assert_eq!(
+        it.foreign(&confluent("respelled", 1), &value(2, respelled)),
+        Applied::Done
+    );
+    it.register("next", record("N"));
+    it.compact_and_restart();
+    assert_eq!(
+        [1, 2].map(|id| it.ask(&format!("GET /schemas/ids/{id}"))["guid"].take()),
+        before
+    );
+    assert_eq!(it.code("GET /schemas/ids/3"), 40403);
+    assert_eq!(it.ask("GET /subjects"), json!(["next", "s"]));
+}

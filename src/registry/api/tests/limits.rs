@@ -101,3 +101,44 @@ fn the_highest_id_and_version_are_the_last() {
     }
     assert_eq!(it.register(":.c:t", record("Ab")), 1);
 }
+
+#[test]
+fn every_route_stops_parsing_at_the_budget() {
+    let mut it = Machine::default();
+    let large = json!({"schemaType": "JSON", "schema": json!({"title": "x".repeat(1_000_000)}).to_string()});
+    it.register("s0", large.clone());
+    for number in 0..8 {
+        it.register(&format!(":.c{number}:t"), record("A"));
+        it.register(&format!("u{number}"), linked(1));
+    }
+    for (line, body) in [
+        ("POST /subjects/t", large),
+        ("GET /schemas?format=resolved", Value::Null),
+    ] {
+        let refusal = it.refusal(line, body);
+        assert!(
+            refusal.message.contains("bytes of schemas to be parsed"),
+            "{refusal:?}"
+        );
+    }
+}
+
+#[test]
+fn a_large_subject_of_another_registry_is_indexed_over_several_requests() {
+    let mut it = Machine::default();
+    let text = |number: usize, space: &str| {
+        format!(r#"{{"title":{space}"{number}{}"}}"#, "x".repeat(1_000_000))
+    };
+    for number in 1..=8 {
+        let key = json!({"keytype": "SCHEMA", "subject": "s", "version": number});
+        let value = json!({"id": number, "schemaType": "JSON", "schema": text(number, " ")});
+        it.foreign(&key.to_string(), &value.to_string());
+    }
+    let first = json!({"schemaType": "JSON", "schema": text(1, "")});
+    assert_eq!(
+        it.refusal("POST /subjects/s/versions", first.clone())
+            .error_code,
+        503
+    );
+    assert_eq!(it.register("s", first), 1);
+}

@@ -354,6 +354,8 @@ fn modes_are_inherited_and_an_import_sets_ids() {
     assert_eq!(it.ask("GET /subjects/s/versions/8")["id"], 101);
     it.send("PUT /mode", json!({"mode": "READONLY_OVERRIDE"}));
     assert_eq!(it.code("DELETE /subjects/s"), 42205);
+    it.send("PUT /mode", json!({"mode": null}));
+    assert_eq!(it.ask("GET /mode")["mode"], "READWRITE");
     it.ask("DELETE /mode?recursive=true");
     assert_eq!(it.code("GET /mode/s"), 40409);
     assert_eq!(
