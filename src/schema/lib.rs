@@ -197,6 +197,14 @@ impl Schema {
         each_format!(self, it => it.decode(payload))
     }
 
+    /// The full name of the Protobuf message in `payload`, unless it is the first.
+    pub fn message_of(&self, payload: &[u8]) -> Option<String> {
+        match &self.0 {
+            Parsed::Protobuf(it) => it.message_of(payload),
+            Parsed::Avro(_) | Parsed::Json(_) => None,
+        }
+    }
+
     /// The reverse of [`Self::decode`]. `message` names a Protobuf message other than the first.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
         match &self.0 {

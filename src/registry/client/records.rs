@@ -57,6 +57,8 @@ pub struct Decoded {
     pub json: String,
     pub id: SchemaId,
     pub format: Format,
+    /// A Protobuf message other than the first.
+    pub message: Option<String>,
 }
 
 type Fetched = Result<Arc<(Format, Schema)>, RegistryError>;
@@ -83,14 +85,20 @@ impl Decoder {
         );
         Some(self.schema(id, subject).and_then(|found| {
             let (format, schema) = (found.0, &found.1);
-            let json = match part.header {
-                Some(_) => schema.decode(&[rest, part.bytes].concat()),
-                None => schema.decode(rest),
+            let payload = match part.header {
+                Some(_) => &[rest, part.bytes].concat(),
+                None => rest,
             };
-            let json = json.map_err(|it| {
+            let json = schema.decode(payload).map_err(|it| {
                 RegistryError::new(422, format!("the record does not match its schema: {it}"))
             })?;
-            Ok(Decoded { json, id, format })
+            let message = schema.message_of(payload);
+            Ok(Decoded {
+                json,
+                id,
+                format,
+                message,
+            })
         }))
     }
 

@@ -126,6 +126,10 @@ impl Schema {
         record::decode(self.types()?, self.top_messages()?, payload)
     }
 
+    pub fn message_of(&self, payload: &[u8]) -> Option<String> {
+        record::message_of(self.types().ok()?, self.top_messages().ok()?, payload)
+    }
+
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
         record::encode(self.types()?, self.top_messages()?, json, message)
     }

@@ -24,6 +24,11 @@ pub(super) fn decode(types: &Types, top: &[Id], payload: &[u8]) -> Result<String
     decoder::decode(types, id, reader.0)
 }
 
+pub(super) fn message_of(types: &Types, top: &[Id], payload: &[u8]) -> Option<String> {
+    let id = read_indexes(types, top, &mut Reader(payload))?;
+    (top.first() != Some(&id)).then(|| types.full_name(id))
+}
+
 pub(super) fn encode(
     types: &Types,
     top: &[Id],
