@@ -1,5 +1,6 @@
 //! Reaches a registry by HTTP or HTTPS. It follows no redirect, since that would pass the credentials on.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ureq::http;
@@ -13,6 +14,7 @@ use ringmain_security::tls::Https;
 
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const RINGMAIN_REALM: &str = "realm=\"Ringmain\"";
 
 /// Gives the value of `Authorization` for a request.
 pub type Authorization = Box<dyn Fn() -> Result<String, String> + Send + Sync>;
@@ -22,6 +24,8 @@ pub struct HttpTransport {
     url: String,
     agent: ureq::Agent,
     authorization: Option<Authorization>,
+    /// Whether requests go without `authorization` until a response asks for it with Ringmain's realm.
+    awaits_challenge: AtomicBool,
 }
 
 impl HttpTransport {
@@ -54,25 +58,41 @@ impl HttpTransport {
             url: url.to_owned(),
             agent,
             authorization,
+            awaits_challenge: AtomicBool::new(false),
         })
     }
 
-    fn exchange(&self, request: Request) -> Result<(u16, String), String> {
+    /// For a cluster's credentials, which must not reach somebody else's registry by mistake.
+    pub fn authorizing_only_to_ringmain(self) -> Self {
+        self.awaits_challenge.store(true, Ordering::Relaxed);
+        self
+    }
+
+    fn exchange(&self, request: &Request) -> Result<(u16, String), String> {
+        let awaits_challenge = self.awaits_challenge.load(Ordering::Relaxed);
         let mut builder = http::Request::builder()
             .method(&*request.method)
             .uri(format!("{}{}", self.url, request.target))
             .header("Accept", MEDIA_TYPE)
             .header("Content-Type", MEDIA_TYPE);
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = self.authorization.as_ref().filter(|_| !awaits_challenge) {
             builder = builder.header("Authorization", authorization()?);
         }
         let response = match request.body.is_empty() {
             true => builder.body(()).map(|it| self.agent.run(it)),
-            false => builder.body(request.body).map(|it| self.agent.run(it)),
+            false => builder.body(&*request.body).map(|it| self.agent.run(it)),
         };
         let mut response = response
             .map_err(|it| it.to_string())?
             .map_err(|it| it.to_string())?;
+        let challenge = response.headers().get(http::header::WWW_AUTHENTICATE);
+        let challenge = challenge
+            .and_then(|it| it.to_str().ok())
+            .unwrap_or_default();
+        if awaits_challenge && response.status() == 401 && challenge.contains(RINGMAIN_REALM) {
+            self.awaits_challenge.store(false, Ordering::Relaxed);
+            return self.exchange(request);
+        }
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
         let body = body.read_to_string().map_err(|it| it.to_string())?;
         Ok((response.status().as_u16(), body))
@@ -82,7 +102,7 @@ impl HttpTransport {
 impl Transport for HttpTransport {
     fn send(&self, request: Request) -> Response {
         let url = &self.url;
-        let (status, body) = self.exchange(request).map_err(|reason| {
+        let (status, body) = self.exchange(&request).map_err(|reason| {
             RegistryError::new(
                 UNREACHABLE,
                 format!("no response from the schema registry at {url}: {reason}"),
