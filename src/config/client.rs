@@ -151,6 +151,23 @@ impl ClientProperties {
     pub fn security_settings(&self) -> SecuritySettings {
         SecuritySettings::of_client(self.entries.clone()).with_sent_files(self.sent_files.clone())
     }
+
+    /// `schema.registry.ssl.*` if there is any, and otherwise `ssl.*`. A mix could pair a store with another's password.
+    pub fn schema_registry_tls(&self) -> Result<SecuritySettings, String> {
+        const PREFIX: &str = "schema.registry.";
+        let mut entries = Entries::new();
+        for (key, value) in &self.entries {
+            if let Some(key) = key.strip_prefix(PREFIX).filter(|it| it.starts_with("ssl.")) {
+                check_key(key).map_err(|it| format!("after `{PREFIX}`, {it}"))?;
+                entries.insert(key.to_owned(), value.clone());
+            }
+        }
+        if entries.is_empty() {
+            return Ok(self.security_settings());
+        }
+        librdkafka::translate(&mut entries, SecurityProtocol::Ssl)?;
+        Ok(SecuritySettings::of_client(entries))
+    }
 }
 
 /// Unknown keys are ignored, but an ignored security key could leave a connection unprotected.
