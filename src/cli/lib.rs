@@ -1,6 +1,6 @@
 //! The command line: one file a command.
 //!
-//! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`],
+//! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
 //! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
@@ -21,6 +21,7 @@ mod generate;
 mod link;
 mod quota;
 mod reassign;
+mod schema;
 mod tier;
 mod tuning;
 mod user;
@@ -63,6 +64,7 @@ enum Command {
     Consume(consume::ConsumeArgs),
     Group(group::GroupArgs),
     Txn(txn::TxnArgs),
+    Schema(schema::SchemaArgs),
     Config(config::ConfigArgs),
     User(user::UserArgs),
     Acl(acl::AclArgs),
@@ -102,6 +104,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Consume(args) => consume::run(args),
             Command::Group(args) => group::run(args),
             Command::Txn(args) => txn::run(args),
+            Command::Schema(args) => schema::run(args),
             Command::Config(args) => config::run(args),
             Command::User(args) => user::run(args),
             Command::Acl(args) => acl::run(args),

@@ -1,5 +1,6 @@
 //! `ringmain consume`: prints the records of topics.
 
+mod decoding;
 mod format;
 mod group;
 mod printing;
@@ -7,6 +8,7 @@ mod share;
 
 use clap::Args;
 
+use self::decoding::Decoding;
 use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
 use self::printing::Printing;
@@ -15,6 +17,7 @@ use crate::command::Failure;
 use crate::command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, parse_separator, select_partitions,
 };
+use crate::command::registry::RegistryOption;
 use ringmain_client::consumer::{Consumer, ConsumerOptions, Stretch};
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
@@ -34,6 +37,7 @@ Examples:
   ringmain consume orders --format '{time} {key} {value}'
   ringmain consume orders refunds --format '{topic} {value}'
   ringmain consume orders --json | jq .value
+  ringmain consume orders --registry localhost:8081    # Avro, Protobuf or JSON Schema as JSON
   ringmain consume orders --group billing          # resume from the group's committed offsets
   ringmain consume jobs --share-group workers -f   # one of many workers of a queue
 
@@ -95,6 +99,8 @@ pub struct ConsumeArgs {
     #[arg(long)]
     read_committed: bool,
     #[command(flatten)]
+    registry: RegistryOption,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -121,6 +127,7 @@ impl ConsumeArgs {
 }
 
 pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
+    let registry = args.registry.client(&args.connect, false)?;
     let mut cluster = args.connect.connect()?;
     let names = distinct(&args.topics);
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
@@ -133,7 +140,9 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         ClientError::NoLeader { .. } => unreadable_partition(&args, &error),
         _ => Failure::from(error),
     })?;
-    let mut printing = Printing::new(&names, &args.format(), args.count, args.read_committed)?;
+    let format = args.format();
+    let decoding = registry.map(|it| Decoding::new(it, format.shows_key_and_value()));
+    let mut printing = Printing::new(&names, &format, decoding, args.count, args.read_committed)?;
     if let Some(group) = &args.group {
         return read_in_group(&args, group, &mut cluster, &names, &mut printing);
     }

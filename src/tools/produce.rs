@@ -1,5 +1,6 @@
 //! `ringmain produce`: sends each line of standard input as a record.
 
+mod encoding;
 mod input;
 mod lines;
 
@@ -16,6 +17,7 @@ use encoding_rs::Encoding;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
+use self::encoding::{Encoders, SchemaArgs};
 use self::input::{Defaults, InputError, LineFormat, send_lines};
 use self::lines::{Decoding, parse_encoding};
 use super::output::{print_json, print_line};
@@ -46,6 +48,7 @@ Examples:
   echo '{\"key\":\"user-7\",\"value\":null}' | ringmain produce users --format json
   ringmain consume orders --read-committed --json | ringmain produce copy --json
   ringmain consume orders --read-committed --json | ringmain produce wider --json --repartition
+  echo '{\"id\":7}' | ringmain produce orders --registry localhost:8081
 
 Lines end with LF, CRLF or CR. A byte order mark is removed, and UTF-16 that has one is converted
 to UTF-8. Use --raw for binary data.
@@ -54,7 +57,11 @@ With --format json each line is an object with any of key, value, headers, parti
 as `ringmain consume --json` prints it:
   {\"key\":\"a\",\"value\":\"b\",\"headers\":[{\"key\":\"h\",\"value\":\"1\"}],\"timestamp\":1796119200000}
 A string is stored as its text, {\"base64\":\"/wA=\"} as those bytes, and any other JSON as written.
-Headers can also be a map: {\"h\":\"1\"}. The output of `kcat -C -J` is valid input too.")]
+Headers can also be a map: {\"h\":\"1\"}. The output of `kcat -C -J` is valid input too.
+
+With --registry each value is JSON, and is encoded with the latest schema of the subject
+TOPIC-value. Keys are encoded only with --key-schema. The output of `consume --json --registry`
+keeps its schemas.")]
 pub struct ProduceArgs {
     /// Destination topic; create it with `ringmain topic create`
     topic: String,
@@ -95,6 +102,8 @@ pub struct ProduceArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    schemas: SchemaArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -112,6 +121,8 @@ enum End {
 
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let format = line_format(&args)?;
+    let has_tags = matches!(format, LineFormat::Json { .. });
+    let encoders = Encoders::new(&args.schemas, &args.topic, &args.connect, has_tags)?;
     let mut cluster = args.connect.connect()?;
     let wanted = args.partition.as_ref().map(std::slice::from_ref);
     let topic = cluster.led_topic(&args.topic, wanted)?;
@@ -141,7 +152,9 @@ pub fn run(args: ProduceArgs) -> Result<(), Failure> {
     let (sending, counter) = (Arc::clone(&producer), Arc::clone(&read_bytes));
     thread::spawn(move || {
         let input = BufReader::with_capacity(INPUT_BUFFER_BYTES, io::stdin());
-        let result = send_lines(input, decoding, &format, &defaults, &sending, &counter);
+        let result = send_lines(
+            input, decoding, &format, encoders, &defaults, &sending, &counter,
+        );
         // The command may have ended by a signal.
         let _ = ends.send(End::Input(result));
     });

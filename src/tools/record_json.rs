@@ -6,9 +6,10 @@
 //! ```
 //! Bytes that are UTF-8 are a string, all others an object with their base64, and null is null. So
 //! whatever a record holds comes back as it was. On input, any other JSON value stands for its own
-//! text, and headers can also be a map. [`kcat`] reads the lines of that tool.
+//! text, and headers can also be a map. [`kcat`] reads the lines of that tool, and [`schemas`] has what a registry adds.
 
 mod kcat;
+mod schemas;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -22,6 +23,8 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use self::schemas::present;
+pub use self::schemas::{DecodedPart, DecodedRecord, SchemaTag, WrittenParts};
 use ringmain_base::object::Object;
 use ringmain_protocol::contents::RecordContents;
 
@@ -33,9 +36,21 @@ pub struct PrintedRecord<'a> {
     offset: i64,
     /// Milliseconds since 1970; -1 if it has none.
     timestamp: i64,
-    key: JsonBytes<'a>,
-    value: JsonBytes<'a>,
+    key: PrintedPart<'a>,
+    value: PrintedPart<'a>,
     headers: Vec<PrintedHeader<'a>>,
+    /// These two only with a registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_schema: Option<Option<&'a SchemaTag>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_schema: Option<Option<&'a SchemaTag>>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum PrintedPart<'a> {
+    Bytes(JsonBytes<'a>),
+    Decoded(&'a RawValue),
 }
 
 #[derive(Debug, Serialize)]
@@ -56,9 +71,23 @@ impl<'a> PrintedRecord<'a> {
             partition,
             offset: record.offset.0,
             timestamp: record.timestamp.0,
-            key: borrowed(record.key),
-            value: borrowed(record.value),
+            key: PrintedPart::Bytes(borrowed(record.key)),
+            value: PrintedPart::Bytes(borrowed(record.value)),
             headers: headers.collect(),
+            key_schema: None,
+            value_schema: None,
+        }
+    }
+
+    pub fn show_decoded(&mut self, decoded: &'a DecodedRecord) {
+        for (part, schema, decoded) in [
+            (&mut self.key, &mut self.key_schema, &decoded.key),
+            (&mut self.value, &mut self.value_schema, &decoded.value),
+        ] {
+            *schema = Some(decoded.as_ref().map(|it| &it.schema));
+            if let Some(decoded) = decoded {
+                *part = PrintedPart::Decoded(&decoded.json);
+            }
         }
     }
 }
@@ -77,6 +106,10 @@ pub struct ReadRecord<'a> {
     pub partition: Option<i32>,
     #[serde(default, deserialize_with = "integer")]
     pub timestamp: Option<i64>,
+    #[serde(default, deserialize_with = "present")]
+    pub key_schema: Option<Option<SchemaTag>>,
+    #[serde(default, deserialize_with = "present")]
+    pub value_schema: Option<Option<SchemaTag>>,
     /// Where it was read from, which does not count.
     #[serde(default, rename = "topic")]
     _topic: serde::de::IgnoredAny,
@@ -143,14 +176,19 @@ impl<'de: 'a, 'a> Deserialize<'de> for JsonBytes<'a> {
     }
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Binary {
+    base64: String,
+}
+
+/// Whether it is `{"base64": "…"}`.
+pub fn is_binary(json: &str) -> bool {
+    json.starts_with('{') && serde_json::from_str::<Binary>(json).is_ok()
+}
+
 /// The bytes that a valid JSON value stands for.
 fn bytes_of(json: &str) -> Result<Option<Cow<'_, [u8]>>, String> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Binary {
-        base64: String,
-    }
-
     if json == "null" {
         return Ok(None);
     }

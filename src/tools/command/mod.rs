@@ -1,7 +1,7 @@
 //! What `cli` shares with the engines below it. Standard output is not here: only `cli` prints results.
 //!
 //! Reading order: this file (how a command fails), [`options`] with [`client_config`] (TLS and SASL),
-//! [`admin_client`] (admin HTTP), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
+//! [`admin_client`] (admin HTTP), [`registry`] (schemas), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
 
 mod admin_client;
 pub(crate) mod client_config;
@@ -9,6 +9,7 @@ pub mod interrupt;
 mod listing;
 pub mod options;
 pub mod progress;
+pub mod registry;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -5,7 +5,7 @@ use std::io::Write;
 use jiff::tz::TimeZone;
 
 use crate::output::append_json;
-use crate::record_json::PrintedRecord;
+use crate::record_json::{DecodedPart, DecodedRecord, PrintedRecord};
 use crate::when::show_time;
 use ringmain_base::text::needs_escape;
 use ringmain_protocol::contents::RecordContents;
@@ -39,6 +39,16 @@ enum Field {
     Size,
 }
 
+impl Field {
+    fn part_of(self, decoded: &DecodedRecord) -> Option<&DecodedPart> {
+        match self {
+            Self::Key => decoded.key.as_ref(),
+            Self::Value => decoded.value.as_ref(),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Text(Vec<u8>),
@@ -59,6 +69,13 @@ impl RecordFormat {
     /// The value alone.
     pub fn value() -> Self {
         Self::Template(Template(vec![Piece::Field(Field::Value)]))
+    }
+
+    pub fn shows_key_and_value(&self) -> [bool; 2] {
+        [Field::Key, Field::Value].map(|field| match self {
+            Self::Json => true,
+            Self::Template(template) => template.0.contains(&Piece::Field(field)),
+        })
     }
 
     pub fn key_and_value(separator: &str) -> Self {
@@ -163,11 +180,20 @@ impl Printer {
         &self.topic
     }
 
-    /// Adds a record and a line end.
-    pub fn print(&self, out: &mut Vec<u8>, partition: i32, record: &RecordContents<'_>) {
+    /// Adds a record and a line end. `decoded` is `None` without a registry.
+    pub fn print(
+        &self,
+        out: &mut Vec<u8>,
+        partition: i32,
+        record: &RecordContents<'_>,
+        decoded: Option<&DecodedRecord>,
+    ) {
         match &self.format {
             RecordFormat::Json => {
-                let printed = PrintedRecord::new(&self.topic, partition, record);
+                let mut printed = PrintedRecord::new(&self.topic, partition, record);
+                if let Some(decoded) = decoded {
+                    printed.show_decoded(decoded);
+                }
                 // Memory takes all bytes, and none of the fields can fail.
                 let _ = append_json(out, &printed);
             }
@@ -175,7 +201,10 @@ impl Printer {
                 for piece in &template.0 {
                     match piece {
                         Piece::Text(text) => out.extend_from_slice(text),
-                        Piece::Field(field) => self.print_field(out, *field, partition, record),
+                        Piece::Field(field) => match decoded.and_then(|it| field.part_of(it)) {
+                            Some(part) => self.print_bytes(out, Some(part.json.get().as_bytes())),
+                            None => self.print_field(out, *field, partition, record),
+                        },
                     }
                 }
             }
@@ -260,7 +289,7 @@ mod tests {
         };
         let printer = Printer::new("orders", parse_format(format).unwrap(), is_terminal);
         let mut out = Vec::new();
-        printer.print(&mut out, 3, &record);
+        printer.print(&mut out, 3, &record, None);
         String::from_utf8_lossy(&out).into_owned()
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::decoding::Decoding;
 use super::format::{Printer, RecordFormat};
 use crate::command::interrupt::{die_of, on_signal};
 use crate::command::{Failure, is_watched, tell};
@@ -16,7 +17,7 @@ use ringmain_client::TopicInfo;
 use ringmain_client::consumer::{Consumer, Event, FetchedBatch, Next, Stretch};
 use ringmain_client::fetched::whole_batches;
 use ringmain_client::share_member::Delivery;
-use ringmain_protocol::contents::{BatchContents, ContentsError};
+use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 /// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
@@ -27,6 +28,7 @@ const UNCOMMITTED_WARNING: &str = "these records may include aborted or open tra
 pub struct Printing {
     /// One for each topic, in the order in which the consumer has them.
     printers: Vec<Printer>,
+    decoding: Option<Decoding>,
     output: Output,
     is_terminal: bool,
     /// Whether the next transactional batch gets [`UNCOMMITTED_WARNING`].
@@ -48,6 +50,7 @@ impl Printing {
     pub fn new(
         topics: &[&str],
         format: &RecordFormat,
+        decoding: Option<Decoding>,
         count: Option<u64>,
         reads_committed: bool,
     ) -> Result<Self, Failure> {
@@ -64,6 +67,7 @@ impl Printing {
                 .iter()
                 .map(|topic| Printer::new(topic, format.clone(), is_terminal))
                 .collect(),
+            decoding,
             output: Output::new(),
             is_terminal,
             warns_of_transactions: !reads_committed
@@ -132,12 +136,11 @@ impl Printing {
 
     /// Prints the acquired records. They are no more than [`Self::left`].
     pub fn print_delivery(&mut self, delivery: &Delivery) -> Result<(), Failure> {
-        let printer = &self.printers[delivery.topic_index];
+        let topic = self.printers[delivery.topic_index].topic().to_owned();
         let unreadable = |error: ContentsError| {
             Failure::run(format!(
-                "partition {} of `{}` has a batch that cannot be read: {error}",
-                delivery.partition,
-                printer.topic()
+                "partition {} of `{topic}` has a batch that cannot be read: {error}",
+                delivery.partition
             ))
         };
         for batch in whole_batches(delivery.records.clone()) {
@@ -149,10 +152,7 @@ impl Printing {
             {
                 let record = record.map_err(unreadable)?;
                 if delivery.has(record.offset) {
-                    printer.print(self.output.buffer(), delivery.partition, &record);
-                    self.output.write_if_full()?;
-                    self.printed += 1;
-                    self.left = self.left.saturating_sub(1);
+                    self.print_record(delivery.topic_index, delivery.partition, &record)?;
                 }
             }
         }
@@ -192,21 +192,16 @@ impl Printing {
         if batch.is_transactional() && std::mem::take(&mut self.warns_of_transactions) {
             self.bar.suspend(|| tell(UNCOMMITTED_WARNING));
         }
-        let printer = &self.printers[topic_index];
         for record in batch.records() {
             let record = record.map_err(|error| {
                 Failure::run(format!(
                     "partition {} of `{}` has a batch that cannot be read: {error}; read on with --from {}",
                     batch.partition,
- printer.topic(),
+                    self.printers[topic_index].topic(),
                     batch.next_offset()
                 ))
             })?;
-            let buffer = self.output.buffer();
-            printer.print(buffer, batch.partition, &record);
-            self.output.write_if_full()?;
-            self.printed += 1;
-            self.left -= 1;
+            self.print_record(topic_index, batch.partition, &record)?;
             let next = record.offset.next().0;
             self.positions.insert((topic_index, batch.partition), next);
             if self.left == 0 {
@@ -217,6 +212,25 @@ impl Printing {
         self.positions
             .insert((topic_index, batch.partition), batch.next_offset());
         self.bar.set_position(self.printed);
+        Ok(())
+    }
+
+    fn print_record(
+        &mut self,
+        topic_index: usize,
+        partition: i32,
+        record: &RecordContents<'_>,
+    ) -> Result<(), Failure> {
+        let printer = &self.printers[topic_index];
+        let warn = |warning: &str| self.bar.suspend(|| tell(warning));
+        let decoded = match &mut self.decoding {
+            Some(decoding) => Some(decoding.decode(printer.topic(), partition, record, warn)?),
+            None => None,
+        };
+        printer.print(self.output.buffer(), partition, record, decoded.as_ref());
+        self.output.write_if_full()?;
+        self.printed += 1;
+        self.left = self.left.saturating_sub(1);
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ use std::io::BufRead;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::encoding::Encoders;
 use super::lines::{Decoding, Lines, ReadError};
 use crate::command::{is_watched, tell};
 use crate::record_json::{NO_INTEGER, ReadRecord};
@@ -55,6 +56,7 @@ pub(super) fn send_lines(
     input: impl BufRead,
     decoding: Decoding,
     format: &LineFormat,
+    mut encoders: Option<Encoders>,
     defaults: &Defaults,
     producer: &Producer,
     read_bytes: &AtomicU64,
@@ -64,7 +66,7 @@ pub(super) fn send_lines(
     let mut checks_utf8 = is_watched() && matches!(decoding, Decoding::Text(_));
     let mut checks_seconds = true;
     while let Some(number) = lines.next(&mut line)? {
-        let timestamp = send_line(&line, number, format, defaults, producer)?;
+        let timestamp = send_line(&line, number, format, encoders.as_mut(), defaults, producer)?;
         if let Some(time) = timestamp.filter(|it| checks_seconds && LIKELY_SECONDS.contains(it)) {
             checks_seconds = false;
             tell(&format!(
@@ -89,6 +91,7 @@ fn send_line(
     line: &[u8],
     number: u64,
     format: &LineFormat,
+    encoders: Option<&mut Encoders>,
     defaults: &Defaults,
     producer: &Producer,
 ) -> Result<Option<i64>, InputError> {
@@ -104,6 +107,7 @@ fn send_line(
     let default_key = defaults.key.as_deref().map(str::as_bytes);
     let now = || defaults.timestamp.unwrap_or_else(TimestampMs::now);
     let sent = match format {
+        LineFormat::Text { .. } if encoders.is_some() && is_blank(line) => Ok(()),
         LineFormat::Text { key_separator } => {
             let (key, value) = match key_separator {
                 None => (default_key, line),
@@ -117,6 +121,12 @@ fn send_line(
                     }
                 },
             };
+            let encoded = encoders.map(|it| it.encode_text(key, value));
+            let encoded = encoded.transpose().map_err(wrong)?;
+            let (key, value) = match &encoded {
+                Some((key, value)) => (key.as_deref(), &value[..]),
+                None => (key, value),
+            };
             producer.send(&OutgoingRecord {
                 partition: defaults.partition,
                 timestamp: now(),
@@ -129,8 +139,19 @@ fn send_line(
         // Blank lines between JSON documents mean nothing.
         LineFormat::Json { .. } if is_blank(line) => Ok(()),
         LineFormat::Json { repartition } => {
-            let record =
+            let mut record =
                 ReadRecord::parse(line).map_err(|error| wrong(json_reason(line, &error)))?;
+            if let Some(encoders) = encoders {
+                encoders
+                    .encode_record(line, &mut record, default_key)
+                    .map_err(wrong)?;
+            } else if matches!(record.key_schema, Some(Some(_)))
+                || matches!(record.value_schema, Some(Some(_)))
+            {
+                return Err(wrong(
+                    "it was decoded with a schema; give --registry to encode it again".to_owned(),
+                ));
+            }
             given_timestamp = record.timestamp;
             let timestamp = match record.timestamp {
                 Some(time @ -1..=TIMESTAMP_MS_MAX) => TimestampMs(time),

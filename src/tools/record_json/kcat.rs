@@ -42,6 +42,8 @@ pub(super) fn read(line: &[u8]) -> serde_json::Result<ReadRecord<'static>> {
         headers: ReadHeaders(record.headers.0),
         partition: record.partition,
         timestamp: record.ts,
+        key_schema: None,
+        value_schema: None,
         _topic: IgnoredAny,
         _offset: IgnoredAny,
     })

@@ -1,0 +1,72 @@
+//! What `--registry` adds to a record's line.
+//!
+//! ```json
+//! {"key":"a","value":{"total":7},"key_schema":null,"value_schema":{"id":3,"type":"AVRO"}}
+//! ```
+//! A part with a schema is the JSON of its content. A part whose schema is null is bytes, as without a registry.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use ringmain_base::schema_ids::SchemaId;
+use ringmain_registry::client::records::Decoded;
+use ringmain_schema::Format;
+
+/// With which schema a key or a value was written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SchemaTag {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guid: Option<String>,
+    #[serde(rename = "type")]
+    pub format: Option<Format>,
+    /// A Protobuf message other than the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+impl SchemaTag {
+    pub fn of(decoded: &Decoded) -> Self {
+        let (id, guid) = match decoded.id {
+            SchemaId::Id(id) => (Some(id), None),
+            SchemaId::Guid(guid) => (None, Some(Uuid::from_bytes(guid).to_string())),
+        };
+        Self {
+            id,
+            guid,
+            format: Some(decoded.format),
+            message: decoded.message.clone(),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct DecodedRecord {
+    pub key: Option<DecodedPart>,
+    pub value: Option<DecodedPart>,
+}
+
+#[derive(Debug)]
+pub struct DecodedPart {
+    pub json: Box<RawValue>,
+    pub schema: SchemaTag,
+}
+
+/// A line's key and value as they are written, with the quotes of a string.
+#[derive(Debug, Deserialize)]
+pub struct WrittenParts<'a> {
+    #[serde(default, borrow, deserialize_with = "present")]
+    pub key: Option<&'a RawValue>,
+    #[serde(default, borrow, deserialize_with = "present")]
+    pub value: Option<&'a RawValue>,
+}
+
+/// Tells a null from a missing field.
+pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
