@@ -150,7 +150,7 @@ struct Report {
     relaxed_flush: RelaxedFlush,
     /// The ids of the brokers on each.
     io_backends: BTreeMap<String, Vec<i32>>,
-    /// About settings that do not do what they seem to.
+    /// About settings that do not do what they seem to, and about the schema registry.
     warnings: Vec<String>,
     offline_partitions: Vec<Trouble>,
     under_replicated_partitions: Vec<Trouble>,
@@ -187,6 +187,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let (mut disk_problems, mut remote_problems) = (Vec::new(), Vec::new());
     let found = locate(args.admin.as_deref(), &args.connect, &mut cluster)?;
     let (mut nodes, mut missing_records) = (None, Vec::new());
+    let mut registry_warnings = Vec::new();
     let (node, offline, replication) = match found {
         Some((admin, mut first)) => {
             let before = args.cores.then(|| admin.cores(None, args.connect.timeout));
@@ -196,6 +197,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             std::thread::sleep(WATCHED);
             let second = admin.status(args.connect.timeout)?;
             let offline = second.offline_partitions.clone();
+            registry_warnings = second.registry_warnings();
             disk_problems.clone_from(&second.disk_problems);
             let of_all_nodes = remote::of_all_nodes(&admin, args.connect.timeout);
             if of_all_nodes.is_none() && info.brokers.len() > 1 {
@@ -238,6 +240,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let settings = broker_settings::find(&cluster, &info.brokers, &keys);
     report.relaxed_flush = relaxed_flush::find(&mut cluster, &info, &settings);
     report.add_settings(settings);
+    report.warnings.extend(registry_warnings);
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(replication) = replication {
         report.add_replication(replication);

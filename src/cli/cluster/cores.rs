@@ -118,6 +118,24 @@ pub struct AdminStatus {
     cores_in_use: Option<CoresInUse>,
     #[serde(default)]
     placement_warnings: Vec<String>,
+    schema_registry: Option<AdminRegistry>,
+}
+
+#[derive(Debug, Deserialize)]
+struct AdminRegistry {
+    problem: Option<String>,
+    other_writer: Option<String>,
+}
+
+impl AdminStatus {
+    pub fn registry_warnings(&self) -> Vec<String> {
+        let registry = self.schema_registry.iter();
+        let messages = registry.flat_map(|it| it.problem.iter().chain(&it.other_writer));
+        let node = self.node_id;
+        messages
+            .map(|it| format!("warning: schema registry of node {node}: {it}"))
+            .collect()
+    }
 }
 
 /// Counts are since the start.

@@ -27,6 +27,7 @@ Examples:
   ringmain cluster dev
   ringmain cluster dev --nodes 5 --port 0 --data-dir /tmp/five
   ringmain cluster dev --set num.partitions=6
+  ringmain cluster dev --schema-registry
   ringmain serve --config ringmain-cluster/node-2.toml     # restart a node that was killed
 
 A later run on the same directory keeps its data, ports and settings.")]
@@ -44,6 +45,9 @@ pub(super) struct DevArgs {
     /// CPU cores of every node: `all`, or a list such as 0,2-3 [default: one core for each node]
     #[arg(long, value_name = "LIST")]
     cores: Option<String>,
+    /// Run the schema registry, on the port after each node's admin port
+    #[arg(long)]
+    schema_registry: bool,
     /// Broker setting for all nodes; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
     set: Vec<(String, String)>,
@@ -155,9 +159,16 @@ fn announce(args: &DevArgs, files: &[NodeFile], children: &[Option<Child>]) {
     fn list(items: impl Iterator<Item = impl ToString>) -> String {
         items.map(|it| it.to_string()).collect::<Vec<_>>().join(",")
     }
+    let registries = files
+        .iter()
+        .filter_map(|file| file.config.schema_registry());
+    let registry = match list(registries.map(|it| format!("http://{it}"))) {
+        urls if urls.is_empty() => urls,
+        urls => format!(" registry={urls}"),
+    };
     // A closed stdout is no reason to stop the cluster.
     let _ = print_line(&format!(
-        "ringmain cluster ready bootstrap={} admin={} pids={} data={}",
+        "ringmain cluster ready bootstrap={} admin={}{registry} pids={} data={}",
         list(files.iter().map(|file| &file.config.listen)),
         list(files.iter().map(|file| &file.config.admin)),
         list(children.iter().flatten().map(Child::id)),

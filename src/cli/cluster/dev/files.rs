@@ -9,12 +9,14 @@ use crate::tuning::sizing::cores_of;
 use ringmain_cluster::directory_check::check_directory;
 use ringmain_cluster::identity::IDENTITY_FILE_NAME;
 use ringmain_cluster::store::files::{RealFiles, publish_file};
-use ringmain_config::{BrokerConfig, Overrides};
+use ringmain_config::{BrokerConfig, Overrides, schema_registry};
 use ringmain_tools::command::{Failure, one_line};
 
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 19092;
 const PORT_STEP: u16 = 100;
+/// From a node's client port.
+const REGISTRY_PORT_OFFSET: u16 = 4;
 /// What makes the nodes one cluster.
 const RESERVED: [&str; 6] = [
     "node.id",
@@ -46,10 +48,13 @@ pub(super) fn prepare(args: &DevArgs) -> Result<Vec<NodeFile>, Failure> {
     }
     // Ports are fixed once a node has run. Until then they can be chosen again, as after a port conflict.
     let has_run = |id| dir.join(format!("node-{id}/ringmain.json")).exists();
-    let texts = match (1..=9).any(has_run) {
+    let mut texts = match (1..=9).any(has_run) {
         true => existing_texts(&dir, args)?,
         false => new_texts(args)?,
     };
+    if args.schema_registry {
+        add_registries(&dir, &mut texts, args.port == Some(0))?;
+    }
     let mut files = Vec::new();
     for (mut text, id) in texts.into_iter().zip(1..) {
         // Set on each run, so that the directory can be moved or copied.
@@ -144,17 +149,42 @@ fn choose_ports(first: u16, count: u16) -> Result<Vec<[u16; 4]>, Failure> {
                     "--port {first} needs ports above 65535; choose a lower one"
                 ))
             })?;
-            let taken = |error: io::Error| {
-                Failure::run(format!(
-                    "cannot listen on 127.0.0.1:{wanted}: {error}; choose another --port, or 0 for free ones"
-                ))
-            };
-            let socket = TcpListener::bind(("127.0.0.1", wanted)).map_err(taken)?;
-            *port = socket.local_addr().map_err(taken)?.port();
-            sockets.push(socket);
+            *port = hold_port(wanted, &mut sockets)?;
         }
     }
     Ok(ports)
+}
+
+/// Gives a port to each node that has no registry yet.
+fn add_registries(dir: &Path, texts: &mut [String], picks_free: bool) -> Result<(), Failure> {
+    let (all, mut sockets) = (texts.concat(), Vec::new());
+    for (text, id) in texts.iter_mut().zip(1..) {
+        let config = parse(&file_path(dir, id), text)?;
+        if config.schema_registry().is_some() {
+            continue;
+        }
+        let wanted = config.listen.port.checked_add(REGISTRY_PORT_OFFSET);
+        let mut port = hold_port(wanted.filter(|_| !picks_free).unwrap_or(0), &mut sockets)?;
+        // The nodes' other ports are free too at this moment.
+        while all.contains(&format!(":{port}")) {
+            port = hold_port(0, &mut sockets)?;
+        }
+        set(text, schema_registry::LISTEN, &format!("127.0.0.1:{port}"));
+    }
+    Ok(())
+}
+
+/// Binds `wanted`, or a free port for 0.
+fn hold_port(wanted: u16, sockets: &mut Vec<TcpListener>) -> Result<u16, Failure> {
+    let taken = |error: io::Error| {
+        Failure::run(format!(
+            "cannot listen on 127.0.0.1:{wanted}: {error}; choose another --port, or 0 for free ones"
+        ))
+    };
+    let socket = TcpListener::bind(("127.0.0.1", wanted)).map_err(taken)?;
+    let port = socket.local_addr().map_err(taken)?.port();
+    sockets.push(socket);
+    Ok(port)
 }
 
 /// Replaces the key's line or adds one; other lines stay as they were edited.
@@ -201,6 +231,7 @@ mod tests {
             data_dir: dir.to_owned(),
             port: Some(0),
             cores: None,
+            schema_registry: false,
             set,
         }
     }
