@@ -51,6 +51,7 @@ fn each_command_has_a_man_page_with_its_examples() {
     for (page, expected) in [
         ("ringmain.1", r"ringmain\-topic(1)"),
         ("ringmain-user-create.1", r"\-\-password\-stdin"),
+        ("ringmain-schema-register.1", r"\-\-reference"),
         ("ringmain-serve.1", r"\-\-data\-dir"),
         (
             "ringmain-topic-create.1",

@@ -30,6 +30,7 @@ mod links;
 mod pools;
 mod produce_input;
 mod runner;
+mod schemas;
 mod security;
 mod serve;
 mod topics;

@@ -39,6 +39,7 @@ pub fn command(bootstrap: &str, words: &[&str]) -> Command {
         .args(words)
         .env("RINGMAIN_BOOTSTRAP", bootstrap)
         .env_remove("RINGMAIN_COMMAND_CONFIG")
+        .env_remove("RINGMAIN_REGISTRY")
         .env("TZ", "UTC")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::runner::{self, Ended, PATIENCE};
 use crate::support::certificates::Authority;
-use crate::support::{Broker, Settings, eventually};
+use crate::support::{Broker, Settings, eventually, reserve_port};
 
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
@@ -89,6 +89,37 @@ fn assert_fails(ended: Ended, code: i32, expected: &str) {
     assert_eq!(ended.code, Some(code), "{}", ended.stderr);
     assert!(ended.stderr.contains(expected), "{}", ended.stderr);
     assert!(!ended.stderr.contains("-secret"), "{}", ended.stderr);
+}
+
+#[test]
+fn the_schema_registry_takes_the_clusters_tls_and_password() {
+    let (_port, address) = reserve_port();
+    let secured = Secured::start(&format!("ringmain.schema.registry.listen = \"{address}\""));
+    let register = format!("schema register s --type avro --registry {address}");
+    secured.as_admin(&register, "\"long\"");
+    let list = format!("schema list --registry {address}");
+    let stale = secured.login("admin", "old-secret", "");
+    assert_fails(
+        secured.run(&stale, &list, ""),
+        1,
+        "check the SASL credentials",
+    );
+    let plain = format!("schema list --registry http://{address}");
+    assert_fails(secured.run(&secured.admin, &plain, ""), 1, "https://");
+
+    let stranger = Authority::create();
+    let distrust = format!(
+        "ssl.truststore.location={}",
+        stranger.truststore().display()
+    );
+    let login = secured.login("admin", "admin-secret", &distrust);
+    assert_fails(secured.run(&login, &list, ""), 1, "schema.registry.ssl.*");
+    let trusted = secured.authority.truststore();
+    let own = format!(
+        "{distrust}\nschema.registry.ssl.ca.location={}",
+        trusted.display()
+    );
+    succeeded(secured.run(&secured.login("admin", "admin-secret", &own), &list, ""));
 }
 
 #[test]
