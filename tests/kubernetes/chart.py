@@ -23,6 +23,7 @@ EVERYTHING = SECURED | {
     "controllers": {"enabled": True, "tolerations": [{"key": "quorum", "operator": "Exists"}]},
     "brokers": {"replicas": 5, "rackLabel": "topology.kubernetes.io/zone", "nodeSelector": {"disk": "nvme"}},
     "external": {"enabled": True, "type": "LoadBalancer", "domain": "kafka.example.com"},
+    "schemaRegistry": {"enabled": True},
     "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
     "image": {"pullSecrets": ["registry"]},
     "podLabels": {"tier": 1},
@@ -39,6 +40,11 @@ REFUSED = [
     ({"tls": {"clientAuth": "required"}}, "needs tls.secretName"),
     ({"external": {"enabled": True, "type": "LoadBalancer"}}, "external.hosts or external.domain"),
     ({"external": {"enabled": True, "hosts": ["a.example.com"]}}, "each of the 3 brokers"),
+    ({"schemaRegistry": {"enabled": "yes"}}, "schemaRegistry"),
+    (
+        {"schemaRegistry": {"enabled": True}, "config": {"ringmain.schema.registry.listen": ":1"}},
+        "the chart manages ringmain.schema.registry.listen",
+    ),
     ({"seccomp": {"type": "Default"}}, "Unconfined"),
     ({"brokers": {"rackRequired": True}}, "needs brokers.rackLabel"),
     ({"brokers": {"storage": {"extraDisks": [{"name": "b"}, {"name": "b"}]}}}, "a name twice"),
@@ -118,6 +124,7 @@ def check_upgrades() -> None:
     reused = {
         "brokers": {"rackRequired": None, "storage": {"extraDisks": None, "drainedDisks": None}},
         "preStop": {"quorumTimeoutSeconds": None},
+        "schemaRegistry": None,
         "updateStrategy": None,
     }
     assert render(reused) == installed
@@ -148,6 +155,30 @@ def check_rack_warning() -> None:
         done = render_upgrade({}, {"brokers": {"rackLabel": label}}, "--kube-version", version)
         assert done.returncode == 0, done.stderr
         assert ("does not copy the label" in done.stdout) == warns, f"{label} on {version}"
+
+
+def check_schema_registry() -> None:
+    on, off = render(EVERYTHING), render(EVERYTHING | {"schemaRegistry": {"enabled": False}})
+    changed = {key for key in on if on[key] != off[key]}
+    assert changed == {(kind, NAME) for kind in ("ConfigMap", "Service", "StatefulSet")}, changed
+    assert "8081" not in json.dumps(
+        [it["spec"]["ports"] for key, it in render({}).items() if "Service" in key]
+    )
+    settings = {"ringmain.schema.registry.listen=:8081", "ringmain.schema.registry.security.listener=CLIENT"}
+    assert settings <= set(on["ConfigMap", NAME]["data"]["broker.properties"].splitlines())
+    (container,) = on["StatefulSet", NAME]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "registry", "containerPort": 8081} in container["ports"]
+    assert {"name": "registry", "port": 8081, "targetPort": "registry"} in on["Service", NAME]["spec"][
+        "ports"
+    ]
+    for values, scheme, warns in (
+        ({}, "http", False),
+        (SECURED, "https", False),
+        ({"sasl": SECURED["sasl"]}, "http", True),
+    ):
+        notes = render_upgrade({}, values | {"schemaRegistry": {"enabled": True}}).stdout
+        assert f"{scheme}://{NAME}.{NAMESPACE}.svc.cluster.local:8081" in notes, values
+        assert ("sends the password itself" in notes) == warns, values
 
 
 def check() -> None:
@@ -191,3 +222,4 @@ def check() -> None:
     check_disks()
     check_upgrades()
     check_rack_warning()
+    check_schema_registry()

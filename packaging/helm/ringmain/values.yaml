@@ -73,6 +73,10 @@ sasl:
   # Further principals that no ACL restricts, such as User:operator.
   superUsers: []
 
+# The schema registry, on port 8081 of the bootstrap service. It has the clients' TLS, users and ACLs.
+schemaRegistry:
+  enabled: false
+
 # A listener for clients outside Kubernetes, with a service for each broker.
 external:
   enabled: false

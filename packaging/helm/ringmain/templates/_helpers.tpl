@@ -80,6 +80,11 @@ controller:
 {{- if .Values.sasl.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end -}}
 {{- end }}
 
+{{/* Empty if it is off. `helm upgrade --reuse-values` lacks the value after an earlier chart. */}}
+{{- define "ringmain.registryPort" -}}
+{{- if (.Values.schemaRegistry | default dict).enabled }}8081{{ end -}}
+{{- end }}
+
 {{/* Refuses values that the schema cannot. */}}
 {{- define "ringmain.validate" -}}
 {{- $brokers := int .Values.brokers.replicas -}}

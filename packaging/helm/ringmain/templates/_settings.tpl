@@ -34,6 +34,11 @@ listener.security.protocol.map: CLIENT:{{ $protocol }},CONTROLLER:{{ $protocol }
 controller.listener.names: CONTROLLER
 inter.broker.listener.name: INTERNAL
 controller.quorum.voters: {{ include "ringmain.voters" .root | quote }}
+{{- $registryPort := include "ringmain.registryPort" .root }}
+{{- if and $registryPort (eq .set.values "brokers") }}
+ringmain.schema.registry.listen: ":{{ $registryPort }}"
+ringmain.schema.registry.security.listener: CLIENT
+{{- end }}
 {{- if $values.tls.secretName }}
 {{ include "ringmain.stores" . }}
 {{- range .set.listeners }}

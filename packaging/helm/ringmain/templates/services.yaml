@@ -52,6 +52,9 @@ spec:
     app.kubernetes.io/component: broker
   ports:
     - {name: client, port: 9092, targetPort: client}
+    {{- with include "ringmain.registryPort" . }}
+    - {name: registry, port: {{ . }}, targetPort: registry}
+    {{- end }}
 {{- $external := .Values.external }}
 {{- range $ordinal := until (ternary (int .Values.brokers.replicas) 0 $external.enabled) }}
 {{- $annotations := deepCopy $external.annotations }}

@@ -131,6 +131,9 @@ spec:
             - {name: {{ first $listener | lower }}, containerPort: {{ last $listener }}}
             {{- end }}
             - {name: admin, containerPort: 9644}
+            {{- with and $isBroker (include "ringmain.registryPort" $) }}
+            - {name: registry, containerPort: {{ . }}}
+            {{- end }}
           # /healthz succeeds during recovery and while the node waits for others, so neither restarts it.
           startupProbe:
             httpGet: {path: /healthz, port: admin}
