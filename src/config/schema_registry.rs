@@ -4,12 +4,16 @@ use super::broker::BrokerConfig;
 use super::endpoint::Endpoint;
 use super::error::Problem;
 use super::layers::{BrokerSettings, Entries, Reader};
+use super::security::SecuritySettings;
 use super::tier::is_true;
 use super::{cluster, listeners};
 use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
 
 pub const LISTEN: &str = "ringmain.schema.registry.listen";
 pub const SECURITY_LISTENER: &str = "ringmain.schema.registry.security.listener";
+pub const CONSOLE_URL: &str = "ringmain.console.schema.registry.url";
+const CONSOLE_USER_INFO: &str = "ringmain.console.schema.registry.basic.auth.user.info";
+const CONSOLE_PREFIX: &str = "ringmain.console.schema.registry.";
 
 /// For keys, then for values: the topic setting that turns validation on, and the one with its strategy.
 pub const TOPIC_SETTINGS: [(&str, &str); 2] = [
@@ -28,7 +32,24 @@ const RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.RecordNameStra
 const TOPIC_RECORD_NAME: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
 pub(super) const STRATEGY_CLASSES: [&str; 3] = [TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME];
 
+/// Another registry, for the console of a node that runs none. It holds secrets, so it has no `Debug`.
+pub struct OutsideRegistry {
+    pub url: String,
+    /// `USER:PASSWORD`.
+    pub user_info: Option<String>,
+    pub tls: SecuritySettings,
+}
+
 impl BrokerConfig {
+    #[doc(hidden)]
+    pub fn outside_schema_registry(&self) -> Option<OutsideRegistry> {
+        Some(OutsideRegistry {
+            url: text(&self.settings, CONSOLE_URL)?,
+            user_info: user_info(&self.settings),
+            tls: SecuritySettings::under_prefix(&self.settings, CONSOLE_PREFIX),
+        })
+    }
+
     /// Where the registry listens. `None` if this node runs none, which a dedicated controller never does.
     #[doc(hidden)]
     pub fn schema_registry(&self) -> Option<Endpoint> {
@@ -76,6 +97,7 @@ pub(super) fn is_set(settings: &BrokerSettings) -> bool {
 
 pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
     endpoint(settings)?;
+    check_outside(settings)?;
     match text(settings, SECURITY_LISTENER) {
         // A dedicated controller may share its file with brokers, whose listeners it lacks.
         Some(name) if cluster::has_broker_role(settings) => {
@@ -83,6 +105,29 @@ pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
         }
         _ => Ok(()),
     }
+}
+
+/// The messages leave the values out, since those may hold a password.
+fn check_outside(settings: &BrokerSettings) -> Result<(), Problem> {
+    let is_url = |it: &str| it.starts_with("http://") || it.starts_with("https://");
+    if text(settings, CONSOLE_URL).is_some_and(|it| !is_url(&it) || it.contains(['@', ','])) {
+        let sentence = format!(
+            "must be one http or https URL, without credentials; give those as `{CONSOLE_USER_INFO}`"
+        );
+        return Err(Problem::unusable(CONSOLE_URL, sentence));
+    }
+    match user_info(settings) {
+        Some(it) if !it.contains(':') => Err(Problem::unusable(
+            CONSOLE_USER_INFO,
+            "must be USER:PASSWORD",
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn user_info(settings: &BrokerSettings) -> Option<String> {
+    let own = SecuritySettings::under_prefix(settings, "");
+    own.get(CONSOLE_USER_INFO).map(str::to_owned)
 }
 
 fn endpoint(settings: &BrokerSettings) -> Result<Option<Endpoint>, Problem> {

@@ -78,12 +78,12 @@ impl fmt::Display for SecurityProtocol {
     }
 }
 
-/// Looks a key up under each prefix, then without one, then in the table's defaults. It holds
+/// Looks a key up under each prefix, then in the table's defaults. It holds
 /// secrets, so it has no `Debug`.
 #[derive(Clone)]
 pub struct SecuritySettings {
     entries: Entries,
-    /// The most specific first; the last is empty.
+    /// The most specific first.
     prefixes: Vec<String>,
     /// For settings that came in a request: the files that came with them, by path. No other may be read.
     sent_files: Option<SentFiles>,
@@ -120,6 +120,14 @@ impl SecuritySettings {
                 String::new(),
             ],
             sent_files: None,
+        }
+    }
+
+    /// For a client inside the node. The listeners' keys and certificates do not apply to it.
+    pub(crate) fn under_prefix(settings: &BrokerSettings, prefix: &str) -> Self {
+        Self {
+            prefixes: vec![prefix.to_owned()],
+            ..Self::of_listener(settings, "")
         }
     }
 

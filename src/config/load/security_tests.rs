@@ -91,6 +91,14 @@ fn mistakes_in_security_settings_are_errors_or_warnings() {
         ("super.users=admin", "expects principals"),
         ("ringmain.schema.registry.listen=8081", "expects HOST:PORT"),
         (
+            "ringmain.console.schema.registry.url=http://a:b@registry",
+            "without credentials",
+        ),
+        (
+            "ringmain.console.schema.registry.basic.auth.user.info=a",
+            "must be USER:PASSWORD",
+        ),
+        (
             "ringmain.schema.registry.security.listener=CONTROLLER",
             "choose one of the client listeners",
         ),

@@ -20,6 +20,16 @@ pub(super) const ROWS: &[Setting] = settings! {
        only loopback callers may read records or change anything."],
     ["ringmain.console.allowed.hosts", List, "", Any, Medium, ReadOnly, Effective,
       "Further host names that the console accepts in the `Host` header, such as that of a reverse proxy."],
+    ["ringmain.console.schema.registry.basic.auth.user.info", Password, null, Any, Low, ReadOnly, Effective,
+      "`USER:PASSWORD` with which the console logs in to `ringmain.console.schema.registry.url`, for all its users."],
+    ["ringmain.console.schema.registry.ssl.truststore.location", String, null, Any, Low, ReadOnly, Effective,
+      "A PEM, PKCS12 or JKS file with the authorities that the console trusts for \
+       `ringmain.console.schema.registry.url`. If not set, it trusts the system's."],
+    ["ringmain.console.schema.registry.ssl.truststore.password", Password, null, Any, Low, ReadOnly, Effective,
+      "The password of `ringmain.console.schema.registry.ssl.truststore.location`, if it has one."],
+    ["ringmain.console.schema.registry.url", String, null, Any, Medium, ReadOnly, Effective,
+      "The `http` or `https` URL of another schema registry for the console, without credentials. It is not used if \
+       `ringmain.schema.registry.listen` is set."],
     ["ringmain.coordinator.bytes", Long, "268435456", AtLeast(1048576), Medium, ClusterWide, Effective,
       "Memory limit per core for groups, members and committed offsets, in bytes. Above it, new \
        members and offsets get COORDINATOR_NOT_AVAILABLE."],
