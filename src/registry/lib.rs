@@ -19,7 +19,7 @@ mod settings;
 #[cfg(test)]
 mod simulation;
 mod state;
-mod subject;
+pub mod subject;
 
 pub use error::RegistryError;
 pub use ringmain_base::schema_ids::SCHEMAS_TOPIC as TOPIC;

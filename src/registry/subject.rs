@@ -21,7 +21,7 @@ pub(crate) fn split(subject: &str) -> (&str, &str) {
     }
 }
 
-pub(crate) fn context_of(subject: &str) -> &str {
+pub fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn join(context: &str, name: &str) -> String {
 }
 
 /// The one spelling under which a subject is stored. A subject that names no context is in `context`.
-pub(crate) fn qualified(context: &str, subject: &str) -> String {
+pub fn qualified(context: &str, subject: &str) -> String {
     match subject.starts_with(":.") {
         true => {
             let (context, name) = split(subject);
@@ -48,7 +48,7 @@ pub(crate) fn normalized(subject: &str) -> String {
     qualified(DEFAULT_CONTEXT, subject)
 }
 
-pub(crate) fn is_context(scope: &str) -> bool {
+pub fn is_context(scope: &str) -> bool {
     split(scope).1.is_empty()
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
 }
 
 /// The topic whose ACLs apply.
-pub(crate) fn topic_of(subject: &str) -> &str {
+pub fn topic_of(subject: &str) -> &str {
     let name = split(subject).1;
     let topic = name.strip_suffix("-value").or(name.strip_suffix("-key"));
     topic.filter(|it| !it.is_empty()).unwrap_or(name)
@@ -91,7 +91,7 @@ pub(crate) fn check_scope(scope: &str) -> Result<(), RegistryError> {
 }
 
 /// For a subject that is to get a version.
-pub(crate) fn check_subject(subject: &str) -> Result<(), RegistryError> {
+pub fn check_subject(subject: &str) -> Result<(), RegistryError> {
     match is_context(subject) || subject.starts_with(GLOBAL_SCOPE) {
         true => Err(invalid(subject)),
         false => check_scope(subject),

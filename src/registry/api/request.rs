@@ -44,6 +44,11 @@ impl Request {
             )
     }
 
+    /// Of the path, without escapes and without a context's prefix.
+    pub fn segments(&self) -> Result<Vec<String>, RegistryError> {
+        Ok(self.parts()?.1)
+    }
+
     /// Whether carrying it out twice does the same as once.
     pub(crate) fn is_idempotent(&self) -> bool {
         self.method != "DELETE" && !self.body.contains("\"version\"")

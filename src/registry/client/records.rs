@@ -38,7 +38,7 @@ impl Part<'_> {
     }
 
     /// With what follows the id in the header or in the bytes.
-    fn id(&self) -> Option<(SchemaId, &[u8])> {
+    pub fn id(&self) -> Option<(SchemaId, &[u8])> {
         match self.header.unwrap_or(self.bytes).split_first()? {
             (0, rest) => rest
                 .split_first_chunk()
