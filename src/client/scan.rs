@@ -2,8 +2,9 @@
 //!
 //! A scan fetches from all partitions in rounds and offers the matching records to a [`Page`], which keeps those that
 //! come first. It leaves a partition as soon as that has nothing more to offer. `forward` reads on from a [`Cursor`],
-//! and `latest` reads backwards from the end.
+//! and `latest` reads backwards from the end. `decoding` adds the text of keys and values that have a schema.
 
+mod decoding;
 mod forward;
 mod latest;
 mod page;
@@ -20,15 +21,17 @@ use super::fetched::whole_batches;
 use super::survey::{FETCH_BYTES_MAX, FetchPosition, Fetched, Found, Gap, PerTopic, Survey};
 use super::topics::EARLIEST_LOCAL;
 use super::{ClientError, Cluster, TopicInfo};
-use page::Page;
+use decoding::Decodings;
+use page::{Page, Rank};
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
+pub use decoding::{Decode, Decoded};
 pub use forward::Cursor;
 pub use page::{Field, ScannedRecord};
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
-/// Fetched and decompressed bytes together.
+/// Fetched, decompressed and decoded bytes together.
 const SCAN_BYTES_MAX: usize = 64 << 20;
 const ROUNDS_MAX: usize = 256;
 /// A batch that expands to more is skipped.
@@ -58,6 +61,7 @@ pub struct Scan<'a> {
     /// Only the partitions that it lists are read.
     topic: &'a TopicInfo,
     filter: Option<Finder<'a>>,
+    decoder: Option<&'a mut dyn Decode>,
     page: Page,
     budget: Budget,
     scanned: u64,
@@ -123,6 +127,7 @@ impl<'a> Scan<'a> {
             survey: Survey::new(cluster)?,
             topic,
             filter: (!filter.is_empty()).then(|| Finder::new(filter)),
+            decoder: None,
             page: Page::new(limit),
             budget: Budget {
                 deadline: Instant::now() + SCAN_TIME_MAX,
@@ -185,19 +190,30 @@ impl<'a> Scan<'a> {
         self.budget.is_spent() || self.budget.rounds >= ROUNDS_MAX || self.survey.is_throttled()
     }
 
-    /// Counts a record, and tells whether the filter matches it.
-    fn matches(&mut self, record: &RecordContents<'_>) -> bool {
+    /// Counts a record, and tells whether the filter matches it. The page then gets it, if it admits `rank`.
+    fn offer(&mut self, rank: Rank, partition: i32, record: &RecordContents<'_>) -> bool {
         self.scanned += 1;
-        let Some(filter) = &self.filter else {
-            return true;
+        let is_admitted = self.page.admits(rank);
+        let is_raw_match = self.filter.is_none()
+            || self.has_filter(record.key)
+            || self.has_filter(record.value)
+            || (record.headers.iter())
+                .any(|(name, value)| self.has_filter(Some(name)) || self.has_filter(value));
+        let decodings = match is_admitted {
+            true => self.decode(record),
+            false => Decodings::default(),
         };
-        let has = |field: Option<&[u8]>| field.is_some_and(|it| filter.find(it).is_some());
-        has(record.key)
-            || has(record.value)
-            || record
-                .headers
-                .iter()
-                .any(|(name, value)| has(Some(name)) || has(value))
+        let mut texts = decodings.iter().flatten().flatten();
+        let is_match = is_raw_match || texts.any(|it| self.has_filter(Some(it.text.as_bytes())));
+        if is_match && is_admitted {
+            self.page.insert(rank, partition, record, decodings);
+        }
+        is_match
+    }
+
+    fn has_filter(&self, field: Option<&[u8]>) -> bool {
+        let both = self.filter.as_ref().zip(field);
+        both.is_some_and(|(filter, field)| filter.find(field).is_some())
     }
 
     /// One fetch for all `visitors`. Returns for each whether it got a batch.

@@ -57,8 +57,8 @@ impl Visitor for Forward {
         let partition = self.span.position.partition;
         let rank = (self.timestamp_ms, record.offset.0, partition);
         let is_admitted = scan.page.admits(rank);
-        if is_admitted && scan.matches(record) {
-            scan.page.insert(rank, partition, record);
+        if is_admitted {
+            scan.offer(rank, partition, record);
         }
         is_admitted
     }

@@ -79,13 +79,8 @@ impl Visitor for Backward {
 
     fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
         self.first_ms.get_or_insert(record.timestamp.0);
-        if scan.matches(record) {
-            self.matches += 1;
-            let rank = self.rank(record.timestamp.0, record.offset.0);
-            if scan.page.admits(rank) {
-                scan.page.insert(rank, self.span.position.partition, record);
-            }
-        }
+        let rank = self.rank(record.timestamp.0, record.offset.0);
+        self.matches += usize::from(scan.offer(rank, self.span.position.partition, record));
         true
     }
 }

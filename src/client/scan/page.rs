@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::decoding::{Decoded, Decodings};
 use ringmain_protocol::contents::RecordContents;
 
-/// Of a key, of a value, and of a record's header values together.
+/// Of a key, of a value, of the text of either, and of a record's header values together.
 const FIELD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 256;
 const HEADER_NAME_BYTES_MAX: usize = 256;
@@ -22,6 +23,7 @@ pub struct Field {
     pub bytes: Vec<u8>,
     /// Of the whole.
     pub size: usize,
+    pub decoded: Option<Result<Decoded, String>>,
 }
 
 impl Field {
@@ -30,6 +32,19 @@ impl Field {
         Self {
             bytes,
             size: whole.len(),
+            decoded: None,
+        }
+    }
+
+    fn with_text(whole: &[u8], mut decoded: Option<Result<Decoded, String>>) -> Self {
+        if let Some(Ok(Decoded { text, .. })) = &mut decoded {
+            let end = (0..=text.len().min(FIELD_BYTES_MAX)).rfind(|it| text.is_char_boundary(*it));
+            text.truncate(end.unwrap_or(0));
+            text.shrink_to_fit();
+        }
+        Self {
+            decoded,
+            ..Self::new(whole, FIELD_BYTES_MAX)
         }
     }
 }
@@ -47,7 +62,7 @@ pub struct ScannedRecord {
 }
 
 impl ScannedRecord {
-    fn new(partition: i32, record: &RecordContents<'_>) -> Self {
+    fn new(partition: i32, record: &RecordContents<'_>, [key, value]: Decodings) -> Self {
         let mut bytes_left = FIELD_BYTES_MAX;
         let headers = record
             .headers
@@ -63,8 +78,8 @@ impl ScannedRecord {
             partition,
             offset: record.offset.0,
             timestamp_ms: record.timestamp.0,
-            key: record.key.map(|it| Field::new(it, FIELD_BYTES_MAX)),
-            value: record.value.map(|it| Field::new(it, FIELD_BYTES_MAX)),
+            key: record.key.map(|it| Field::with_text(it, key)),
+            value: record.value.map(|it| Field::with_text(it, value)),
             headers: headers.collect(),
             header_count: record.headers.iter().len(),
         }
@@ -79,7 +94,10 @@ impl ScannedRecord {
 }
 
 fn kept_bytes(field: Option<&Field>) -> usize {
-    field.map_or(0, |it| it.bytes.len())
+    field.map_or(0, |it| match &it.decoded {
+        Some(Ok(Decoded { text, .. }) | Err(text)) => it.bytes.len() + text.len(),
+        None => it.bytes.len(),
+    })
 }
 
 #[derive(Debug)]
@@ -117,8 +135,14 @@ impl Page {
     }
 
     /// The page must admit `rank`.
-    pub fn insert(&mut self, rank: Rank, partition: i32, record: &RecordContents<'_>) {
-        let record = ScannedRecord::new(partition, record);
+    pub fn insert(
+        &mut self,
+        rank: Rank,
+        partition: i32,
+        record: &RecordContents<'_>,
+        decodings: Decodings,
+    ) {
+        let record = ScannedRecord::new(partition, record, decodings);
         self.bytes += record.bytes();
         self.records.insert(rank, record);
         while (self.records.len() > self.limit || self.bytes > PAGE_BYTES_MAX)
