@@ -128,7 +128,10 @@ fn summarize(session: &Session, mut reports: Reports, steps: Steps, node: Option
         nodes: nodes(&image, &cluster, &reports),
         dedicated_controllers: controllers(&cluster),
         problems,
-        notices: relaxed_flush(&image, &reports, |it| may_see(ResourceType::Topic, it)).notices(),
+        notices: (relaxed_flush(&image, &reports, |it| may_see(ResourceType::Topic, it)).notices())
+            .into_iter()
+            .chain(problems::read_only_notice(&reports))
+            .collect(),
         history: History::merge(steps, &latency_bounds_seconds(), answered()),
         hot_topics: hot_topics(answered(), |topic| {
             image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)

@@ -1,8 +1,11 @@
 //! What is wrong with the cluster, and what to do about it. Commands stand between backticks.
 
+mod registry;
+
 use serde::Serialize;
 
 use super::overview::Reports;
+pub(super) use registry::read_only_notice;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::{listed, needs_escape, shortened_to};
 use ringmain_cluster::MetadataImage;
@@ -92,6 +95,7 @@ pub(super) fn find(
             finder.check_storage(*id, report);
             finder.check_remote(report);
             finder.check_service(*id, report);
+            finder.check_registry(*id, report);
             growing.extend(&report.symptoms.growing_lag);
         }
     }

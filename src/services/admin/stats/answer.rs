@@ -183,6 +183,7 @@ fn symptoms(
             .is_some_and(|it| it > 1),
         disk_problems: DiskProblem::all(state),
         remote_problems: RemoteProblem::all(state),
+        schema_registry: state.schema_registry(),
         saturated_cores: cores()
             .filter(|(shard, _)| samples.is_saturated(*shard))
             .map(|(_, it)| it.core)

@@ -11,6 +11,7 @@ use crate::admin::remote_problems::RemoteProblem;
 use ringmain_cluster::pools::warnings::Warning;
 use ringmain_config::per_core::EffectiveSetting;
 use ringmain_engine::net::console_link::User;
+use ringmain_observability::schema_registry::RegistryStatus;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "query", rename_all = "snake_case")]
@@ -135,6 +136,7 @@ pub struct Symptoms {
     pub ignores_zookeeper: bool,
     pub disk_problems: Vec<DiskProblem>,
     pub remote_problems: Vec<RemoteProblem>,
+    pub schema_registry: Option<RegistryStatus>,
     pub saturated_cores: Vec<usize>,
     /// The cores that stalled in the last two minutes, each with its last stall.
     pub stalled_cores: Vec<(usize, String)>,

@@ -118,3 +118,19 @@ fn a_fenced_node_is_reported_on_its_own_page_too() {
     let found = problems(&cluster(&[BrokerState::Fenced]), json!({}));
     assert_eq!(kinds(&found), "node_down");
 }
+
+#[test]
+fn a_registry_reports_its_problems_and_its_link() {
+    let status = json!({
+        "url": "", "subjects": 0, "versions": 0, "next_offset": 0, "skipped_records": 0,
+        "problem": "no leader", "other_writer": "client `old`", "link": "old",
+    });
+    let report = json!({"symptoms": {"schema_registry": status}});
+    let found = problems(&cluster(&[BrokerState::Active]), report.clone());
+    assert_eq!(
+        kinds(&found),
+        "schema_registry_failing schema_registry_other_writer"
+    );
+    let reports = Reports::from([(1, Ok(serde_json::from_value(report).unwrap()))]);
+    assert!(read_only_notice(&reports).unwrap().contains("link `old`"));
+}
