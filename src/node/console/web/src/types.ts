@@ -227,7 +227,23 @@ export interface TopicHistory extends Incomplete {
 }
 
 /** The first bytes of a key, value or header value. Null stands for Kafka's null. */
-export type Data = { base64: string; size: number } | null;
+export type Data = {
+  base64: string;
+  size: number;
+  /** A key or value that names a schema has one of these two, if the node has a registry. */
+  decoded?: Decoded;
+  decode_error?: string;
+} | null;
+
+export interface Decoded {
+  /** The first 64 KiB of `size` bytes. */
+  json: string;
+  size: number;
+  schema_type: SchemaType;
+  /** The record has one of these two. */
+  schema_id: number | null;
+  schema_guid: string | null;
+}
 
 export interface KafkaRecord {
   partition: number;
@@ -244,7 +260,7 @@ export interface KafkaRecord {
  * GET /v1/topics/{name}/records with `partition` (default: all), `from` (`start`, `end`, `latest` for the last `limit`
  * records, or an offset) or `from_time_ms` or `cursor`, `filter` (a substring of key, value or header), `limit` (default
  * 50, at most 500) and `wait_ms` (at most 5000, to follow).
- * POST {partition?, key, value, headers?: {key, value}[], encoding?: "text" | "base64"} answers {partition, offset}.
+ * POST {partition?, key, value, headers?: {key, value}[], encoding?: "text" | "base64" | "schema"} answers {partition, offset}.
  */
 export interface Records {
   /** Oldest first. */
@@ -257,6 +273,8 @@ export interface Records {
   limited: boolean;
   /** Partitions that could not be read. */
   errors: { partition: number; message: string }[];
+  /** Why records that may have a schema were not decoded, so that the filter saw only their bytes. */
+  decoding_problem: string | null;
 }
 
 /** GET /v1/groups gives an Incomplete Page of these, the highest lag first. `topic` selects those that read it. */
@@ -394,4 +412,53 @@ export interface Quota {
   entity: { user?: string | null; "client-id"?: string | null; ip?: string | null };
   key: string;
   limit: number;
+}
+
+export type SchemaType = "AVRO" | "PROTOBUF" | "JSON";
+
+/** GET /v1/subjects gives an Incomplete Page of these, with their latest versions. `topic` selects that topic's. */
+export interface SubjectSummary {
+  name: string;
+  schema_type: SchemaType | null;
+  version: number | null;
+  id: number | null;
+  compatibility: string | null;
+}
+
+/** GET /v1/subject?name=NAME. PATCH {compatibility: string | null} and DELETE answer {name}. */
+export interface Subject {
+  name: string;
+  /** The topic whose ACLs apply, if it exists. */
+  topic: string | null;
+  versions: number[];
+  compatibility: string | null;
+  inherits_compatibility: boolean;
+}
+
+/** GET /v1/schema?id=ID gives {versions} of these. */
+export interface SubjectVersion {
+  subject: string;
+  version: number;
+}
+
+/**
+ * GET /v1/subject/version?name=NAME&version=VERSION. DELETE answers {name}.
+ * POST {schema_type, schema, references?}, without `version`, answers {id}.
+ */
+export interface SchemaVersion extends SubjectVersion {
+  id: number;
+  guid: string | null;
+  schema_type: SchemaType;
+  schema: string;
+  references: (SubjectVersion & { name: string })[];
+  referenced_by: SubjectVersion[];
+  has_more_referrers: boolean;
+}
+
+/** POST /v1/subject/check?name=NAME with {schema_type, schema, references?}. */
+export interface Verdict {
+  is_compatible: boolean;
+  /** The version that refuses the schema. */
+  version: number | null;
+  refusals: { field: string | null; rule: string | null; description: string }[];
 }

@@ -7,6 +7,9 @@ import { NodePage } from "../pages/nodes/NodePage";
 import { NodesPage } from "../pages/nodes/NodesPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
 import { ReassignmentsPage } from "../pages/ReassignmentsPage";
+import { SchemaPage } from "../pages/schemas/SchemaPage";
+import { SubjectPage } from "../pages/schemas/SubjectPage";
+import { SubjectsPage } from "../pages/schemas/SubjectsPage";
 import { SecurityPage } from "../pages/security/SecurityPage";
 import { TransactionsPage } from "../pages/TransactionsPage";
 import { TopicPage } from "../pages/topics/TopicPage";
@@ -30,6 +33,7 @@ export function CurrentPage() {
   const { segments, params } = useRoute();
   const [section = "", name] = segments;
   const id = params.get("id");
+  const subject = params.get("subject");
   switch (section) {
     case "":
       return <OverviewPage />;
@@ -40,6 +44,9 @@ export function CurrentPage() {
       return <CoresPage />;
     case "topics":
       return name === undefined ? <TopicsPage /> : <TopicPage key={name} name={name} />;
+    case "schemas":
+      if (id !== null) return <SchemaPage key={id} id={id} subject={subject} />;
+      return subject === null ? <SubjectsPage /> : <SubjectPage key={subject} name={subject} />;
     case "groups":
       return id === null ? <GroupsPage /> : <GroupPage key={id} id={id} />;
     case "transactions":

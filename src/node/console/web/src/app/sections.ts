@@ -4,6 +4,7 @@ export const SECTIONS = [
   { path: "nodes", title: "Nodes", icon: "nodes", key: "n" },
   { path: "cores", title: "Cores", icon: "cores", key: "c" },
   { path: "topics", title: "Topics", icon: "topics", key: "t" },
+  { path: "schemas", title: "Schemas", icon: "schemas", key: "m" },
   { path: "groups", title: "Groups", icon: "groups", key: "g" },
   { path: "transactions", title: "Transactions", icon: "transactions", key: "x" },
   { path: "reassignments", title: "Reassignments", icon: "reassignments", key: "r" },

@@ -18,4 +18,6 @@ export const topicLink = (name: string, params?: Params) => url(`#/topics/${enco
 
 export const groupLink = (id: string) => `#/groups/detail?${new URLSearchParams({ id })}`;
 
+export const subjectLink = (subject: string, params?: Params) => url("#/schemas/detail", { subject, ...params });
+
 export const nodeLink = (id: number, params?: Params) => url(`#/nodes/${id}`, params);

@@ -29,7 +29,7 @@ export function Input({ label, hint, onValue, ...rest }: InputProps) {
   );
 }
 
-export function TextArea({ label, onValue, ...rest }: Common<string> & { disabled?: boolean }) {
+export function TextArea({ label, onValue, ...rest }: Common<string> & { disabled?: boolean; rows?: number }) {
   const id = useId();
   return (
     <div class="field">

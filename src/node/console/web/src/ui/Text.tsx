@@ -1,5 +1,5 @@
 import { escapeInvisible, INVISIBLE, INVISIBLE_BUT_LAYOUT } from "../lib/escape";
-import { groupLink, topicLink } from "../lib/url";
+import { groupLink, subjectLink, topicLink } from "../lib/url";
 
 /** Text that a client chose. Invisible characters are marked, and its direction does not affect its neighbours. */
 export function Text({ value, multiline }: { value: string; multiline?: boolean }) {
@@ -24,6 +24,10 @@ export function Name({ value, href }: { value: string; href?: string }) {
 export const TopicName = ({ name }: { name: string }) => <Name value={name} href={topicLink(name)} />;
 
 export const GroupName = ({ id }: { id: string }) => <Name value={id} href={groupLink(id)} />;
+
+export const SubjectName = ({ name, version }: { name: string; version?: number }) => (
+  <Name value={name} href={subjectLink(name, { version })} />
+);
 
 /** A name within a sentence. */
 export const Code = ({ value }: { value: string }) => (

@@ -54,6 +54,7 @@ export function ProduceRecord({ topic, onClose }: { topic: Topic; onClose(): voi
           options={[
             ["text", "Text (UTF-8)"],
             ["base64", "Base64"],
+            ["schema", "JSON, by the topic's schema"],
           ]}
         />
       </div>

@@ -1,14 +1,38 @@
 import { fromBase64, toHex, toText } from "../../lib/bytes";
 import { count, size } from "../../lib/format";
-import { topicLink } from "../../lib/url";
+import { topicLink, url } from "../../lib/url";
 import type { Data, KafkaRecord } from "../../types";
 import { CopyButton } from "../../ui/Button";
+import { Prose } from "../../ui/Prose";
 import { Text } from "../../ui/Text";
-import { Payload, type PayloadFormat } from "./Payload";
+import { SCHEMA_TYPES } from "../schemas/schema";
+import { decodedOf, Payload, type PayloadFormat } from "./Payload";
 import { recordKey } from "./query";
 
-function Part({ title, data, format }: { title: string; data: Data; format: PayloadFormat }) {
+function Decoding({ data, subject, format }: { data: Data; subject: string; format: PayloadFormat }) {
+  if (data?.decode_error) {
+    return (
+      <p class="decoding">
+        Not decoded. <Prose value={data.decode_error} />
+      </p>
+    );
+  }
+  if (!data?.decoded) return null;
+  const { schema_type, schema_id, schema_guid, json, size: fullSize } = data.decoded;
+  const id = schema_id ?? schema_guid;
+  const shownSize = new TextEncoder().encode(json).length;
+  return (
+    <p class="decoding">
+      {SCHEMA_TYPES[schema_type]} · <a href={url("#/schemas/id", { id, subject })}>Schema {id}</a> ·{" "}
+      {format === "json" ? "decoded; Text and Hex show the stored bytes" : "JSON shows it decoded"}
+      {format === "json" && shownSize < fullSize && ` · first ${size(shownSize)} of ${size(fullSize)}`}
+    </p>
+  );
+}
+
+function Part({ title, topic, data, format }: { title: string; topic: string; data: Data; format: PayloadFormat }) {
   const bytes = fromBase64(data?.base64 ?? "");
+  const decoded = decodedOf(data, format);
   return (
     <section aria-label={title}>
       <h3>
@@ -18,13 +42,14 @@ function Part({ title, data, format }: { title: string; data: Data; format: Payl
             {bytes.length < data.size ? `first ${size(bytes.length)} of ${size(data.size)}` : size(data.size)}
           </small>
         )}
-        {bytes.length > 0 && (
+        {(decoded || bytes.length > 0) && (
           <CopyButton
             label={`Copy the ${title.toLowerCase()}`}
-            text={() => (format === "hex" ? toHex : toText)(bytes)}
+            text={() => decoded?.json ?? (format === "hex" ? toHex : toText)(bytes)}
           />
         )}
       </h3>
+      <Decoding data={data} subject={`${topic}-${title.toLowerCase()}`} format={format} />
       <Payload data={data} format={format} full />
     </section>
   );
@@ -35,8 +60,8 @@ export function RecordDetail({ topic, record, format }: { topic: string; record:
   const link = topicLink(topic, { tab: "records", partition, from: "offset", offset, format, open: recordKey(record) });
   return (
     <div class="record-detail">
-      <Part title="Key" data={record.key} format={format} />
-      <Part title="Value" data={record.value} format={format} />
+      <Part title="Key" topic={topic} data={record.key} format={format} />
+      <Part title="Value" topic={topic} data={record.value} format={format} />
       {headers.length > 0 && (
         <section aria-label="Headers">
           <h3>

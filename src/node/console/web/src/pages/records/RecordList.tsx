@@ -4,7 +4,8 @@ import { Button } from "../../ui/Button";
 import { Card } from "../../ui/Card";
 import { Loaded } from "../../ui/Loaded";
 import { Missing } from "../../ui/Missing";
-import { Empty } from "../../ui/Notice";
+import { Empty, Notice } from "../../ui/Notice";
+import { Prose } from "../../ui/Prose";
 import type { PayloadFormat } from "./Payload";
 import type { RecordQuery } from "./query";
 import { RecordTable } from "./RecordTable";
@@ -30,6 +31,12 @@ export function RecordList({ query, follow, format }: { query: RecordQuery; foll
       {(data) => (
         <>
           <Missing errors={data.errors.map(({ partition, message }) => `Partition ${partition}: ${message}`)} />
+          {data.decoding_problem && (
+            <Notice tone="warning">
+              <strong>Some records are not decoded{query.filter && ", so the filter may miss them"}.</strong>{" "}
+              <Prose value={data.decoding_problem} />
+            </Notice>
+          )}
           <Card>
             <div class="card-status">
               <span class={follow ? "live" : undefined}>{summary(data, query, follow)}</span>

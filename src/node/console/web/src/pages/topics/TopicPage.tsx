@@ -14,6 +14,7 @@ import { Tabs } from "../../ui/Tabs";
 import { Configs } from "../configs/Configs";
 import { ProduceRecord } from "../records/ProduceRecord";
 import { RecordBrowser } from "../records/RecordBrowser";
+import { TopicSubjects } from "../schemas/SubjectList";
 import { AddPartitions } from "./AddPartitions";
 import { Consumers } from "./Consumers";
 import { DeleteTopic } from "./DeleteTopic";
@@ -24,6 +25,7 @@ import { TopicCores } from "./TopicCores";
 const TABS = {
   partitions: "Partitions",
   records: "Records",
+  schemas: "Schemas",
   consumers: "Consumers",
   throughput: "Throughput",
   configs: "Configs",
@@ -74,6 +76,7 @@ export function TopicPage({ name }: { name: string }) {
   const tab = choiceParam(useRoute().params, "tab", [
     "partitions",
     "records",
+    "schemas",
     "consumers",
     "throughput",
     "configs",
@@ -99,6 +102,7 @@ export function TopicPage({ name }: { name: string }) {
           <>
             {tab === "partitions" && <Partitions topic={topic} />}
             {tab === "records" && <RecordBrowser topic={topic} />}
+            {tab === "schemas" && <TopicSubjects name={topic.name} />}
             {tab === "consumers" && <Consumers name={topic.name} />}
             {tab === "throughput" && <Throughput name={topic.name} />}
             {tab === "configs" && <TopicConfigs topic={topic} onChange={reload} />}
