@@ -299,6 +299,7 @@ impl Node {
             &config,
             advertised,
             nodes,
+            console::Registry::choose(schema_registry.clone(), &config).map_err(NodeError::run)?,
         );
         runtime.spawn(admin::serve_with(
             self.admin,

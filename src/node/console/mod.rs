@@ -4,7 +4,7 @@
 //! they do for any client.
 //!
 //! Reading order: [`filter`] (Host, Origin, headers), [`access`] (who is calling), [`login`] and [`cookies`],
-//! [`session`] (what handlers can do for the caller), then the handlers in [`api`] and
+//! [`session`] (what handlers can do for the caller), [`registry`] (schemas), then the handlers in [`api`] and
 //! [`stats`]. [`assets`] serves the page, whose source is in `web`.
 
 mod access;
@@ -15,6 +15,7 @@ mod error;
 mod extract;
 mod filter;
 mod login;
+mod registry;
 mod session;
 mod stats;
 
@@ -29,6 +30,7 @@ use crate::admin::ApiError;
 use crate::nodes::Nodes;
 use cookies::Logins;
 use extract::{Json, Path, Query};
+pub(crate) use registry::Registry;
 use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
@@ -44,6 +46,7 @@ pub(crate) struct Console {
     hosts: Arc<[String]>,
     logins: Arc<Logins>,
     nodes: Arc<Nodes>,
+    registry: Option<Registry>,
 }
 
 /// For a dedicated controller. It has neither the client listeners by which users log in, nor credentials for brokers.
@@ -63,6 +66,7 @@ impl Console {
         config: &BrokerConfig,
         advertised: &[Endpoint],
         nodes: Arc<Nodes>,
+        registry: Option<Registry>,
     ) -> Self {
         let settings = config.console();
         let mut hosts = settings.allowed_hosts;
@@ -76,6 +80,7 @@ impl Console {
             hosts: hosts.into(),
             logins: Arc::default(),
             nodes,
+            registry,
         }
     }
 

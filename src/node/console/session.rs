@@ -10,10 +10,12 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::access::{Admission, Visitor};
+use super::registry::{self, Patience};
 use super::{ApiError, Console};
 use ringmain_base::NodeId;
 use ringmain_client::Cluster;
 use ringmain_engine::net::console_link::User;
+use ringmain_registry::client::RegistryClient;
 use ringmain_security::acl::{AclSet, Caller, Operation, PatternType, ResourceType};
 use ringmain_security::{ANONYMOUS, audit};
 use ringmain_services::admin::{AdminState, stats};
@@ -74,6 +76,7 @@ impl FromRequestParts<Console> for Session {
 }
 
 type Call = Box<dyn FnOnce(&mut Cluster) -> Result<AnyOutput, ApiError> + Send>;
+type Work = Box<dyn FnOnce(&Session, Need) -> Result<AnyOutput, ApiError> + Send>;
 
 impl Session {
     /// Runs blocking client code with the caller's principal. A change is logged when it has succeeded, also if the caller
@@ -89,6 +92,49 @@ impl Session {
     }
 
     async fn kafka_boxed(&self, need: Need, call: Call) -> Result<AnyOutput, ApiError> {
+        let work: Work = Box::new(move |this, need| {
+            let nodes = &this.console.nodes;
+            let Need::Change(what) = need else {
+                return nodes.read_as(&this.user, call);
+            };
+            let result = nodes.change_as(&this.user, call)?;
+            this.log_change(&what);
+            Ok(result)
+        });
+        self.run(need, work).await
+    }
+
+    /// As [`Self::kafka`], for the schema registry.
+    pub async fn registry<T: Send + 'static>(
+        &self,
+        need: Need,
+        call: impl FnOnce(&RegistryClient) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let client = self.registry_client(Patience::Long)?;
+        let work: Work = Box::new(move |this, need| {
+            let output = call(&client)?;
+            if let (Need::Change(what), Some(registry)) = (need, &this.console.registry)
+                && registry.is_outside()
+            {
+                this.log_change(&what);
+            }
+            Ok(Box::new(output))
+        });
+        let output = self.run(need, work).await?;
+        Ok(*output.downcast().expect("the output of this call"))
+    }
+
+    /// For reads within a call of [`Self::kafka`].
+    pub fn registry_client(&self, patience: Patience) -> Result<RegistryClient, ApiError> {
+        let registry = self
+            .console
+            .registry
+            .as_ref()
+            .ok_or_else(registry::absent)?;
+        Ok(registry.client(self, patience))
+    }
+
+    async fn run(&self, need: Need, work: Work) -> Result<AnyOutput, ApiError> {
         if let (Some(error), Need::Records | Need::Change(_)) = (&self.restriction, &need) {
             return Err(error.clone());
         }
@@ -115,13 +161,8 @@ impl Session {
         };
         let this = self.clone();
         let called = spawn_blocking(move || {
-            let (_permits, nodes) = (permits, &this.console.nodes);
-            let Need::Change(what) = need else {
-                return nodes.read_as(&this.user, call);
-            };
-            let result = nodes.change_as(&this.user, call)?;
-            audit::changed(this.caller(), VIA, format_args!("{what}"));
-            Ok(result)
+            let _permits = permits;
+            work(&this, need)
         });
         called.await.unwrap_or_else(|_| {
             let message = "the request has failed; the node's log says why";
@@ -193,6 +234,10 @@ impl Session {
 
     pub fn state(&self) -> &AdminState {
         &self.console.state
+    }
+
+    pub fn user(&self) -> &User {
+        &self.user
     }
 
     fn caller(&self) -> Caller<'_> {

@@ -17,6 +17,7 @@ mod produce;
 mod quotas;
 mod reassignments;
 mod records;
+mod schemas;
 mod sorting;
 mod tier;
 mod topic_changes;
@@ -74,6 +75,7 @@ pub(super) fn routes() -> Router<Console> {
                 .delete(users::delete),
         )
         .route("/v1/quotas", get(quotas::list).patch(quotas::alter))
+        .merge(schemas::routes())
 }
 
 /// A broker closes the connection on a longer string.

@@ -9,6 +9,8 @@ use crate::console::{ApiError, Json, Need, Path, Session};
 use ringmain_base::TimestampMs;
 use ringmain_client::Cluster;
 use ringmain_client::producer::OutgoingRecord;
+use ringmain_registry::client::RegistryClient;
+use ringmain_registry::client::records::Encoder;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,12 +39,14 @@ enum Encoding {
     #[default]
     Text,
     Base64,
+    /// JSON for [`encode`]; headers are text.
+    Schema,
 }
 
 impl Encoding {
     fn decode(self, field: &str, text: Option<String>) -> Result<Option<Vec<u8>>, ApiError> {
         let decoded = text.map(|text| match self {
-            Self::Text => Ok(text.into_bytes()),
+            Self::Text | Self::Schema => Ok(text.into_bytes()),
             Self::Base64 => STANDARD.decode(text).map_err(|_| {
                 ApiError::bad_request(format!(
                     "{field} is not base64; use the standard alphabet with padding, or the encoding `text`"
@@ -67,8 +71,22 @@ pub(super) async fn produce(
     check_topic_name(&name)?;
     internal_topics::refuse(&name, "write to")?;
     let (encoding, partition) = (body.encoding, body.partition);
-    let key = encoding.decode("`key`", body.key)?;
-    let value = encoding.decode("`value`", body.value)?;
+    let (key, value) = match encoding {
+        Encoding::Schema => {
+            session.require_changes()?;
+            let topic = name.clone();
+            let encode = move |client: &RegistryClient| {
+                let key = body.key.map(|it| encode(client, &topic, "key", it));
+                let value = body.value.map(|it| encode(client, &topic, "value", it));
+                Ok((key.transpose()?, value.transpose()?))
+            };
+            session.registry(Need::Describe, encode).await?
+        }
+        _ => (
+            encoding.decode("`key`", body.key)?,
+            encoding.decode("`value`", body.value)?,
+        ),
+    };
     let mut headers = Vec::new();
     for header in body.headers {
         headers.push((
@@ -96,4 +114,28 @@ pub(super) async fn produce(
         Ok(Json(Produced { partition, offset }))
     };
     session.kafka(need, produce).await
+}
+
+/// With the latest schema of the topic's subject. Many topics have plain keys, so a key without a subject stays text.
+fn encode(
+    client: &RegistryClient,
+    topic: &str,
+    part: &str,
+    json: String,
+) -> Result<Vec<u8>, ApiError> {
+    let latest = match client.version(&format!("{topic}-{part}"), "latest") {
+        Err(error) if error.status() == 404 && part == "key" => return Ok(json.into_bytes()),
+        result => result?,
+    };
+    let encoder = Encoder {
+        id: latest.id,
+        schema: client.parse(&latest)?,
+        message: None,
+    };
+    encoder.encode(&json).map_err(|reason| {
+        ApiError::bad_request(format!(
+            "the {part} does not match schema {}: {reason}",
+            latest.id
+        ))
+    })
 }

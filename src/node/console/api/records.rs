@@ -5,15 +5,18 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::cursor::{self, TopicCursor};
 use super::paging::{LIMIT_DEFAULT, check_limit};
 use super::{check_partition, check_topic_name, find_topic};
+use crate::console::registry::decoding::PageDecoder;
 use crate::console::{ApiError, Json, Need, Path, Query, Session};
 use ringmain_base::TimestampMs;
+use ringmain_base::schema_ids::SchemaId;
 use ringmain_client::Cluster;
 use ringmain_client::positions::When;
-use ringmain_client::scan::{Cursor, Field, Scan, Scanned, ScannedRecord};
+use ringmain_client::scan::{self, Cursor, Field, Scan, Scanned, ScannedRecord};
 use ringmain_security::acl::{Operation, ResourceType};
 
 const WAIT_MS_MAX: u64 = 5_000;
@@ -83,6 +86,7 @@ pub(super) struct Records {
     at_end: bool,
     limited: bool,
     errors: Vec<PartitionError>,
+    decoding_problem: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,11 +116,47 @@ struct Header {
 struct Data {
     base64: String,
     size: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<Decoded>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decode_error: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Decoded {
+    /// As text, since it may be cut off, and so that large numbers stay exact.
+    json: String,
+    size: usize,
+    schema_type: &'static str,
+    schema_id: Option<i32>,
+    schema_guid: Option<String>,
+}
+
+impl From<scan::Decoded> for Decoded {
+    fn from(decoded: scan::Decoded) -> Self {
+        let (schema_id, schema_guid) = match decoded.id {
+            SchemaId::Id(id) => (Some(id), None),
+            SchemaId::Guid(guid) => (None, Some(Uuid::from_bytes(guid).to_string())),
+        };
+        Self {
+            json: decoded.text,
+            size: decoded.size,
+            schema_type: decoded.format,
+            schema_id,
+            schema_guid,
+        }
+    }
 }
 
 impl From<Field> for Data {
     fn from(field: Field) -> Self {
+        let (decoded, decode_error) = match field.decoded.transpose() {
+            Ok(decoded) => (decoded.map(Decoded::from), None),
+            Err(reason) => (None, Some(reason)),
+        };
         Self {
+            decoded,
+            decode_error,
             base64: STANDARD.encode(field.bytes),
             size: field.size,
         }
@@ -142,7 +182,7 @@ impl From<ScannedRecord> for Record {
 }
 
 impl Records {
-    fn new(scanned: Scanned, cursor: &TopicCursor) -> Self {
+    fn new(scanned: Scanned, cursor: &TopicCursor, decoding_problem: Option<String>) -> Self {
         let errors = scanned.errors.into_iter().take(ERRORS_MAX);
         Self {
             records: scanned.records.into_iter().map(Record::from).collect(),
@@ -150,6 +190,7 @@ impl Records {
             scanned: scanned.scanned,
             at_end: scanned.at_end,
             limited: scanned.is_limited,
+            decoding_problem,
             errors: errors
                 .map(|(partition, message)| PartitionError { partition, message })
                 .collect(),
@@ -178,6 +219,7 @@ pub(super) async fn read(
     check_topic_name(&name)?;
     // A scan that finds nothing to fetch would not be refused.
     session.require(Operation::Read, ResourceType::Topic, &name)?;
+    let mut decoder = PageDecoder::new(&session, &name);
     let read = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let mut topic = find_topic(cluster, &name)?;
         if matches!(&start, Start::After(it) if it.topic != topic.id) {
@@ -189,7 +231,10 @@ pub(super) async fn read(
             check_partition(&topic, partition)?;
             topic.partitions.retain(|it| it.index == partition);
         }
-        let scan = Scan::new(cluster, &topic, query.filter.as_bytes(), limit)?;
+        let mut scan = Scan::new(cluster, &topic, query.filter.as_bytes(), limit)?;
+        if let Some(decoder) = &mut decoder {
+            scan.decode_with(decoder);
+        }
         let wait = Duration::from_millis(query.wait_ms);
         let (scanned, cursor) = match start {
             Start::Latest => scan.latest()?,
@@ -201,7 +246,8 @@ pub(super) async fn read(
             partition,
             cursor,
         };
-        Ok(Json(Records::new(scanned, &cursor)))
+        let problem = decoder.and_then(|it| it.problem);
+        Ok(Json(Records::new(scanned, &cursor, problem)))
     };
     session.kafka(Need::Records, read).await
 }

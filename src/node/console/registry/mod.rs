@@ -1,0 +1,158 @@
+//! The schema registry as one user may use it: this node's own, or else an [`outside`] one.
+//!
+//! Handlers get a [`RegistryClient`], and need not know which. [`decoding`] uses one for a page of records.
+
+pub(super) mod decoding;
+mod outside;
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::{ApiError, Session};
+use crate::registry::SchemaRegistry;
+pub(super) use outside::ContextId;
+use outside::Outside;
+use ringmain_base::sync::lock;
+use ringmain_config::BrokerConfig;
+use ringmain_config::schema_registry::{CONSOLE_URL, LISTEN};
+use ringmain_registry::RegistryError;
+use ringmain_registry::api::Request;
+use ringmain_registry::client::{RegistryClient, Transport, UNREACHABLE};
+use ringmain_registry::service::{Caller, Response};
+
+/// How long one call may take. When the calls for a request have taken that long together, no further one starts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Patience {
+    /// For records, which can be shown without the registry.
+    Short,
+    Long,
+}
+
+impl Patience {
+    fn time_max(self) -> Duration {
+        match self {
+            Self::Short => Duration::from_secs(3),
+            Self::Long => Duration::from_secs(15),
+        }
+    }
+}
+
+/// Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Registry(Kind);
+
+#[derive(Clone)]
+enum Kind {
+    Own(SchemaRegistry),
+    Outside(Arc<Outside>),
+}
+
+impl Registry {
+    /// Blocks to read a trust store.
+    pub fn choose(
+        own: Option<SchemaRegistry>,
+        config: &BrokerConfig,
+    ) -> Result<Option<Self>, String> {
+        let kind = match (own, config.outside_schema_registry()) {
+            (Some(own), _) => Kind::Own(own),
+            (None, Some(settings)) => {
+                let outside = Outside::new(&settings)
+                    .map_err(|it| format!("cannot use `{CONSOLE_URL}`: {it}"))?;
+                Kind::Outside(Arc::new(outside))
+            }
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Self(kind)))
+    }
+
+    /// The node's own registry logs its changes itself.
+    pub(super) fn is_outside(&self) -> bool {
+        matches!(self.0, Kind::Outside(_))
+    }
+
+    /// For one request. Create it on the runtime, and call it on a thread that may block.
+    pub(super) fn client(&self, session: &Session, patience: Patience) -> RegistryClient {
+        let inner: Box<dyn Transport> = match &self.0 {
+            Kind::Own(registry) => Box::new(InProcess {
+                registry: registry.clone(),
+                caller: Caller {
+                    principal: session.user().principal.clone(),
+                    address: session.user().address,
+                },
+                runtime: Handle::current(),
+                time_max: patience.time_max(),
+            }),
+            Kind::Outside(outside) => Box::new(outside.for_user(session, patience)),
+        };
+        let time_left = Mutex::new(Ok(patience.time_max()));
+        RegistryClient(Arc::new(Impatient { inner, time_left }))
+    }
+}
+
+pub(super) fn absent() -> ApiError {
+    let message = format!(
+        "set `{LISTEN}` on all brokers to run the built-in registry, or `{CONSOLE_URL}` to use another one, and restart them"
+    );
+    ApiError::new(StatusCode::NOT_FOUND, "no_schema_registry", message)
+}
+
+struct InProcess {
+    registry: SchemaRegistry,
+    caller: Caller,
+    runtime: Handle,
+    time_max: Duration,
+}
+
+impl Transport for InProcess {
+    fn send(&self, request: Request) -> Response {
+        let call = self.registry.call(request, self.caller.clone());
+        let response = self
+            .runtime
+            .block_on(async { timeout(self.time_max, call).await });
+        response.unwrap_or_else(|_| Err(too_slow()))
+    }
+}
+
+/// Gives up when the registry has been unavailable once, or has used up its time.
+struct Impatient {
+    inner: Box<dyn Transport>,
+    time_left: Mutex<Result<Duration, RegistryError>>,
+}
+
+impl Transport for Impatient {
+    fn send(&self, request: Request) -> Response {
+        let (left, began) = (lock(&self.time_left).clone()?, Instant::now());
+        let response = self.inner.send(request);
+        *lock(&self.time_left) = match &response {
+            Err(error) if error.status() >= 500 => Err(error.clone()),
+            _ => left.checked_sub(began.elapsed()).ok_or_else(too_slow),
+        };
+        response
+    }
+}
+
+fn too_slow() -> RegistryError {
+    RegistryError::new(504, "the schema registry responds too slowly; try again")
+}
+
+impl From<RegistryError> for ApiError {
+    fn from(error: RegistryError) -> Self {
+        let (status, code) = match (error.error_code, error.status()) {
+            (UNREACHABLE, _) => (StatusCode::BAD_GATEWAY, "bad_response"),
+            (42201, _) => (StatusCode::BAD_REQUEST, "invalid_schema"),
+            // The subject is read-only, or the version is referenced.
+            (42205 | 42206, _) => (StatusCode::CONFLICT, "conflict"),
+            (_, 403) => (StatusCode::FORBIDDEN, "forbidden"),
+            (_, 404) => (StatusCode::NOT_FOUND, "not_found"),
+            (_, 409) => (StatusCode::CONFLICT, "incompatible_schema"),
+            (_, 504) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+            (_, 429 | 500..) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            _ => (StatusCode::BAD_REQUEST, "bad_request"),
+        };
+        Self::new(status, code, error.message)
+    }
+}
