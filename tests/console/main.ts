@@ -9,6 +9,7 @@ import { login, securedSettings } from "./steps/login";
 import { monitoring } from "./steps/monitoring";
 import { operations } from "./steps/operations";
 import { records } from "./steps/records";
+import { registrySettings, schemas, withoutRegistry } from "./steps/schemas";
 import { security } from "./steps/security";
 import { shell } from "./steps/shell";
 import { topics } from "./steps/topics";
@@ -57,6 +58,7 @@ async function main(): Promise<void> {
   await runSteps(browser, cluster, {
     ...topics,
     ...records,
+    ...withoutRegistry,
     ...groups,
     ...monitoring,
     ...administration,
@@ -64,6 +66,8 @@ async function main(): Promise<void> {
     ...operations,
     ...failures,
   });
+  stopAll();
+  await runSteps(browser, await startCluster(options.binary, `${directory}/registry`, 1, registrySettings), schemas);
   stopAll();
   const { certificate, keystore } = writeCertificate(directory);
   const secured = await startCluster(

@@ -5,6 +5,7 @@ mod group_list;
 mod groups;
 mod partial;
 mod records;
+mod schemas;
 mod topics;
 mod transactions;
 
