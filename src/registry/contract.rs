@@ -12,6 +12,8 @@ use ringmain_base::text::shortened;
 
 /// The property that holds the version's number, if a client has asked for one.
 const VERSION_PROPERTY: &str = "confluent:version";
+/// In a hash, it tells an empty part from none.
+const PRESENT: &str = "\x01";
 const RULE_NAME_CHARS_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -183,6 +185,7 @@ impl Contract {
     pub fn hash(&self, hash: &mut Md5) {
         let mut add = |text: &str| hash.update(text);
         if let Some(metadata) = &self.metadata {
+            add(PRESENT);
             for (path, tags) in &metadata.tags {
                 add(path);
                 tags.iter().for_each(|it| add(it));
@@ -193,6 +196,7 @@ impl Contract {
         let Some(rule_set) = &self.rule_set else {
             return;
         };
+        add(PRESENT);
         for rule in rule_set.rules() {
             add(&rule.name);
             rule.doc.iter().for_each(|it| add(it));
@@ -204,7 +208,7 @@ impl Contract {
             texts
                 .chain(actions.into_iter().flatten())
                 .for_each(|it| add(it));
-            add(if rule.disabled { "\x01" } else { "" });
+            add(if rule.disabled { PRESENT } else { "" });
         }
         rule_set.enable_at.iter().for_each(|it| add(it));
     }

@@ -1,7 +1,7 @@
 //! What commands print: lines for people, JSON for programs, and what happens when nobody reads.
 //!
 //! Ids, names and messages come from other clients and from brokers, so every function here that takes
-//! text escapes its control characters. Only [`Output`], which carries record data, does not.
+//! text escapes its control characters. Only [`Output`], which carries record data, and a redirected [`print_document`] do not.
 
 use std::io::{self, IsTerminal, Stdout, Write};
 
@@ -21,6 +21,14 @@ pub fn print_line(text: &str) -> Result<(), Failure> {
 pub fn print_lines(text: &str) -> Result<(), Failure> {
     let lines: Vec<String> = text.split('\n').map(printable).collect();
     write_line(&lines.join("\n"))
+}
+
+/// Prints a file's contents. They are escaped only for a terminal.
+pub fn print_document(text: &str) -> Result<(), Failure> {
+    match io::stdout().is_terminal() {
+        true => print_lines(text),
+        false => write_line(text),
+    }
 }
 
 /// Prints one JSON value on a line of its own.

@@ -199,6 +199,15 @@ fn a_schema_file_is_read_as_editors_save_it() {
 }
 
 #[test]
+fn a_saved_schema_registers_again() {
+    let it = Registry::start();
+    it.register("s", "json", "{\"title\":\"a\u{202e}b\"}");
+    let saved = it.run("schema show s", "").ok();
+    let again = it.run("schema register t --type json --json", &saved.text());
+    assert_eq!(again.ok().json()["id"], 1);
+}
+
+#[test]
 fn where_nothing_listens_the_error_says_how_to_start_a_registry() {
     let (_port, address) = reserve_port();
     let refused = run(

@@ -11,7 +11,7 @@ use ringmain_schema::Format;
 use ringmain_schema::json::{Json, Quoted};
 use ringmain_tools::command::registry::parse_version;
 use ringmain_tools::command::{Column, Failure, Listing, is_watched, tell};
-use ringmain_tools::output::print_result;
+use ringmain_tools::output::{print_document, print_json, print_result};
 
 /// List subjects with their type, latest version and compatibility level.
 #[derive(Debug, Args)]
@@ -146,12 +146,11 @@ pub(super) fn show(args: &ShowArgs) -> Result<(), Failure> {
             ));
         }
     }
-    print_result(args.common.json, &shown, || {
-        match Json::parse(shown.schema) {
-            Ok(json) => indented(&json, 0),
-            Err(_) => shown.schema.trim_end().to_owned(),
-        }
-    })
+    match Json::parse(shown.schema) {
+        _ if args.common.json => print_json(&shown),
+        Ok(json) => print_document(&indented(&json, 0)),
+        Err(_) => print_document(shown.schema.trim_end()),
+    }
 }
 
 /// Keeps the order of members, which is part of a schema's identity. Short values stay on one line.

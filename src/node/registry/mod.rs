@@ -37,6 +37,8 @@ const NICENESS: i32 = 15;
 /// Of each channel from the shards.
 const CHANNEL_CAPACITY: usize = 1024;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(20);
+/// Far more than the usual lag of a link.
+const LINK_DELAY: Duration = Duration::from_millis(500);
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 // A permit is a thread. Each kind of work has its own, so that none waits behind a slower kind.
@@ -147,6 +149,9 @@ impl SchemaRegistry {
         let mut response = None;
         if asked.0.is_read_by_id() {
             response = ask(&KNOWN_IDS, Registry::read_known).await?;
+            if response.is_none() {
+                self.await_link().await;
+            }
         }
         if response.is_none() {
             response = ask(&READS, Registry::read).await?;
@@ -157,6 +162,13 @@ impl SchemaRegistry {
                 self.work(&CHANGES, move |it| it.change(&asked.0, &asked.1))
                     .await?
             }
+        }
+    }
+
+    /// A link may copy a record a moment before its schema.
+    async fn await_link(&self) {
+        if self.registry.is_copied_by_link() {
+            sleep(LINK_DELAY).await;
         }
     }
 
@@ -206,6 +218,7 @@ impl SchemaRegistry {
         {
             return Ok(IdAnswer::Allowed);
         }
+        self.await_link().await;
         let checked = self.work(&QUESTIONS, move |it| {
             it.check_ids(check(&second), &second.ids)
         });

@@ -19,12 +19,11 @@ impl Api<'_> {
     pub(super) fn delete_version(&self, subject: &str, version: &str) -> Handled {
         self.require(Operation::Delete, subject)?;
         let (number, is_permanent) = (version_number(version)?, self.params.flag("permanent"));
-        let last = self.state.versions(subject).last();
-        let last = last.ok_or_else(|| RegistryError::no_subject(subject))?;
+        if !self.state.has_subject(subject, true) {
+            return Err(RegistryError::no_subject(subject));
+        }
         let version = match number {
             Some(number) => self.state.version(subject, number),
-            // The version that the same request without `permanent` has deleted.
-            None if is_permanent => Some(last),
             None => self.state.latest(subject),
         };
         let version = version.ok_or_else(|| RegistryError::no_version(number.unwrap_or(-1)))?;

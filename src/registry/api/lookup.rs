@@ -207,7 +207,7 @@ impl Api<'_> {
         })
     }
 
-    /// The latest version with the candidate's text, or else one that differs only in ways that registries differ in.
+    /// The latest version with the candidate's text, or else one that differs only in its spelling.
     pub(super) fn find(
         &self,
         subject: &str,
@@ -239,7 +239,10 @@ impl Api<'_> {
                 let is_inlined = wanted.format == Format::Avro
                     && wanted.references.is_empty()
                     && !stored.is_empty();
-                let is_foreign = version.author != Author::Ringmain
+                // Avro's properties have no order, and other registries print schemas in their own ways.
+                let may_be_respelled = (wanted.format == Format::Avro
+                    && entry.content.text.len() == wanted.text.len()
+                    || version.author != Author::Ringmain)
                     && stored.len() == wanted.references.len()
                     && stored.iter().all(|it| wanted_references.contains(it));
                 let print = || {
@@ -247,7 +250,7 @@ impl Api<'_> {
                         .fingerprint
                         .get_or_init(|| fingerprint(&candidate.schema, wanted))
                 };
-                (is_inlined || is_foreign)
+                (is_inlined || may_be_respelled)
                     && self
                         .state
                         .fingerprint_of(context, entry, &|it| self.budget.may_index(it))

@@ -18,7 +18,7 @@ type Uses<'a> = Vec<(&'a str, &'a Version)>;
 impl Api<'_> {
     pub(super) fn schema_by_id(&self, id: &str) -> Handled {
         let (subject, version) = self.find_id(id)?;
-        let mut members = self.schema_json(subject, version, self.wanted_subject().is_some())?;
+        let mut members = self.schema_json(subject, version, true)?;
         if self.params.flag("fetchMaxId") {
             let context = self.state.context(subject::context_of(subject));
             members.insert("maxId".to_owned(), context.map(|it| it.highest_id).into());

@@ -17,6 +17,7 @@ use crate::api::Request;
 pub use crate::content::Reference;
 use crate::contract::or_default;
 use crate::service::Response;
+use crate::state::parsed_bytes;
 use crate::{RegistryError, subject};
 use ringmain_schema::limits::{IMPORTS_MAX, REFERENCE_DEPTH_MAX, TOTAL_BYTES_MAX};
 use ringmain_schema::{Checks, Format, Import, Schema};
@@ -93,6 +94,11 @@ impl RegistryClient {
 
     /// Fetches what the schema refers to.
     pub fn parse(&self, registered: &Registered) -> Result<Schema, RegistryError> {
+        self.parse_sized(registered).map(|it| it.0)
+    }
+
+    /// With the size of all that was parsed.
+    fn parse_sized(&self, registered: &Registered) -> Result<(Schema, usize), RegistryError> {
         let mut texts = Vec::new();
         self.collect(registered, 0, &mut HashSet::new(), &mut texts)?;
         let imports: Vec<_> = texts
@@ -100,7 +106,8 @@ impl RegistryClient {
             .map(|(name, text)| Import { name, text })
             .collect();
         let (format, text) = (registered.schema_type, &registered.schema);
-        Ok(Schema::parse(format, text, &imports, Checks::Lenient)?)
+        let schema = Schema::parse(format, text, &imports, Checks::Lenient)?;
+        Ok((schema, parsed_bytes(text, &imports)))
     }
 
     fn collect(

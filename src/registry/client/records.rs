@@ -12,9 +12,12 @@ use uuid::Uuid;
 use super::{Registered, RegistryClient, escaped};
 use crate::RegistryError;
 use ringmain_base::schema_ids::SchemaId;
+use ringmain_schema::limits::TOTAL_BYTES_MAX;
 use ringmain_schema::{Format, Schema};
 
 const CACHED_SCHEMAS_MAX: usize = 256;
+/// Of their texts and references. Parsed, they may take forty times as much.
+const CACHED_BYTES_MAX: usize = TOTAL_BYTES_MAX;
 /// For how long an id that could not be fetched is not asked for again.
 const FAILURE_KEPT: Duration = Duration::from_secs(5);
 
@@ -67,12 +70,16 @@ type Fetched = Result<Arc<(Format, Schema)>, RegistryError>;
 pub struct Decoder {
     client: RegistryClient,
     schemas: HashMap<(SchemaId, String), (Instant, Fetched)>,
+    cached_bytes: usize,
 }
 
 impl Decoder {
     pub fn new(client: RegistryClient) -> Self {
-        let schemas = HashMap::new();
-        Self { client, schemas }
+        Self {
+            client,
+            schemas: HashMap::new(),
+            cached_bytes: 0,
+        }
     }
 
     /// `None` if the part has no id. Any bytes that start with 0 look as if they had one.
@@ -112,15 +119,24 @@ impl Decoder {
         if self.schemas.len() >= CACHED_SCHEMAS_MAX {
             self.schemas.retain(|_, it| it.1.is_ok());
         }
-        if self.schemas.len() >= CACHED_SCHEMAS_MAX {
-            self.schemas.clear();
-        }
         let fetched = self.fetch(id, &key.1);
+        let bytes = fetched.as_ref().map_or(0, |it| it.1);
+        if self.schemas.len() >= CACHED_SCHEMAS_MAX || self.cached_bytes + bytes > CACHED_BYTES_MAX
+        {
+            (self.schemas, self.cached_bytes) = (HashMap::new(), 0);
+        }
+        self.cached_bytes += bytes;
+        let fetched = fetched.map(|it| Arc::new(it.0));
         self.schemas.insert(key, (Instant::now(), fetched.clone()));
         fetched
     }
 
-    fn fetch(&self, id: SchemaId, subject: &str) -> Fetched {
+    /// With the size of its texts.
+    fn fetch(
+        &self,
+        id: SchemaId,
+        subject: &str,
+    ) -> Result<((Format, Schema), usize), RegistryError> {
         let registered: Registered = match id {
             // The subject finds the id in other contexts too. Some registries then refuse the ids of other subjects.
             SchemaId::Id(id) => match self
@@ -138,10 +154,8 @@ impl Decoder {
                     .get(&format!("/schemas/guids/{guid}?referenceFormat=qualified"))
             }
         }?;
-        Ok(Arc::new((
-            registered.schema_type,
-            self.client.parse(&registered)?,
-        )))
+        let (schema, bytes) = self.client.parse_sized(&registered)?;
+        Ok(((registered.schema_type, schema), bytes))
     }
 }
 
@@ -163,5 +177,39 @@ impl Encoder {
             &payload.map_err(|it| it.to_string())?,
         ]
         .concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::Request;
+    use crate::client::Transport;
+    use crate::service::Response;
+
+    struct Large;
+
+    impl Transport for Large {
+        fn send(&self, _: Request) -> Response {
+            let schema = json!({"type": "null", "note": "x".repeat(CACHED_BYTES_MAX / 3)});
+            Ok(json!({"schema": schema.to_string()}).to_string())
+        }
+    }
+
+    #[test]
+    fn the_cache_is_bounded_by_the_size_of_its_schemas() {
+        let mut decoder = Decoder::new(RegistryClient(Arc::new(Large)));
+        for (id, cached) in [(1, 1), (2, 2), (2, 2), (3, 1)] {
+            let part = Part {
+                topic: "t",
+                is_key: false,
+                bytes: &[0, 0, 0, 0, id],
+                header: None,
+            };
+            assert_eq!(decoder.decode(part).unwrap().unwrap().json, "null");
+            assert_eq!(decoder.schemas.len(), cached);
+        }
     }
 }

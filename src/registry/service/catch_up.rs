@@ -20,9 +20,6 @@ const READING_TIME_MAX: Duration = Duration::from_secs(3);
 /// For so long after a failed round, others fail at once.
 const FAILURE_KEPT: Duration = Duration::from_millis(300);
 
-/// Far more than the usual lag of a link.
-const LINK_DELAY: Duration = Duration::from_millis(500);
-
 #[derive(Default)]
 pub(super) struct Rounds {
     /// Held during a round.
@@ -45,13 +42,6 @@ impl Registry {
     /// Also asks the controller, so that what is absent afterwards is known not to exist.
     pub(super) fn catch_up_surely(&self) -> Result<(), String> {
         self.join(&self.sure_rounds, true)
-    }
-
-    /// A link may copy a record a moment before its schema.
-    pub(super) fn await_link(&self) {
-        if self.host.topic().is_some_and(|it| it.link.is_some()) {
-            sleep(LINK_DELAY);
-        }
     }
 
     fn join(&self, rounds: &Rounds, asks_controller: bool) -> Result<(), String> {

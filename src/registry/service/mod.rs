@@ -85,9 +85,7 @@ impl Registry {
     pub fn read(&self, request: &Request, caller: &Caller) -> Option<Response> {
         let is_absence = |error: &RegistryError| (40400..40500).contains(&error.error_code);
         // An id that is not known has been looked for already.
-        if request.is_read_by_id() {
-            self.await_link();
-        } else {
+        if !request.is_read_by_id() {
             let response = self.respond(request, caller, self.catch_up())?;
             if !response.as_ref().is_err_and(is_absence) {
                 return Some(response);
@@ -124,13 +122,17 @@ impl Registry {
     }
 
     pub fn check_ids(&self, check: IdCheck<'_>, ids: &[SchemaId]) -> Result<(), IdRefusal> {
-        self.await_link();
         let caught_up = self.catch_up_surely();
         match (self.first_foreign(check, ids), caught_up) {
             (None, _) => Ok(()),
             (Some(refusal), Ok(())) => Err(refusal),
             (Some(_), Err(reason)) => Err(IdRefusal::Unavailable(reason)),
         }
+    }
+
+    /// Does not block.
+    pub fn is_copied_by_link(&self) -> bool {
+        self.host.topic().is_some_and(|it| it.link.is_some())
     }
 
     pub fn status(&self) -> RegistryStatus {

@@ -8,6 +8,7 @@ use super::{Entry, State};
 use crate::content::{Content, Reference};
 use crate::subject;
 use ringmain_base::text::shortened;
+use ringmain_schema::json::Json;
 use ringmain_schema::limits::{IMPORTS_MAX, REFERENCE_DEPTH_MAX};
 use ringmain_schema::{Checks, Format, Import, Schema, SchemaError};
 
@@ -23,8 +24,29 @@ pub(crate) fn fingerprint(schema: &Schema, content: &Content) -> Fingerprint {
     let has_types = content.format == Format::Avro && !content.references.is_empty();
     let inlined = has_types.then(inlined).flatten();
     let text = inlined.as_ref().unwrap_or(schema).normalized_text();
+    let json = (content.format != Format::Protobuf).then(|| Json::parse(&text).ok());
+    let text = json.flatten().map_or(text, |mut json| {
+        respell_fractions(&mut json);
+        json.to_string()
+    });
     let hash = Md5::new_with_prefix(content.format.name()).chain_update(text);
     hash.finalize().into()
+}
+
+/// Karapace stores `1e3` as `1000.0`, and `1.10` as `1.1`.
+fn respell_fractions(json: &mut Json) {
+    match json {
+        Json::Number(text) if text.contains(['.', 'e', 'E']) => {
+            if let Some(number) = text.parse::<f64>().ok().filter(|it| it.is_normal()) {
+                *text = format!("{number:e}");
+            }
+        }
+        Json::Array(items) => items.iter_mut().for_each(respell_fractions),
+        Json::Object(members) => members
+            .iter_mut()
+            .for_each(|it| respell_fractions(&mut it.1)),
+        _ => {}
+    }
 }
 
 impl State {

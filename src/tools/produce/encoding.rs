@@ -121,6 +121,13 @@ impl Encoders {
                 (_, Some(None), _) => continue,
                 _ if part.default.is_none() => continue,
                 (Some(json), ..) if is_binary(json) => continue,
+                // As `consume --json` prints it without a registry.
+                (Some(json), _, Some([0, _, _, _, _, ..])) if json.starts_with('"') => {
+                    let name = part.name;
+                    return Err(format!(
+                        "its {name} seems to have a schema's id already; to send it unchanged, give --registry ''"
+                    ));
+                }
                 (Some(json), ..) => part.encode(json.as_bytes())?,
                 // kcat's `payload`.
                 (None, _, Some(text)) => part.encode(text)?,
@@ -265,13 +272,16 @@ impl PartEncoder {
         #[derive(Deserialize)]
         struct Use {
             id: i32,
+            context: Option<String>,
         }
         let (None, Some(guid)) = (tag.id, &tag.guid) else {
             return Ok(tag.id);
         };
         let target = format!("/schemas/guids/{}/ids", escaped(guid));
         let uses: Vec<Use> = self.client.get(&target)?;
-        Ok(uses.first().map(|it| it.id))
+        // The id of another context means something else before a payload.
+        let is_plain = |it: &&Use| it.context.as_deref().is_none_or(|it| it == ".");
+        Ok(uses.iter().find(is_plain).map(|it| it.id))
     }
 
     fn by_id(&self, id: i32) -> Result<Registered, RegistryError> {

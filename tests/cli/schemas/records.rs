@@ -65,6 +65,22 @@ fn each_format_is_stored_as_confluent_does_and_printed_as_json() {
 }
 
 #[test]
+fn a_dump_without_a_registry_is_not_encoded_twice() {
+    let it = start(&["t"]);
+    it.register("t-value", "avro", "\"string\"");
+    it.run("produce t", "\"a\"").ok();
+    let dump = it.without("consume t --json", "").ok();
+    assert_fails(
+        it.run("produce t --json", &dump.text()),
+        1,
+        "give --registry ''",
+    );
+    it.without("produce t --json --registry=", &dump.text())
+        .ok();
+    assert_eq!(it.run("consume t", "").ok().text(), "\"a\"\n\"a\"\n");
+}
+
+#[test]
 fn a_copy_through_json_keeps_versions_messages_keys_and_undecodable_records() {
     let it = start(&["t", "copy", "other"]);
     it.register("t-key", "avro", "\"string\"");

@@ -50,9 +50,17 @@ fn an_outside_registry_gets_the_same_rights_from_the_console() {
     check_rights(&broker);
     let admin = Http::of_broker(&broker).as_user("admin");
     let level = json!({"compatibility": "NONE"});
-    admin
-        .send("PATCH", "/v1/subject?name=.", Some(level))
-        .error(400);
+    for name in [
+        ".",
+        "/",
+        "a/..",
+        "orders-value/",
+        "orders-value/versions/1",
+        ":*:orders-value",
+    ] {
+        let path = format!("/v1/subject?name={name}");
+        admin.send("PATCH", &path, Some(level.clone())).error(400);
+    }
     let configs = admin.get("/v1/nodes/1/configs").text;
     assert!(configs.contains("basic.auth.user.info"));
     let log = broker.stop_and_read_log();

@@ -128,7 +128,8 @@ impl Transport for Impatient {
         let (left, began) = (lock(&self.time_left).clone()?, Instant::now());
         let response = self.inner.send(request);
         *lock(&self.time_left) = match &response {
-            Err(error) if error.status() >= 500 => Err(error.clone()),
+            // Without a quorum only unknown ids get 50001.
+            Err(error) if error.status() >= 500 && error.error_code != 50001 => Err(error.clone()),
             _ => left.checked_sub(began.elapsed()).ok_or_else(too_slow),
         };
         response

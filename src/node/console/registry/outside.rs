@@ -87,8 +87,15 @@ impl Transport for Guarded {
     fn send(&self, request: Request) -> Response {
         let segments = request.segments()?;
         // A server or a proxy would resolve these, and reach another route than the one that is checked here.
-        if (segments.iter().flat_map(|it| it.split('/'))).any(|it| it == "." || it == "..") {
-            let message = "an outside registry cannot be asked for a subject with `.` or `..` as a part of its path";
+        let is_ambiguous = |segment: &String| {
+            let has_route =
+                segment.contains('/') && segment.split('/').any(|it| matches!(it, "" | "versions"));
+            has_route
+                || segment.starts_with(":*:")
+                || segment.split('/').any(|it| matches!(it, "." | ".."))
+        };
+        if segments.iter().any(is_ambiguous) {
+            let message = "an outside registry cannot be asked for a subject that reads as another path; use that registry's own tools";
             return Err(RegistryError::new(400, message));
         }
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();

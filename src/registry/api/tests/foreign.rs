@@ -141,8 +141,8 @@ fn producers_find_schemas_that_karapace_and_redpanda_have_respelled() {
         (
             1,
             "JSON",
-            r#"{"properties":{"a":{},"b":{}},"type":"object"}"#,
-            r#"{"type":"object","properties":{"b":{},"a":{}}}"#,
+            r#"{"properties":{"a":{"maximum":1000.0},"b":{}},"type":"object"}"#,
+            r#"{"type":"object","properties":{"b":{},"a":{"maximum":1e3}}}"#,
         ),
         (
             2,

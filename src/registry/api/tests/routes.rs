@@ -223,6 +223,10 @@ fn soft_deletion_keeps_the_id_and_permanent_deletion_never_frees_it() {
     it.send("PUT /config/s", json!({"compatibility": "FULL"}));
     assert_eq!(it.ask("DELETE /subjects/s/versions/latest"), 2);
     assert_eq!(it.code("DELETE /subjects/s/versions/2"), 40406);
+    assert_eq!(
+        it.code("DELETE /subjects/s/versions/latest?permanent=true"),
+        40407
+    );
     assert_eq!(it.ask("GET /subjects/s/versions/latest")["version"], 1);
     assert_eq!(
         it.ask("GET /subjects/s/versions?deletedAsNegative=true"),
@@ -539,4 +543,27 @@ fn a_topic_allows_the_live_versions_of_its_subject() {
         let allowed = (0..7).filter(|id| check.check(&it.state, SchemaId::Id(*id)).is_ok());
         assert_eq!(Vec::from_iter(allowed), expected, "{strategy:?}");
     }
+}
+
+#[test]
+fn avros_properties_have_no_order_within_a_subject() {
+    let mut it = Machine::default();
+    let decimal =
+        |rest| json!({"schema": format!(r#"{{"type":"bytes","logicalType":"decimal",{rest}}}"#)});
+    assert_eq!(it.register("s", decimal(r#""scale":2,"precision":9"#)), 1);
+    assert_eq!(it.register("s", decimal(r#""precision":9,"scale":2"#)), 1);
+    assert_eq!(it.register("s", decimal(r#""precision":10,"scale":2"#)), 2);
+}
+
+/// The GUIDs are those of Confluent's 8.3.
+#[test]
+fn a_guid_covers_the_metadata() {
+    let mut it = Machine::default();
+    let schema = r#"{"type":"record","name":"A","fields":[{"name":"a","type":"int","default":0}]}"#;
+    let metadata = json!({"properties": {"o": "x", "app": "1"}, "tags": {"A.a": ["PII", "B"]}});
+    let registered = it.send(
+        "POST /subjects/s/versions",
+        json!({"schema": schema, "metadata": metadata}),
+    );
+    assert_eq!(registered["guid"], "c3d51085-e83c-04e5-0717-a3586669d49c");
 }
