@@ -203,7 +203,7 @@ fn a_saved_schema_registers_again() {
     let it = Registry::start();
     it.register("s", "json", "{\"title\":\"a\u{202e}b\"}");
     let saved = it.run("schema show s", "").ok();
-    let again = it.run("schema register t --type json --json", &saved.text());
+    let again = it.run("schema register t --type json --json", saved.text());
     assert_eq!(again.ok().json()["id"], 1);
 }
 

@@ -71,12 +71,11 @@ fn a_dump_without_a_registry_is_not_encoded_twice() {
     it.run("produce t", "\"a\"").ok();
     let dump = it.without("consume t --json", "").ok();
     assert_fails(
-        it.run("produce t --json", &dump.text()),
+        it.run("produce t --json", dump.text()),
         1,
         "give --registry ''",
     );
-    it.without("produce t --json --registry=", &dump.text())
-        .ok();
+    it.without("produce t --json --registry=", dump.text()).ok();
     assert_eq!(it.run("consume t", "").ok().text(), "\"a\"\n\"a\"\n");
 }
 

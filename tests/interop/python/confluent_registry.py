@@ -171,7 +171,8 @@ def latest_version_is_used(form: Format) -> None:
 
 def normalization(form: Format) -> None:
     first, second = form.spellings()
-    plain = [writer().register_schema(f"{form.name}-plain", it) for it in (first, second)]
+    # Under one subject, Confluent's registry ignores the order of Avro's properties even so.
+    plain = [writer().register_schema(f"{form.name}-plain-{n}", it) for n, it in enumerate((first, second))]
     assert plain[0] != plain[1], plain
     subject = f"{form.name}-normalized"
     schema_id = writer().register_schema(subject, first, normalize_schemas=True)
