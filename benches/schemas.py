@@ -33,7 +33,7 @@ sys.dont_write_bytecode = True
 from measuring import TARGET, Broker, Failed, progress, run_json, spread  # noqa: E402
 
 PARTS = ["load", "flood", "validation"]
-FLOODS = ["none", "ids", "unknown ids", "registrations", "large comparisons"]
+FLOODS = ["none", "ids", "large ids", "unknown ids", "registrations", "large comparisons"]
 FLOOD_CONNECTIONS = 8
 LOOKUPS = 5000
 SETTINGS = {"ringmain.schema.registry.listen": '"127.0.0.1:0"'}
@@ -71,8 +71,8 @@ def flood(admin: str | None, kind: str, count: "Synchronized[int]") -> None:
     registry, large = Registry(admin), avro("other", 5000)
     for number in itertools.count():
         name = f"{os.getpid()}-{number}"
-        if kind == "ids":
-            registry.expect("/schemas/ids/1")
+        if kind in ("ids", "large ids"):
+            registry.expect(f"/schemas/ids/{2 if kind == 'ids' else 1}")
         elif kind == "unknown ids":
             registry.expect("/schemas/ids/0", status=404)
         elif kind == "registrations":
@@ -146,6 +146,7 @@ class Bench:
     def flood(self) -> None:
         with self.broker("flood", has_registry=True) as broker:
             Registry(broker.admin).expect("/subjects/large/versions", avro("large", 5000))
+            Registry(broker.admin).expect("/subjects/small/versions", avro("small", 8))
             load = "bench produce --rate 5000 --batch-bytes 16KiB --warm-up-seconds 1"
             load += f" --seconds {self.args.seconds}"
             command = [str(self.args.binary), *load.split(), "--bootstrap", broker.address, "--json"]

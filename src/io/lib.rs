@@ -21,6 +21,7 @@ pub mod mounts;
 pub mod open_files;
 pub mod pace;
 pub mod pipe;
+pub mod priority;
 pub mod probe;
 pub mod reading_disk;
 pub mod real_disk;

@@ -42,7 +42,7 @@ const LINK_DELAY: Duration = Duration::from_millis(500);
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 // A permit is a thread. Each kind of work has its own, so that none waits behind a slower kind.
-static KNOWN_IDS: Semaphore = Semaphore::const_new(2);
+static KNOWN_IDS: Semaphore = Semaphore::const_new(1);
 static READS: Semaphore = Semaphore::const_new(4);
 static CHANGES: Semaphore = Semaphore::const_new(4);
 static FORWARDED: Semaphore = Semaphore::const_new(2);
@@ -70,7 +70,7 @@ impl SchemaRegistry {
     pub fn start(setup: RegistrySetup) -> io::Result<(Self, Arc<RegistryLink>)> {
         let (started, result) = flume::bounded(1);
         let run = move || {
-            let _ = rustix::process::setpriority_process(None, NICENESS);
+            ringmain_io::priority::run_in_background(NICENESS);
             match runtime() {
                 Ok(runtime) => runtime.block_on(async {
                     let _ = started.send(Self::spawn(setup));

@@ -31,6 +31,8 @@ pub struct BatchIds {
     pub values: DistinctIds,
     /// Records that lack one.
     errors: Vec<RecordError>,
+    /// The prefixes of the last record that had its ids there. Most records repeat them.
+    last_prefixes: [PackedPrefix; 2],
 }
 
 /// Allocates only for a second id.
@@ -67,36 +69,36 @@ impl BatchIds {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn add(
         &mut self,
         validation: SchemaValidation,
         batch_index: i32,
         record: &IdFields,
     ) {
-        let sides = [
-            (validation.key, &record.key, &mut self.keys, NO_KEY_ID),
-            (
-                validation.value,
-                &record.value,
+        let [last_key, last_value] = &mut self.last_prefixes;
+        let errors = &mut self.errors;
+        if validation.key.is_some() && !record.key.repeats(*last_key) {
+            record.key.add_to(
+                &mut self.keys,
+                last_key,
+                errors,
+                RecordError {
+                    batch_index,
+                    message: NO_KEY_ID,
+                },
+            );
+        }
+        if validation.value.is_some() && !record.value.repeats(*last_value) {
+            record.value.add_to(
                 &mut self.values,
-                NO_VALUE_ID,
-            ),
-        ];
-        for (strategy, field, ids, message) in sides {
-            if strategy.is_none() || !field.is_present {
-                continue;
-            }
-            match field.header.unwrap_or(field.prefix) {
-                Some(id) => ids.insert(FoundId { id, batch_index }),
-                None if self.errors.len() < RECORD_ERRORS_MAX => {
-                    self.errors.push(RecordError {
-                        batch_index,
-                        message,
-                    });
-                }
-                None => {}
-            }
+                last_value,
+                errors,
+                RecordError {
+                    batch_index,
+                    message: NO_VALUE_ID,
+                },
+            );
         }
     }
 }
@@ -128,22 +130,65 @@ pub(super) struct IdFields {
     value: IdField,
 }
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct IdField {
-    /// It is not null.
-    is_present: bool,
-    prefix: Option<SchemaId>,
+    prefix: PackedPrefix,
     /// `Some(None)` for a header that holds no id.
     header: Option<Option<SchemaId>>,
+}
+
+/// How a key or a value begins. It fits a register.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum PackedPrefix {
+    #[default]
+    Null,
+    NoId,
+    Id(i32),
 }
 
 impl IdField {
     #[inline(always)]
     fn read<S: Source>(&mut self, source: &mut S) -> Result<bool, S::Error> {
-        let prefix = source.read_prefix::<ID_BYTES>()?;
-        self.is_present = prefix.is_some();
-        self.prefix = prefix.and_then(|it| parse_id(it.bytes()));
-        Ok(self.is_present)
+        self.prefix = match source.read_prefix::<ID_BYTES>()? {
+            None => PackedPrefix::Null,
+            Some(prefix) => match prefix.whole() {
+                Some([0, id @ ..]) => PackedPrefix::Id(i32::from_be_bytes(id)),
+                _ => PackedPrefix::NoId,
+            },
+        };
+        Ok(self.prefix != PackedPrefix::Null)
+    }
+
+    #[inline(always)]
+    fn repeats(&self, last: PackedPrefix) -> bool {
+        self.prefix == last && self.header.is_none()
+    }
+
+    #[inline(never)]
+    fn add_to(
+        self,
+        ids: &mut DistinctIds,
+        last: &mut PackedPrefix,
+        errors: &mut Vec<RecordError>,
+        error: RecordError,
+    ) {
+        let id = match (self.prefix, self.header) {
+            (PackedPrefix::Null, _) => return,
+            (_, Some(id)) => id,
+            (PackedPrefix::NoId, None) => None,
+            (PackedPrefix::Id(id), None) => {
+                *last = self.prefix;
+                Some(SchemaId::Id(id))
+            }
+        };
+        match id {
+            Some(id) => ids.insert(FoundId {
+                id,
+                batch_index: error.batch_index,
+            }),
+            None if errors.len() < RECORD_ERRORS_MAX => errors.push(error),
+            None => {}
+        }
     }
 }
 

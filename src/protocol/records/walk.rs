@@ -130,6 +130,12 @@ impl<const N: usize> Prefix<N> {
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
+
+    /// `None` if the field is shorter.
+    #[inline(always)]
+    pub fn whole(&self) -> Option<[u8; N]> {
+        (self.len == N).then_some(self.bytes)
+    }
 }
 
 /// Why bytes are not a record. Unlike an `io::Error` it allocates nothing: every buffer ends with one.

@@ -33,6 +33,8 @@ pub struct Registry {
     changed: Condvar,
     quick_rounds: Rounds,
     sure_rounds: Rounds,
+    /// Held while a read computes. Several busy threads delay a shard on their core, whatever their priority.
+    computing: Mutex<()>,
     /// Held from a decision until its records are applied.
     writing: Mutex<()>,
 }
@@ -64,6 +66,7 @@ impl Registry {
             changed: Condvar::new(),
             quick_rounds: Rounds::default(),
             sure_rounds: Rounds::default(),
+            computing: Mutex::default(),
             writing: Mutex::default(),
         });
         let this = Arc::clone(&registry);
@@ -100,6 +103,7 @@ impl Registry {
         caller: &Caller,
         caught_up: Result<(), String>,
     ) -> Option<Response> {
+        let _computing = lock(&self.computing);
         let (replica, rights) = (self.replica(), self.host.rights(caller));
         match (api::respond(&replica.state, request, &*rights), caught_up) {
             (Ok(outcome), _) if !outcome.records.is_empty() => None,
