@@ -357,7 +357,7 @@ fn check_records(
     let walked = match ids {
         None => walk(header, source, &mut |record| checks.check(&record)),
         Some((validation, ids)) => walk_fields(header, source, &mut |record, fields| {
-            ids.add(*validation, checks.next_delta, &fields);
+            ids.add(*validation, checks.next_delta, fields);
             checks.check(&record);
         }),
     };

@@ -130,7 +130,7 @@ pub(super) struct IdFields {
     value: IdField,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct IdField {
     prefix: PackedPrefix,
     /// `Some(None)` for a header that holds no id.
@@ -166,7 +166,7 @@ impl IdField {
 
     #[inline(never)]
     fn add_to(
-        self,
+        &self,
         ids: &mut DistinctIds,
         last: &mut PackedPrefix,
         errors: &mut Vec<RecordError>,

@@ -13,29 +13,31 @@ pub(super) fn walk(
     source: &mut impl Source,
     visit: &mut impl FnMut(RecordView),
 ) -> io::Result<u64> {
-    walk_fields(header, source, &mut |record, ()| visit(record))
+    walk_fields(header, source, &mut |record, &()| visit(record))
 }
 
 /// [`walk`], with what `F` takes from each record.
 pub(super) fn walk_fields<F: Fields>(
     header: &BatchHeader,
     source: &mut impl Source,
-    visit: &mut impl FnMut(RecordView, F),
+    visit: &mut impl FnMut(RecordView, &F),
 ) -> io::Result<u64> {
     let mut largest_bytes = 0_u64;
     for _ in 0..header.record_count {
         let buffered = source.buffered();
         let mut slice = SliceSource(buffered);
-        let (record, fields, bytes) = match read_record(header, &mut slice) {
+        // Filled in place: copying it after its narrow stores would stall the processor.
+        let mut fields = F::default();
+        let (record, bytes) = match read_record(header, &mut slice, &mut fields) {
             Ok(record) => {
                 source.consume(buffered.len() - slice.0.len());
                 record
             }
             // It continues behind the buffer, or it is damaged: only the source can tell.
-            Err(_) => read_unbuffered_record(header, source).map_err(Into::into)?,
+            Err(_) => read_unbuffered_record(header, source, &mut fields).map_err(Into::into)?,
         };
         largest_bytes = largest_bytes.max(bytes);
-        visit(record, fields);
+        visit(record, &fields);
     }
     if source.is_at_end()? {
         Ok(largest_bytes)
@@ -48,8 +50,10 @@ pub(super) fn walk_fields<F: Fields>(
 fn read_unbuffered_record<S: Source, F: Fields>(
     header: &BatchHeader,
     source: &mut S,
-) -> Result<(RecordView, F, u64), S::Error> {
-    read_record(header, source)
+    fields: &mut F,
+) -> Result<(RecordView, u64), S::Error> {
+    *fields = F::default();
+    read_record(header, source, fields)
 }
 
 /// Record: length varint, attributes i8, timestamp delta varlong, offset delta varint, key and
@@ -60,14 +64,14 @@ fn read_unbuffered_record<S: Source, F: Fields>(
 fn read_record<S: Source, F: Fields>(
     header: &BatchHeader,
     source: &mut S,
-) -> Result<(RecordView, F, u64), S::Error> {
+    fields: &mut F,
+) -> Result<(RecordView, u64), S::Error> {
     let length = source.read_varint()?;
     let length = u64::try_from(length).map_err(|_| Damage::NegativeLength)?;
     let start = source.left();
     let _attributes = source.read_byte()?;
     let timestamp_delta = source.read_varlong()?;
     let offset_delta = source.read_varint()?;
-    let mut fields = F::default();
     let has_key = fields.read_key(source)?;
     fields.read_value(source)?;
     let header_count = source.read_varint()?;
@@ -87,7 +91,7 @@ fn read_record<S: Source, F: Fields>(
         timestamp: header.timestamp_at(timestamp_delta),
         has_key,
     };
-    Ok((record, fields, length))
+    Ok((record, length))
 }
 
 /// What a walk takes from the key, value and headers of one record. `()` takes nothing.
