@@ -16,10 +16,11 @@ use serde::{Deserialize, Serialize};
 /// A link commits and lists offsets at their coordinator.
 /// Leaders store the state of share groups, and append dead letters.
 /// In version 4, a follower whose disk fills asks for an upload.
-pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 4 };
+/// In version 5, the controller takes commands for delegation tokens, for client metrics and to unregister a controller.
+pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 5 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
-/// Level 2 adds links, tiered storage and share groups.
-pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 2 };
+/// Level 2 adds links, tiered storage and share groups. Level 3 adds delegation tokens and subscriptions to client metrics.
+pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 3 };
 /// A release below this level would drop the records of share groups when it rewrites `__consumer_offsets`.
 pub const SHARE_LEVEL: u16 = 2;
 /// The level of metadata that names none.
