@@ -93,6 +93,12 @@ pub fn main_at_commit(commit: &str) -> ExitCode {
 }
 
 fn run(definition: clap::Command) -> ExitCode {
+    // First, while there is one thread.
+    if let Some(options) = std::env::var_os("KAFKA_OPTS")
+        && let Some(path) = ringmain_config::kerberos::config_file(&options)
+    {
+        ringmain_io::gssapi::set_config(path);
+    }
     let result = definition
         .try_get_matches()
         .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches))

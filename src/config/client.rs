@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use super::kerberos::{KerberosLogin, TicketSource};
 use super::layers::Entries;
 use super::security::{SecurityProtocol, SecuritySettings, SentFiles};
 use super::{encoding, properties, table};
@@ -120,7 +121,7 @@ impl ClientProperties {
         })
     }
 
-    /// The security settings and `client.id`. Reads the stores.
+    /// The security settings and `client.id`. Reads the stores and the keytab.
     pub fn to_sent(&self) -> Result<SentProperties, String> {
         let mut entries = self.entries.clone();
         entries.retain(|key, _| {
@@ -133,6 +134,16 @@ impl ClientProperties {
                 let bytes = bytes.map_err(|error| format!("`{key}` cannot be read: {error}"))?;
                 files.insert(path.to_owned(), STANDARD.encode(bytes));
             }
+        }
+        let mechanism = self.get("sasl.mechanism").unwrap_or("GSSAPI");
+        if self.protocol.has_sasl()
+            && mechanism == "GSSAPI"
+            && let Some(login) = KerberosLogin::load(&settings)?
+            && let TicketSource::Keytab { path, .. } = login.source
+        {
+            let bytes = super::load::read_bytes(path.as_ref());
+            let bytes = bytes.map_err(|error| format!("the keytab cannot be read: {error}"))?;
+            files.insert(path, STANDARD.encode(bytes));
         }
         Ok(SentProperties { entries, files })
     }
@@ -233,6 +244,25 @@ mod tests {
             properties.in_written_names("`ssl.truststore.location` is empty"),
             "`ssl.ca.location` is empty"
         );
+    }
+
+    #[test]
+    fn a_keytab_in_librdkafkas_keys_is_sent_with_the_properties() {
+        let keytab = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&keytab, "keys").unwrap();
+        let path = keytab.path().to_str().unwrap();
+        let text = format!(
+            "security.protocol=sasl_plaintext\nsasl.kerberos.keytab={path}\nsasl.kerberos.principal=a@R"
+        );
+        let sent = ClientProperties::parse(&text).unwrap().to_sent().unwrap();
+        let settings = sent.receive().unwrap().security_settings();
+        assert_eq!(settings.sent_files().unwrap()[path], b"keys");
+        let expected = TicketSource::Keytab {
+            principal: "a@R".to_owned(),
+            path: path.to_owned(),
+        };
+        let login = KerberosLogin::load(&settings).unwrap().unwrap();
+        assert_eq!(login.source, expected);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `KAFKA_*` environment variables, by the rules of Apache Kafka's container image, and Bitnami's `KAFKA_CFG_*`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use super::endpoint::parse_listeners;
 use super::listener_keys::ListenerKey;
@@ -85,4 +86,14 @@ pub(super) fn listeners_for(advertised: &str) -> Option<String> {
         .iter()
         .map(|it| format!("{}://0.0.0.0:{}", it.name, it.endpoint.port));
     Some(entries.collect::<Vec<_>>().join(",")).filter(|list| !list.is_empty())
+}
+
+/// The file that `-DNAME=` names among a JVM's options. As there, the last one counts, and it may be a URL or have a
+/// second `=`.
+pub(super) fn java_file_property<'a>(options: &'a OsStr, name: &str) -> Option<&'a Path> {
+    let option = format!("-D{name}=");
+    let mut words = options.to_str()?.split_ascii_whitespace().rev();
+    let value = words.find_map(|it| it.trim_matches(['"', '\'']).strip_prefix(&option))?;
+    let value = value.trim_start_matches(['=', '"', '\'']);
+    Some(Path::new(value.strip_prefix("file:").unwrap_or(value)))
 }

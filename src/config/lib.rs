@@ -32,6 +32,7 @@ pub mod initial_topics;
 pub mod io;
 pub mod jaas;
 pub mod java_regex;
+pub mod kerberos;
 pub mod layers;
 mod listener_keys;
 pub mod listeners;

@@ -9,6 +9,7 @@ use super::table;
 use ringmain_base::compact::CollectCompact;
 
 pub const LISTENER_PREFIX: &str = "listener.name.";
+pub const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 pub const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 pub const OAUTH_MODULE: &str =

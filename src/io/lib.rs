@@ -1,4 +1,5 @@
-//! What touches the kernel: the disk trait with its real and simulated forms, the executor.
+//! What touches the kernel: the disk trait with its real and simulated forms, the executor. Also the one C library that
+//! is loaded at run time, [`gssapi`].
 //!
 //! Nothing above this module names glommio.
 
@@ -14,6 +15,7 @@ pub mod executor;
 pub mod features;
 pub mod folders;
 pub mod future_set;
+pub mod gssapi;
 pub mod link;
 pub mod local;
 pub mod memlock;

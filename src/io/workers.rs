@@ -25,9 +25,9 @@ pub enum Lane {
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,
-    /// TLS handshakes with clients.
+    /// TLS handshakes and Kerberos log-ins with clients.
     Handshake,
-    /// TLS handshakes that may be with other nodes.
+    /// Those that may be with other nodes.
     PeerHandshake,
 }
 

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use ringmain_cluster::ControlHandle;
 use ringmain_engine::broker::features;
 use ringmain_engine::broker::quorum::{self, QuorumAccess};
-use ringmain_engine::shard::connections::{SaslSession, Verdict};
+use ringmain_engine::shard::connections::{Handled, SaslSession, Verdict};
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_protocol::frame::{RequestHeader, encode_response};
 use ringmain_protocol::versions::{APIS, ApiRange};
@@ -103,7 +103,10 @@ impl QuorumClients {
                 // A client that finds no Metadata among the APIs leaves without asking.
                 _ => return has_asked.then_some(()).ok_or_else(|| ADVICE.to_owned()),
             };
-            let verdict = sasl.as_mut().map_or(Verdict::Serve, |it| it.handle(&frame));
+            let verdict = match &mut sasl {
+                Some(sasl) => verdict_of(sasl, &frame).await,
+                None => Verdict::Serve,
+            };
             let (response, is_last) = match verdict {
                 Verdict::Serve => {
                     let header = RequestHeader::parse(&frame).map_err(|_| ADVICE)?;
@@ -114,6 +117,7 @@ impl QuorumClients {
                     (self.respond(caller, &header, frame).await?, false)
                 }
                 Verdict::Respond(response) => (response, false),
+                Verdict::Proceed => continue,
                 Verdict::Fail(response) => {
                     self.state.count_failed_authentication();
                     sleep(self.security.controller().current().failure_delay).await;
@@ -202,6 +206,16 @@ impl QuorumClients {
                 self.security.controller().protocol()
             )),
         }
+    }
+}
+
+async fn verdict_of(sasl: &mut SaslSession, frame: &[u8]) -> Verdict {
+    match sasl.handle(frame) {
+        Handled::Decided(verdict) => verdict,
+        Handled::Blocks(step) => match ringmain_engine::net::duplex::unblock(|| step.run()).await {
+            Ok(stepped) => sasl.finish(stepped),
+            Err(error) => Verdict::Close(error.to_string()),
+        },
     }
 }
 

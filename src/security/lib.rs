@@ -13,6 +13,7 @@ pub mod node;
 mod peer_denials;
 pub mod quota;
 pub mod sasl;
+mod substitution;
 pub mod tls;
 pub mod trial;
 

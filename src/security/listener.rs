@@ -119,6 +119,12 @@ impl ListenerSecurity {
         self.protocol.has_sasl() || tls.is_some_and(|it| it.requires_certificate())
     }
 
+    /// Whether a ticket is the only way to log in, which browsers and most HTTP clients do not have.
+    pub fn has_only_kerberos(&self) -> bool {
+        let sasl = self.current().sasl.clone();
+        sasl.is_some_and(|it| it.mechanisms() == [Mechanism::Gssapi])
+    }
+
     /// Who the other side of a finished handshake is. With SASL, only the log-in says that.
     pub fn principal_of(
         &self,

@@ -238,7 +238,8 @@ impl NodeSecurity {
         self.listeners.iter().any(|it| it.authenticates())
     }
 
-    /// A client listener on which a password or a token is enough to log in; the inter-broker one only if no other is.
+    /// A client listener on which SASL is enough to log in. It prefers one that is not for other nodes, and then one that
+    /// takes a password or a token.
     pub fn sasl_listener(&self) -> Option<&Arc<ListenerSecurity>> {
         let needs_certificate = |listener: &ListenerSecurity| {
             let tls = listener.current().tls.clone();
@@ -247,7 +248,7 @@ impl NodeSecurity {
         self.listeners
             .iter()
             .filter(|it| it.protocol().has_sasl() && !needs_certificate(it))
-            .min_by_key(|it| Arc::ptr_eq(it, &self.inter_broker))
+            .min_by_key(|it| (Arc::ptr_eq(it, &self.inter_broker), it.has_only_kerberos()))
     }
 
     pub fn scram_credentials(&self, user: &str) -> [Option<ScramCredential>; 2] {

@@ -108,7 +108,7 @@ impl Trial<'_> {
             principal = self.listener.principal_of(server, &accepted)?;
         }
         if let (Some(client), Some(server)) = (&client.peer_sasl, &server.sasl) {
-            principal = log_in(client, server)
+            principal = log_in(client, server, &self.addresses.own.host)
                 .map_err(|error| format!("the log-in fails ({error}); {SASL_ADVICE}"))?;
         }
         Ok(principal)
@@ -167,12 +167,12 @@ fn transfer(from: &mut Connection, to: &mut Connection) -> io::Result<()> {
     Ok(())
 }
 
-fn log_in(client: &SaslClient, server: &SaslServer) -> Result<String, String> {
+fn log_in(client: &SaslClient, server: &SaslServer, host: &str) -> Result<String, String> {
     let mechanism = client.mechanism();
     let mut exchange = server
         .start(mechanism)
         .ok_or_else(|| format!("{} is not enabled", mechanism.name()))?;
-    let (mut client, mut token) = client.start().map_err(|it| it.0)?;
+    let (mut client, mut token) = client.start(host).map_err(|it| it.0)?;
     loop {
         match exchange.step(&token).map_err(|it| it.reason)? {
             ServerStep::Done(_, login) => return Ok(login.principal),

@@ -25,6 +25,7 @@ mod group_configs;
 mod groups;
 mod handshake;
 mod heavy_batches;
+mod kerberos;
 mod listeners;
 mod malformed_strings;
 mod markers;

@@ -25,7 +25,7 @@ fn start(more: &str) -> Broker {
     Settings::default().config(&config).start()
 }
 
-fn handshake(wire: &mut Wire, version: i16, mechanism: &str) -> SaslHandshakeResponse {
+pub fn handshake(wire: &mut Wire, version: i16, mechanism: &str) -> SaslHandshakeResponse {
     wire.call(
         version,
         &SaslHandshakeRequest::default().with_mechanism(text(mechanism)),
@@ -116,6 +116,7 @@ fn a_failed_log_in_is_delayed_counted_and_final() {
 #[test]
 fn a_session_is_renewed_by_the_same_user_or_ends() {
     let broker = start("connections.max.reauth.ms = 3000");
+    let began = Instant::now();
     let [mut renewed, mut changed, mut expired] = [(); 3].map(|()| {
         let mut wire = broker.wire();
         assert_eq!(
@@ -126,10 +127,19 @@ fn a_session_is_renewed_by_the_same_user_or_ends() {
     });
     assert_eq!(log_in(&mut changed, "bob", "bob-secret").error_code, 58);
     assert!(changed.is_closed_within(Duration::from_secs(5)));
-    sleep(Duration::from_millis(3100));
+    let idle = Duration::from_millis(3100);
+    sleep(idle);
     assert!(!is_served(&mut expired));
     assert_eq!(log_in(&mut renewed, "alice", "alice-secret").error_code, 0);
     assert!(is_served(&mut renewed));
+
+    let (busy, page) = (began.elapsed() - idle, broker.admin_get("/metrics").1);
+    let sums = page.lines().filter(|it| {
+        it.starts_with("ringmain_request_duration_seconds_sum") && it.contains("SaslHandshake")
+    });
+    let seconds = sums.map(|it| it.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
+    let seconds: f64 = seconds.sum();
+    assert!(0.0 < seconds && seconds < busy.as_secs_f64(), "{seconds} s");
 }
 
 #[test]

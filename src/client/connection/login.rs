@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::{Client, body_writer};
+use super::{Client, body_writer, host_of};
 use crate::error::ClientError;
 use ringmain_protocol::wire::{Reader, WireError};
 
@@ -36,7 +36,8 @@ impl Client {
         let failed =
             |error| ClientError::security(&address, format!("{mechanism} failed: {error}"));
         let what = format!("cannot log in to {address} with {mechanism}");
-        let (mut exchange, mut token) = sasl.start().map_err(failed)?;
+        let host = host_of(&address)?.trim_matches(['[', ']']);
+        let (mut exchange, mut token) = sasl.start(host).map_err(failed)?;
 
         let (code, enabled) = self.sasl_handshake(mechanism)?;
         if code != 0 {

@@ -4,12 +4,14 @@ use std::path::Path;
 
 use crate::layers::Entries;
 use crate::providers;
-use crate::security::{OAUTH_MODULE, PLAIN_MODULE, SecurityProtocol, jaas_entry};
+use crate::security::{KERBEROS_MODULE, OAUTH_MODULE, PLAIN_MODULE, SecurityProtocol, jaas_entry};
 
 const JAAS: &str = "sasl.jaas.config";
 const USERNAME: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
+const KEYTAB: &str = "sasl.kerberos.keytab";
+const PRINCIPAL: &str = "sasl.kerberos.principal";
 const ISSUER_CA: &str = "https.ca.location";
 
 /// librdkafka's name, and Java's.
@@ -34,10 +36,8 @@ const FILES: [(&str, &str); 2] = [
     ("ssl.certificate.location", "ssl.keystore.certificate.chain"),
     ("ssl.key.location", "ssl.keystore.key"),
 ];
-/// Other settings decide the same, or they are about Kerberos or Windows.
-const IGNORED: [&str; 6] = [
-    "sasl.kerberos.keytab",
-    "sasl.kerberos.principal",
+/// Other settings decide the same, or they are about Windows.
+const IGNORED: [&str; 4] = [
     "sasl.oauthbearer.grant.type",
     "sasl.oauthbearer.method",
     "ssl.ca.certificate.stores",
@@ -48,7 +48,7 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
     let renamed = RENAMED.into_iter().chain(FILES).map(|it| it.0);
     renamed
         .chain(IGNORED)
-        .chain([USERNAME, PASSWORD, EXTENSIONS])
+        .chain([USERNAME, PASSWORD, EXTENSIONS, KEYTAB, PRINCIPAL])
 }
 
 /// Doubles the backslashes in credentials, which are literal, as in all of librdkafka's files.
@@ -114,6 +114,22 @@ fn login(entries: &Entries) -> Result<Option<String>, String> {
         }
         options.extend(get(ISSUER_CA).map(|it| ("ssl.truststore.location".to_owned(), it)));
         return Ok(Some(jaas_entry(OAUTH_MODULE, options.into_iter())));
+    }
+    // GSSAPI is the default, but a file that says nothing of Kerberos has rather forgotten its mechanism.
+    let names_kerberos = || entries.keys().any(|it| it.starts_with("sasl.kerberos."));
+    if get("sasl.mechanism").map_or_else(names_kerberos, |it| it == "GSSAPI") {
+        let options = match (get(KEYTAB), get(PRINCIPAL)) {
+            (Some(keytab), Some(principal)) => vec![
+                ("useKeyTab", "true"),
+                ("keyTab", keytab),
+                ("principal", principal),
+            ],
+            (Some(_), None) => return Err(format!("`{KEYTAB}` needs `{PRINCIPAL}`")),
+            // librdkafka gives the principal only to kinit.
+            (None, _) => vec![("useTicketCache", "true")],
+        };
+        let options = options.into_iter().map(|it| (it.0.to_owned(), it.1));
+        return Ok(Some(jaas_entry(KERBEROS_MODULE, options)));
     }
     match (get(USERNAME), get(PASSWORD)) {
         (None, None) => Ok(None),

@@ -5,13 +5,17 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use super::{Loading, Place};
+use crate::environment::java_file_property;
 use crate::jaas::{self, LoginEntry, SECTION};
 use crate::layers::BrokerSettings;
-use crate::security::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings, jaas_entry};
+use crate::security::{
+    KERBEROS_MODULE, OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings, jaas_entry,
+};
 use crate::{listeners, providers};
 
-const OPTION: &str = "-Djava.security.auth.login.config=";
-const MECHANISMS: [(&str, &str); 4] = [
+const PROPERTY: &str = "java.security.auth.login.config";
+const MECHANISMS: [(&str, &str); 5] = [
+    ("gssapi", KERBEROS_MODULE),
     ("plain", PLAIN_MODULE),
     ("scram-sha-256", SCRAM_MODULE),
     ("scram-sha-512", SCRAM_MODULE),
@@ -57,13 +61,9 @@ impl Loading {
     }
 }
 
-/// As in the JVM, the last option counts, and it may be a URL or have a second `=`.
 fn named_file(environment: &[(OsString, OsString)]) -> Option<&Path> {
     let (_, options) = environment.iter().find(|(name, _)| name == "KAFKA_OPTS")?;
-    let mut words = options.to_str()?.split_ascii_whitespace().rev();
-    let value = words.find_map(|it| it.trim_matches(['"', '\'']).strip_prefix(OPTION))?;
-    let value = value.trim_start_matches(['=', '"', '\'']);
-    Some(Path::new(value.strip_prefix("file:").unwrap_or(value)))
+    java_file_property(options, PROPERTY)
 }
 
 /// Kafka takes each option from the first entry of the module that has it.
@@ -93,7 +93,10 @@ mod tests {
     fn load(text: &str, more: &[(&str, &str)]) -> ([String; 2], String) {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text.replace("PLAIN", PLAIN_MODULE)).unwrap();
-        let options = format!("-Xmx1g {OPTION}/none {OPTION}{}", file.path().display());
+        let options = format!(
+            "-Xmx1g -D{PROPERTY}=/none -D{PROPERTY}={}",
+            file.path().display()
+        );
         let variables = [
             ("KAFKA_OPTS", &*options),
             ("KAFKA_LISTENERS", "A://a:1,B://a:2"),

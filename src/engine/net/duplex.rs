@@ -7,9 +7,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::peer_login::{LoginStream, PeerLoginError};
+use ringmain_base::limits::WORKER_THREADS_PER_LANE_MAX;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::NodeSecurity;
 use ringmain_security::tls::server_name;
@@ -35,6 +37,25 @@ impl LoginStream for Box<dyn Duplex + '_> {
     async fn sleep(duration: Duration) {
         tokio::time::sleep(duration).await;
     }
+
+    async fn unblock<T: Send + 'static>(
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        unblock(work).await
+    }
+}
+
+/// Runs a step of a log-in that reads files. Strangers can cause these, so they get few of tokio's blocking threads.
+pub async fn unblock<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    static THREADS: Semaphore = Semaphore::const_new(WORKER_THREADS_PER_LANE_MAX);
+    let permit = THREADS.acquire().await.map_err(io::Error::other)?;
+    let task = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    Ok(task.await?)
 }
 
 /// Also returns the principal of the caller's certificate. A failure of TLS itself has the kind `InvalidData`, and goes

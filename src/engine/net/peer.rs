@@ -99,14 +99,17 @@ pub(crate) async fn connect(
     write_preamble(&transport).await?;
     let version = PEER_PROTOCOL.negotiate(read_preamble(&transport).await?)?;
     let sasl = match loaded.peer_sasl.clone() {
-        Some(client) => Some(on_own_thread("login", move || peer_login::start(&client)).await??),
+        Some(client) => {
+            let host = endpoint.host.clone();
+            Some(on_own_thread("login", move || peer_login::start(&client, &host)).await??)
+        }
         None => None,
     };
     peer_login::log_in(&mut transport, security.protocol(), sasl).await?;
     Ok((transport, version))
 }
 
-/// A slow name server or token issuer must not hold up the executor's file operations.
+/// A slow name server, token issuer or KDC must not hold up the executor's file operations.
 async fn on_own_thread<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -159,6 +162,12 @@ impl LoginStream for Transport {
 
     async fn sleep(duration: Duration) {
         executor::sleep(duration).await;
+    }
+
+    async fn unblock<T: Send + 'static>(
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        Ok(ringmain_io::workers::run(Lane::PeerHandshake, work).await)
     }
 }
 

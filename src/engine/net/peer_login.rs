@@ -31,6 +31,9 @@ pub trait LoginStream {
     async fn receive(&mut self, len: usize) -> io::Result<BytesMut>;
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()>;
     async fn sleep(duration: std::time::Duration);
+    /// Runs work that reads files, without holding up other connections.
+    async fn unblock<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
+    -> io::Result<T>;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -55,15 +58,15 @@ impl From<SecurityError> for PeerLoginError {
 /// A SASL log-in that has been started, with its first token.
 pub(crate) type StartedLogin = (Mechanism, ClientExchange, Vec<u8>);
 
-/// Blocks if an OAuth token has to be fetched.
-pub fn start(client: &SaslClient) -> Result<StartedLogin, PeerLoginError> {
-    let (exchange, token) = client.start()?;
+/// Blocks if an OAuth token or a Kerberos ticket for `host` has to be fetched.
+pub fn start(client: &SaslClient, host: &str) -> Result<StartedLogin, PeerLoginError> {
+    let (exchange, token) = client.start(host)?;
     Ok((client.mechanism(), exchange, token))
 }
 
 /// The side that has dialed. The caller bounds the time.
-pub async fn log_in(
-    stream: &mut impl LoginStream,
+pub async fn log_in<S: LoginStream>(
+    stream: &mut S,
     protocol: SecurityProtocol,
     sasl: Option<StartedLogin>,
 ) -> Result<(), PeerLoginError> {
@@ -72,7 +75,10 @@ pub async fn log_in(
         let mut next = Some(first);
         while let Some(token) = next {
             send(stream, TOKEN, &token).await?;
-            next = exchange.step(&receive(stream, TOKEN).await?)?;
+            let response = receive(stream, TOKEN).await?;
+            let step = move || (exchange.step(&response), exchange);
+            let stepped = run_step::<S, _>(mechanism, step).await?;
+            (next, exchange) = (stepped.0?, stepped.1);
         }
     }
     if protocol != SecurityProtocol::Plaintext {
@@ -118,8 +124,8 @@ pub async fn admit<S: LoginStream>(
 }
 
 /// The principal, or what to tell the peer.
-async fn authenticate(
-    stream: &mut impl LoginStream,
+async fn authenticate<S: LoginStream>(
+    stream: &mut S,
     listener: &ListenerSecurity,
     address: IpAddr,
 ) -> Result<Result<String, String>, PeerLoginError> {
@@ -140,7 +146,10 @@ async fn authenticate(
         return Ok(Err(reason.to_owned()));
     };
     loop {
-        match exchange.step(&token) {
+        let step = move || (exchange.step(&token), exchange);
+        let result;
+        (result, exchange) = run_step::<S, _>(mechanism, step).await?;
+        match result {
             Ok(ServerStep::Challenge(challenge)) => send(stream, TOKEN, &challenge).await?,
             Ok(ServerStep::Done(last, login)) => {
                 send(stream, TOKEN, &last).await?;
@@ -162,6 +171,16 @@ async fn authenticate(
             }
         }
         token = receive(stream, TOKEN).await?;
+    }
+}
+
+async fn run_step<S: LoginStream, T: Send + 'static>(
+    mechanism: Mechanism,
+    step: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    match mechanism.blocks() {
+        true => S::unblock(step).await,
+        false => Ok(step()),
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) use accepting::Acceptor;
 pub(super) use console::ConsoleServer;
 pub use console::{ConsoleLink, StatsQuery};
 pub(super) use moving::Acceptors;
-pub use sasl::{SaslSession, Verdict};
+pub use sasl::{Handled, SaslSession, Verdict};
 pub(super) use session::Established;
 
 /// The connections that the process may have, on all shards together. Clones are the same.

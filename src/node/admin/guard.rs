@@ -82,6 +82,6 @@ fn unauthorized() -> Response {
         header::WWW_AUTHENTICATE,
         "Basic realm=\"Ringmain\", charset=\"UTF-8\"",
     )];
-    let text = "log in with a user's password (Basic) or an OAuth token (Bearer)\n";
+    let text = "log in with a user's password (Basic), an OAuth token (Bearer) or a Kerberos ticket (Negotiate)\n";
     (StatusCode::UNAUTHORIZED, challenge, text).into_response()
 }

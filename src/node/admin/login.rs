@@ -1,4 +1,4 @@
-//! Checks an HTTP caller's password or token against the users of a client listener.
+//! Checks an HTTP caller's password, token or ticket against the users of a client listener.
 
 use std::net::IpAddr;
 
@@ -23,18 +23,29 @@ static HASHING: Semaphore = Semaphore::const_new(1);
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "send `user` and `password`, or `token`")]
 pub(crate) enum Credentials {
-    Password { user: String, password: String },
-    Token { token: String },
+    Password {
+        user: String,
+        password: String,
+    },
+    Token {
+        token: String,
+    },
+    /// Of Kerberos.
+    #[serde(skip)]
+    Ticket(Vec<u8>),
 }
 
 impl Credentials {
-    /// From `Authorization: Basic` or `Bearer`.
+    /// From `Authorization: Basic`, `Bearer` or `Negotiate`.
     pub fn of_headers(headers: &HeaderMap) -> Option<Self> {
         let authorization = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
         let (scheme, value) = authorization.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("Bearer") {
             let token = value.trim().to_owned();
             return Some(Self::Token { token });
+        }
+        if scheme.eq_ignore_ascii_case("Negotiate") {
+            return STANDARD.decode(value.trim()).ok().map(Self::Ticket);
         }
         let encoded = scheme
             .eq_ignore_ascii_case("Basic")
@@ -64,6 +75,7 @@ pub(crate) async fn log_in(
         match &credentials {
             Credentials::Password { user, password } => sasl.check_password(user, password),
             Credentials::Token { token } => sasl.check_token(token),
+            Credentials::Ticket(token) => sasl.check_ticket(token),
         }
     });
     match checked.await.ok()? {

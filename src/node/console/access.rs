@@ -67,8 +67,9 @@ impl FromRequestParts<Console> for Visitor {
 
 /// A browser that once answered the prompt of `/metrics` adds that password to the page's requests, also after a log-out.
 fn explicit_credentials(headers: &HeaderMap) -> Option<Credentials> {
-    Credentials::of_headers(headers)
-        .filter(|it| matches!(it, Credentials::Token { .. }) || !headers.contains_key(PAGE_HEADER))
+    Credentials::of_headers(headers).filter(|it| {
+        !matches!(it, Credentials::Password { .. }) || !headers.contains_key(PAGE_HEADER)
+    })
 }
 
 fn with_authentication(security: &NodeSecurity, certified: &Arc<str>, is_local: bool) -> Admission {
@@ -125,6 +126,7 @@ impl Visitor {
         let message = match credentials {
             Credentials::Password { .. } => "the user name or the password is wrong",
             Credentials::Token { .. } => "the token is refused; the node's audit log says why",
+            Credentials::Ticket(_) => "the ticket is refused; the node's audit log says why",
         };
         log_in(&console.state, listener, VIA, self.address, credentials)
             .await
@@ -137,7 +139,7 @@ impl Visitor {
             Admission::LogIn(_) if !is_logged_in => Some(ApiError::new(
                 StatusCode::UNAUTHORIZED,
                 "login_required",
-                "log in with a user's password (Basic) or an OAuth token (Bearer)",
+                "log in with a user's password (Basic), an OAuth token (Bearer) or a Kerberos ticket (Negotiate)",
             )),
             Admission::DescribeOnly(reason) | Admission::Refused(reason) => {
                 Some(ApiError::new(StatusCode::FORBIDDEN, "restricted", reason))

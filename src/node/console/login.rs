@@ -49,7 +49,7 @@ async fn log_in(
     };
     let basis = match &credentials {
         Credentials::Password { user, .. } => console.basis(listener, Some(user)),
-        Credentials::Token { .. } => console.basis(listener, None),
+        Credentials::Token { .. } | Credentials::Ticket(_) => console.basis(listener, None),
     };
     let login = visitor.log_in(&console, listener, credentials).await?;
     console.forget(&headers);
@@ -76,7 +76,10 @@ fn body(console: &Console, visitor: &Visitor, principal: Option<&str>) -> Json<S
         Admission::LogIn(listener) => {
             let sasl = listener.current().sasl.clone();
             match &sasl.map(|it| it.mechanisms()).unwrap_or_default()[..] {
-                [Mechanism::OAuthBearer] => "token",
+                [Mechanism::Gssapi] => "kerberos",
+                [Mechanism::OAuthBearer]
+                | [Mechanism::OAuthBearer, Mechanism::Gssapi]
+                | [Mechanism::Gssapi, Mechanism::OAuthBearer] => "token",
                 all if all.contains(&Mechanism::OAuthBearer) => "password_or_token",
                 _ => "password",
             }

@@ -36,7 +36,7 @@ pub(super) fn connect(
 ) -> Result<Stream, PeerError> {
     at_any_address(endpoint, |address| {
         let mut stream = greet_at(endpoint, address, security)?;
-        log_in(&mut stream, security, hello)?;
+        log_in(&mut stream, &endpoint.host, security, hello)?;
         Ok(stream)
     })
 }
@@ -92,10 +92,15 @@ fn greet_at(
 }
 
 /// Logs in as this node, and says what the connection is for.
-fn log_in(stream: &mut Stream, security: &NodeSecurity, hello: &Hello) -> Result<(), PeerError> {
+fn log_in(
+    stream: &mut Stream,
+    host: &str,
+    security: &NodeSecurity,
+    hello: &Hello,
+) -> Result<(), PeerError> {
     let listener = security.inter_broker();
     let sasl = listener.current().peer_sasl.clone();
-    let started = sasl.as_deref().map(peer_login::start).transpose()?;
+    let started = sasl.map(|it| peer_login::start(&it, host)).transpose()?;
     block_on(peer_login::log_in(
         &mut BlockingLogin(stream),
         listener.protocol(),
@@ -156,6 +161,12 @@ impl LoginStream for BlockingLogin<'_> {
 
     async fn sleep(duration: Duration) {
         std::thread::sleep(duration);
+    }
+
+    async fn unblock<T: Send + 'static>(
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        Ok(work())
     }
 }
 

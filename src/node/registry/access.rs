@@ -38,6 +38,7 @@ impl Access {
                 it.authenticates(),
                 is_for_clients,
                 it.protocol().has_tls(),
+                !it.has_only_kerberos(),
             )
         };
         Self {
@@ -72,7 +73,7 @@ impl Access {
             let refused = |message| RegistryError::new(401, message);
             let credentials = Credentials::of_headers(headers);
             let credentials = credentials.ok_or_else(|| {
-                refused("Log in with a user's password (Basic) or an OAuth token (Bearer)")
+                refused("Log in with a user's password (Basic), an OAuth token (Bearer) or a Kerberos ticket (Negotiate)")
             })?;
             let login = log_in(&self.state, &self.listener, VIA, address, credentials).await;
             principal = login

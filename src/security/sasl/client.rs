@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::credential::ScramMechanism;
 use super::oauth::{self, TokenSource};
-use super::{MAX_NAME_BYTES, Mechanism, jaas, scram};
+use super::{MAX_NAME_BYTES, Mechanism, jaas, kerberos, scram};
 use crate::{FetchFailure, SecurityError};
 use ringmain_config::security::SecuritySettings;
 
@@ -18,6 +18,7 @@ enum Credentials {
     Plain(Account),
     Scram(ScramMechanism, Account, Arc<scram::Password>),
     OAuth(Arc<TokenSource>),
+    Kerberos(kerberos::Client),
 }
 
 impl SaslClient {
@@ -34,6 +35,9 @@ impl SaslClient {
                 Credentials::Scram(hash, account, Arc::new(password))
             }
             Mechanism::OAuthBearer => Credentials::OAuth(Arc::new(TokenSource::load(&settings)?)),
+            Mechanism::Gssapi => {
+                Credentials::Kerberos(kerberos::Client::load(&settings, mechanism_key)?)
+            }
         }))
     }
 
@@ -42,6 +46,7 @@ impl SaslClient {
             Credentials::Plain(_) => Mechanism::Plain,
             Credentials::Scram(hash, ..) => Mechanism::Scram(hash),
             Credentials::OAuth(_) => Mechanism::OAuthBearer,
+            Credentials::Kerberos(_) => Mechanism::Gssapi,
         }
     }
 
@@ -49,12 +54,13 @@ impl SaslClient {
     pub fn reach_issuer(&self) -> Result<(), FetchFailure> {
         match &self.0 {
             Credentials::OAuth(source) => source.reach_issuer(),
-            Credentials::Plain(_) | Credentials::Scram(..) => Ok(()),
+            Credentials::Plain(_) | Credentials::Scram(..) | Credentials::Kerberos(_) => Ok(()),
         }
     }
 
-    /// The exchange and its first token. Blocks if an OAuth token has to be fetched.
-    pub fn start(&self) -> Result<(ClientExchange, Vec<u8>), SecurityError> {
+    /// The exchange with the broker at `host`, and its first token. Blocks if an OAuth token or a Kerberos ticket has to
+    /// be fetched.
+    pub fn start(&self, host: &str) -> Result<(ClientExchange, Vec<u8>), SecurityError> {
         let (state, token) = match &self.0 {
             Credentials::Plain(Account { user, password }) => {
                 (State::Plain, format!("\0{user}\0{password}"))
@@ -66,12 +72,16 @@ impl SaslClient {
             Credentials::OAuth(source) => {
                 (State::OAuth(source.clone()), source.initial_response()?)
             }
+            Credentials::Kerberos(client) => {
+                let (initiating, token) = client.start(host)?;
+                return Ok((ClientExchange(Some(State::Kerberos(initiating))), token));
+            }
         };
         Ok((ClientExchange(Some(state)), token.into_bytes()))
     }
 
-    /// The value of an HTTP `Authorization` header. Blocks as [`Self::start`] does.
-    pub fn http_authorization(&self) -> Result<String, SecurityError> {
+    /// The value of an HTTP `Authorization` header for one request to `host`. Blocks as [`Self::start`] does.
+    pub fn http_authorization(&self, host: &str) -> Result<String, SecurityError> {
         match &self.0 {
             Credentials::Plain(account) | Credentials::Scram(_, account, _) => {
                 let Account { user, password } = account;
@@ -87,6 +97,10 @@ impl SaslClient {
                 ))
             }
             Credentials::OAuth(source) => Ok(format!("Bearer {}", source.token()?)),
+            Credentials::Kerberos(client) => {
+                let (_, token) = client.first_token(host)?;
+                Ok(format!("Negotiate {}", STANDARD.encode(token)))
+            }
         }
     }
 }
@@ -138,10 +152,12 @@ enum State {
     ScramFirst(scram::Started),
     ScramFinal(scram::Proved),
     OAuth(Arc<TokenSource>),
+    Kerberos(kerberos::Initiating),
 }
 
 impl ClientExchange {
     /// Takes the server's response to the last token. Returns the next token, or `None` when the log-in is complete.
+    /// Blocks only if its [mechanism does](Mechanism::blocks).
     pub fn step(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, SecurityError> {
         match self.0.take() {
             Some(State::Plain | State::OAuth(_)) if response.is_empty() => Ok(None),
@@ -154,6 +170,11 @@ impl ClientExchange {
             Some(State::OAuth(source)) => {
                 source.note_refusal();
                 Ok(Some(oauth::SEPARATOR.to_string().into_bytes()))
+            }
+            Some(State::Kerberos(initiating)) => {
+                let (next, token) = initiating.step(response)?.unzip();
+                self.0 = next.map(State::Kerberos);
+                Ok(token)
             }
             Some(State::Plain) | None => Err(SecurityError(
                 "the server sent an unexpected SASL response; check that both sides use the same mechanism".into(),

@@ -6,13 +6,16 @@ use super::Mechanism;
 use crate::SecurityError;
 pub(super) use ringmain_config::jaas::KEY;
 use ringmain_config::jaas::{LoginEntry, parse_entry};
-use ringmain_config::security::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings};
+use ringmain_config::security::{
+    KERBEROS_MODULE, OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE, SecuritySettings,
+};
 
 pub(super) fn login_module(mechanism: Mechanism) -> &'static str {
     match mechanism {
         Mechanism::Plain => PLAIN_MODULE,
         Mechanism::Scram(_) => SCRAM_MODULE,
         Mechanism::OAuthBearer => OAUTH_MODULE,
+        Mechanism::Gssapi => KERBEROS_MODULE,
     }
 }
 

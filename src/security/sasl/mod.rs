@@ -1,12 +1,13 @@
 //! SASL mechanisms, as server and as client. They exchange tokens and know nothing of how those travel.
 //!
-//! Reading order: [`server`] and [`client`] choose among [`plain`], [`scram`] and [`oauth`]; [`jaas`] and
+//! Reading order: [`server`] and [`client`] choose among [`plain`], [`scram`], [`oauth`] and [`kerberos`]; [`jaas`] and
 //! [`initial_users`] parse settings; [`credential`] is what the cluster stores.
 
 mod client;
 pub mod credential;
 mod initial_users;
 mod jaas;
+mod kerberos;
 mod oauth;
 mod plain;
 mod scram;
@@ -29,19 +30,23 @@ pub(crate) const MAX_NAME_BYTES: usize = 1024;
 /// The longest SASL token or JWT. It leaves room for a JWT that lists hundreds of groups.
 pub const MAX_TOKEN_BYTES: usize = 64 * 1024;
 
+const MECHANISM_NAMES: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mechanism {
     Plain,
     Scram(ScramMechanism),
     OAuthBearer,
+    Gssapi,
 }
 
 impl Mechanism {
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 5] = [
         Self::Plain,
         Self::Scram(ScramMechanism::Sha256),
         Self::Scram(ScramMechanism::Sha512),
         Self::OAuthBearer,
+        Self::Gssapi,
     ];
 
     /// Names are case-sensitive, as in Kafka.
@@ -54,22 +59,22 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::Scram(mechanism) => mechanism.name(),
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
+    }
+
+    /// Whether the steps of its exchanges read files, so that they must not run on an executor.
+    pub fn blocks(self) -> bool {
+        self == Self::Gssapi
     }
 
     /// Reads one mechanism of the setting `key`. `None` stands for Kafka's default.
     fn from_setting(key: &str, name: Option<&str>) -> Result<Self, SecurityError> {
         let name = name.unwrap_or("GSSAPI");
         Self::from_name(name).ok_or_else(|| {
-            let problem = match name {
-                "GSSAPI" => "GSSAPI, the default, is Kerberos, which is not supported".to_owned(),
-                _ => format!(
-                    "the mechanism `{}` is unknown, and Kerberos is not supported",
-                    printable(name)
-                ),
-            };
             SecurityError(format!(
-                "{key}: {problem}; set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+                "{key}: the mechanism `{}` is unknown; set it to {MECHANISM_NAMES}",
+                printable(name)
             ))
         })
     }

@@ -6,7 +6,10 @@ use super::credential::ScramMechanism;
 use super::oauth::{self, Validator};
 use super::plain::{self, Users};
 use super::scram::{self, Credentials};
-use super::{CredentialLookup, Login, LoginError, MAX_TOKEN_BYTES, Mechanism, ServerStep};
+use super::{
+    CredentialLookup, Login, LoginError, MAX_TOKEN_BYTES, MECHANISM_NAMES, Mechanism, ServerStep,
+    kerberos,
+};
 use crate::{FetchFailure, SecurityError};
 use ringmain_config::security::SecuritySettings;
 
@@ -18,6 +21,7 @@ pub struct SaslServer {
     plain: Option<Arc<Users>>,
     scram: Credentials,
     oauth: Option<Arc<Validator>>,
+    kerberos: Option<Arc<kerberos::Server>>,
 }
 
 impl SaslServer {
@@ -35,11 +39,14 @@ impl SaslServer {
         let plain = plain.transpose()?.map(Arc::new);
         let oauth = settings_of(Mechanism::OAuthBearer).map(|it| Validator::load(&it));
         let oauth = oauth.transpose()?.map(Arc::new);
+        let kerberos = settings_of(Mechanism::Gssapi).map(|it| kerberos::Server::load(&it));
+        let kerberos = kerberos.transpose()?.map(Arc::new);
         Ok(Self {
             mechanisms,
             plain,
             scram: Credentials::new(credentials),
             oauth,
+            kerberos,
         })
     }
 
@@ -61,6 +68,7 @@ impl SaslServer {
             Mechanism::Plain => State::Plain(self.plain.clone()?),
             Mechanism::Scram(hash) => State::ScramFirst(hash, self.scram.clone()),
             Mechanism::OAuthBearer => State::OAuth(self.oauth.clone()?),
+            Mechanism::Gssapi => State::Kerberos(self.kerberos.as_ref()?.start()),
         };
         Some(ServerExchange {
             mechanism,
@@ -73,7 +81,7 @@ impl SaslServer {
         let in_plain = |users: &Arc<Users>| users.verify(user, password);
         let in_scram = |mechanism: &Mechanism| match *mechanism {
             Mechanism::Scram(hash) => self.scram.verify_password(hash, user, password),
-            Mechanism::Plain | Mechanism::OAuthBearer => false,
+            Mechanism::Plain | Mechanism::OAuthBearer | Mechanism::Gssapi => false,
         };
         let is_plausible = !password.is_empty() && user.len() + password.len() <= MAX_TOKEN_BYTES;
         if is_plausible && (self.plain.iter().any(in_plain) || self.mechanisms.iter().any(in_scram))
@@ -91,6 +99,19 @@ impl SaslServer {
         };
         validated.map_err(oauth::invalid_token)
     }
+
+    /// For HTTP Negotiate. Blocks to read files.
+    pub fn check_ticket(&self, token: &[u8]) -> Result<Login, LoginError> {
+        match &self.kerberos {
+            Some(_) if token.len() > MAX_TOKEN_BYTES => Err(LoginError::public(too_long())),
+            Some(server) => server.check_ticket(token),
+            None => Err(LoginError::public("GSSAPI is not enabled")),
+        }
+    }
+}
+
+fn too_long() -> String {
+    format!("the token exceeds {MAX_TOKEN_BYTES} bytes")
 }
 
 fn enabled_mechanisms(settings: &SecuritySettings) -> Result<Vec<Mechanism>, SecurityError> {
@@ -104,7 +125,7 @@ fn enabled_mechanisms(settings: &SecuritySettings) -> Result<Vec<Mechanism>, Sec
     }
     if mechanisms.is_empty() {
         return Err(SecurityError(format!(
-            "{key} is empty; set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+            "{key} is empty; set it to {MECHANISM_NAMES}"
         )));
     }
     Ok(mechanisms)
@@ -125,22 +146,30 @@ enum State {
     OAuth(Arc<Validator>),
     /// The client acknowledges the error challenge (RFC 7628, 3.2.3).
     OAuthRefused(LoginError),
+    Kerberos(kerberos::Accepting),
 }
 
 impl ServerExchange {
-    /// Never blocks. After `Done` or an error, every further token is an error.
+    /// Blocks only if its [mechanism does](Mechanism::blocks). After `Done` or an error, every further token is an error.
     pub fn step(&mut self, token: &[u8]) -> Result<ServerStep, LoginError> {
         let mechanism = self.mechanism;
         let refuse = |reason: &str| LoginError::invalid_credentials(mechanism, reason);
         let state = self.state.take();
         let state = state.ok_or_else(|| refuse("a token after the end of the log-in"))?;
         if token.len() > MAX_TOKEN_BYTES {
-            return Err(refuse(&format!(
-                "the token exceeds {MAX_TOKEN_BYTES} bytes"
-            )));
+            return Err(refuse(&too_long()));
         }
-        let token = str::from_utf8(token).map_err(|_| refuse("the token is not UTF-8"))?;
+        let (bytes, text) = (token, str::from_utf8(token));
+        let token = match state {
+            State::Kerberos(_) => "",
+            _ => text.map_err(|_| refuse("the token is not UTF-8"))?,
+        };
         match state {
+            State::Kerberos(accepting) => {
+                let (step, next) = accepting.step(bytes)?;
+                self.state = next.map(State::Kerberos);
+                Ok(step)
+            }
             State::Plain(users) => Ok(ServerStep::Done(Vec::new(), users.log_in(token)?)),
             State::ScramFirst(hash, credentials) => {
                 let (next, challenge) = credentials.challenge(hash, token, &scram::new_nonce())?;

@@ -104,7 +104,7 @@ impl Fixture {
 
     fn log_in(&self, client: &SaslClient) -> Result<Login, LoginError> {
         let mut server: ServerExchange = self.server.start(client.mechanism()).unwrap();
-        let (mut exchange, mut token): (ClientExchange, _) = client.start().unwrap();
+        let (mut exchange, mut token): (ClientExchange, _) = client.start("localhost").unwrap();
         loop {
             let step = server.step(&token);
             if let Ok(ServerStep::Challenge(challenge)) = step {
@@ -236,10 +236,10 @@ fn http_uses_the_same_users() {
     assert_eq!(server.check_token(&token).unwrap().principal, "User:alice");
     assert!(server.check_token("").is_err());
     assert_eq!(
-        fixture.token_client(&token).http_authorization(),
+        fixture.token_client(&token).http_authorization("localhost"),
         Ok(format!("Bearer {token}"))
     );
-    let basic = |user| password_client(Mechanism::Plain, user, "b").http_authorization();
+    let basic = |user| password_client(Mechanism::Plain, user, "b").http_authorization("localhost");
     assert_eq!(basic("a").unwrap(), "Basic YTpi");
     assert!(basic("a:b").is_err());
 }
@@ -338,7 +338,7 @@ fn tokens_made_without_the_secret_never_panic_or_log_in() {
     let mut second_steps = 0;
     for client in clients.iter().cycle().take(2000) {
         let mut server = fixture.server.start(client.mechanism()).unwrap();
-        let (mut exchange, mut token) = client.start().unwrap();
+        let (mut exchange, mut token) = client.start("localhost").unwrap();
         while let Ok(step) = server.step(&mutate(&mut random, &token)) {
             let ServerStep::Challenge(challenge) = step else {
                 panic!("logged in with {}", client.mechanism().name());

@@ -1,21 +1,16 @@
 //! `ssl.principal.mapping.rules` (KIP-371): a list of `DEFAULT` and `RULE:PATTERN/REPLACEMENT/[L|U]`.
 
-use ringmain_config::java_regex::{JavaRegex, TooSlow};
+use crate::substitution::Substitution;
+use ringmain_config::java_regex::TooSlow;
 
 pub(super) struct MappingRules(Vec<Rule>);
 
 enum Rule {
     Default,
     Replace {
-        pattern: Box<JavaRegex>,
-        replacement: Vec<Part>,
+        substitution: Box<Substitution>,
         change_case: fn(&str) -> String,
     },
-}
-
-enum Part {
-    Literal(char),
-    Group(usize),
 }
 
 impl MappingRules {
@@ -41,11 +36,10 @@ impl MappingRules {
             match rule {
                 Rule::Default => return Ok(Some(subject.to_owned())),
                 Rule::Replace {
-                    pattern,
-                    replacement,
+                    substitution,
                     change_case,
-                } if pattern.matches(subject)? => {
-                    let replaced = replace_all(pattern, subject, replacement)?;
+                } if substitution.pattern.matches(subject)? => {
+                    let replaced = substitution.replace_all(subject)?;
                     return Ok(Some(change_case(&replaced)));
                 }
                 Rule::Replace { .. } => {}
@@ -70,11 +64,8 @@ impl Rule {
         let (replacement, rule) = split_at_slash(rule).ok_or(malformed)?;
         // Kafka ignores whatever else precedes the comma.
         let (flags, rest) = rule.split_once(',').unwrap_or((rule, ""));
-        let pattern = JavaRegex::new(pattern).map_err(|it| format!("its pattern {it}"))?;
         let rule = Self::Replace {
-            replacement: parts(replacement, &pattern)
-                .ok_or("its replacement has a `$` that names no group")?,
-            pattern: Box::new(pattern),
+            substitution: Box::new(Substitution::new(pattern, replacement)?),
             change_case: match flags.chars().next() {
                 Some('L') => str::to_lowercase,
                 Some('U') => str::to_uppercase,
@@ -95,58 +86,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
             _ => {}
         }
     }
-}
-
-/// Java's syntax. As in Kafka, a number that is no group stays literal.
-fn parts(replacement: &str, pattern: &JavaRegex) -> Option<Vec<Part>> {
-    let (mut parts, mut characters) = (Vec::new(), replacement.chars().peekable());
-    let digit = |character: Option<&char>| Some(character?.to_digit(10)? as usize);
-    while let Some(character) = characters.next() {
-        parts.push(match character {
-            '\\' => Part::Literal(characters.next()?),
-            '$' if characters.next_if_eq(&'{').is_some() => {
-                let name: String = characters.by_ref().take_while(|it| *it != '}').collect();
-                Part::Group(pattern.group_named(&name)?)
-            }
-            '$' if digit(characters.peek())? > pattern.group_count() => Part::Literal('$'),
-            '$' => {
-                let mut group = 0;
-                while let Some(longer) = digit(characters.peek())
-                    .map(|it| group * 10 + it)
-                    .filter(|it| *it <= pattern.group_count())
-                {
-                    group = longer;
-                    characters.next();
-                }
-                Part::Group(group)
-            }
-            _ => Part::Literal(character),
-        });
-    }
-    Some(parts)
-}
-
-/// Java's `replaceAll`, which unlike the library's also replaces an empty match right after another match.
-fn replace_all(pattern: &JavaRegex, text: &str, replacement: &[Part]) -> Result<String, TooSlow> {
-    let (mut replaced, mut copied, mut from) = (String::new(), 0, 0);
-    while let Some(groups) = pattern.find(text, from)?
-        && let Some(found) = groups[0].clone()
-    {
-        replaced += &text[copied..found.start];
-        for part in replacement {
-            match part {
-                Part::Literal(character) => replaced.push(*character),
-                Part::Group(index) => replaced += groups[*index].clone().map_or("", |it| &text[it]),
-            }
-        }
-        copied = found.end;
-        from = match text[copied..].chars().next() {
-            _ if !found.is_empty() => copied,
-            Some(next) => copied + next.len_utf8(),
-            None => break,
-        };
-    }
-    Ok(replaced + &text[copied..])
 }
 
 #[cfg(test)]

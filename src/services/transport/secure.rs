@@ -41,7 +41,8 @@ pub(super) async fn open(
     let sasl = match client {
         None => None,
         Some(client) => {
-            let started = tokio::task::spawn_blocking(move || peer_login::start(&client));
+            let host = host.to_owned();
+            let started = tokio::task::spawn_blocking(move || peer_login::start(&client, &host));
             Some(started.await.map_err(io::Error::from)??)
         }
     };

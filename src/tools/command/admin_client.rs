@@ -121,7 +121,9 @@ impl AdminClient {
             Some(tls) => tls.clone().agent(config.build()),
             None => config.build().new_agent(),
         };
-        let authorization = sasl.map(|it| it.http_authorization()).transpose();
+        let authorization = sasl
+            .map(|it| it.http_authorization(&host_of(&self.origin)))
+            .transpose();
         let authorization =
             authorization.map_err(|error| format!("cannot log in to {admin}: {error}"))?;
         let url = format!("{}{path}", self.origin);
@@ -172,6 +174,13 @@ impl AdminClient {
         };
         format!("{error}; {advice}")
     }
+}
+
+/// Empty if `url` is malformed, which the request reports.
+pub(super) fn host_of(url: &str) -> String {
+    let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();
+    let host = uri.host().unwrap_or_default();
+    host.trim_matches(['[', ']']).to_owned()
 }
 
 fn authorized<B>(request: RequestBuilder<B>, authorization: Option<String>) -> RequestBuilder<B> {

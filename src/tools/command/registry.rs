@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
+use super::admin_client::host_of;
 use super::client_config::CommandConfigArgs;
 use super::options::parse_timeout;
 use super::{ConnectArgs, Failure};
@@ -152,7 +153,7 @@ impl Server {
             None if connector.has_tls() => format!("https://{url}"),
             None => format!("http://{url}"),
         };
-        let (login, authorization) = login(properties, connector, url.starts_with("https:"))?;
+        let (login, authorization) = login(properties, connector, &url)?;
         let tls = properties.schema_registry_tls()?;
         let mut transport = HttpTransport::new(&url, &tls, authorization, timeout)?;
         if matches!(login, Login::IfRingmain) {
@@ -215,8 +216,9 @@ impl Login {
 fn login(
     properties: &ClientProperties,
     connector: &Connector,
-    has_tls: bool,
+    url: &str,
 ) -> Result<(Login, Option<Authorization>), String> {
+    let (has_tls, host) = (url.starts_with("https:"), host_of(url));
     let get = |key: &str| {
         let prefixed = properties.get(&format!("schema.registry.{key}"));
         prefixed.or(properties.get(key)).map(str::trim)
@@ -242,7 +244,7 @@ fn login(
             let connector = connector.clone();
             let authorization: Authorization = Box::new(move || {
                 let sasl = connector.sasl().ok_or("there are no SASL credentials")?;
-                sasl.http_authorization().map_err(|it| it.to_string())
+                sasl.http_authorization(&host).map_err(|it| it.to_string())
             });
             let login = match inherits {
                 true => Login::Inherited,

@@ -25,10 +25,36 @@ pub enum Verdict {
     /// The broker answers it.
     Serve,
     Respond(Bytes),
+    /// The log-in is complete, and the client expects no response.
+    Proceed,
     /// The log-in has failed: send this after the delay, then close.
     Fail(Option<(ResponseError, Bytes)>),
     /// The client has broken the protocol, or its session has expired.
     Close(String),
+}
+
+pub enum Handled {
+    Decided(Verdict),
+    /// Run this off the executor, and give its result to [`SaslSession::finish`].
+    Blocks(Box<Step>),
+}
+
+/// A token, and the exchange that takes it.
+pub struct Step {
+    mechanism: Mechanism,
+    exchange: Box<ServerExchange>,
+    token: Bytes,
+    /// `None` for a bare token.
+    header: Option<RequestHeader>,
+}
+
+pub struct Stepped(Box<Step>, Result<ServerStep, LoginError>);
+
+impl Step {
+    pub fn run(mut self: Box<Self>) -> Stepped {
+        let result = self.exchange.step(&self.token);
+        Stepped(self, result)
+    }
 }
 
 enum State {
@@ -132,7 +158,7 @@ impl SaslSession {
         Some((api, RequestHeader::parse(frame).ok()?))
     }
 
-    pub fn handle(&mut self, frame: &[u8]) -> Verdict {
+    pub fn handle(&mut self, frame: &[u8]) -> Handled {
         let key = frame.first_chunk().map(|it| i16::from_be_bytes(*it));
         let is = |api: ApiKey| key == Some(api as i16);
         // Only the steps that succeed leave this state.
@@ -152,19 +178,24 @@ impl SaslSession {
                 mechanism,
                 exchange,
                 is_bare: true,
-            } => Ok(self.bare_token(mechanism, exchange, frame)),
+            } => return self.take_token(mechanism, exchange, Bytes::copy_from_slice(frame), None),
             State::Exchanging {
                 mechanism,
                 exchange,
                 ..
-            } if is(ApiKey::SaslAuthenticate) => self.authenticate(mechanism, exchange, frame),
+            } if is(ApiKey::SaslAuthenticate) => match parse::<SaslAuthenticateRequest>(frame) {
+                Ok((header, request)) => {
+                    return self.take_token(mechanism, exchange, request.auth_bytes, Some(header));
+                }
+                Err(reason) => Err(reason),
+            },
             _ => Err(format!(
                 "a request came before the log-in; the listener {} needs security.protocol={}",
                 self.listener.name(),
                 self.listener.protocol()
             )),
         };
-        verdict.unwrap_or_else(Verdict::Close)
+        Handled::Decided(verdict.unwrap_or_else(Verdict::Close))
     }
 
     fn enter(&mut self, state: State, verdict: Verdict) -> Verdict {
@@ -201,80 +232,64 @@ impl SaslSession {
         Ok(self.enter(state, Verdict::Respond(encode(&header, &response)?)))
     }
 
-    fn authenticate(
+    fn take_token(
         &mut self,
         mechanism: Mechanism,
         exchange: Box<ServerExchange>,
-        frame: &[u8],
-    ) -> Result<Verdict, String> {
-        let (header, request) = parse::<SaslAuthenticateRequest>(frame)?;
-        let response = SaslAuthenticateResponse::default();
-        Ok(
-            match self.step(mechanism, exchange, &request.auth_bytes, false) {
-                Ok((token, lifetime)) => {
-                    let lifetime_ms = lifetime
-                        .filter(|_| header.api_version >= 1)
-                        .map_or(0, |it| it.as_millis());
-                    let response = response
-                        .with_auth_bytes(token.into())
-                        .with_session_lifetime_ms(lifetime_ms.try_into().unwrap_or(i64::MAX));
-                    Verdict::Respond(encode(&header, &response)?)
-                }
-                Err(message) => {
-                    let error = ResponseError::SaslAuthenticationFailed;
-                    let response = response
-                        .with_error_code(error.code())
-                        .with_error_message(Some(message.into()));
-                    Verdict::Fail(Some((error, encode(&header, &response)?)))
-                }
-            },
-        )
-    }
-
-    fn bare_token(
-        &mut self,
-        mechanism: Mechanism,
-        exchange: Box<ServerExchange>,
-        token: &[u8],
-    ) -> Verdict {
-        match self.step(mechanism, exchange, token, true) {
-            Ok((token, _)) => Verdict::Respond(
-                [&(token.len() as u32).to_be_bytes()[..], &token]
-                    .concat()
-                    .into(),
-            ),
-            Err(_) => Verdict::Fail(None),
+        token: Bytes,
+        header: Option<RequestHeader>,
+    ) -> Handled {
+        let step = Box::new(Step {
+            mechanism,
+            exchange,
+            token,
+            header,
+        });
+        match mechanism.blocks() {
+            true => Handled::Blocks(step),
+            false => Handled::Decided(self.finish(step.run())),
         }
     }
 
-    /// The server's token and the lifetime of a session that has begun, or the message for the client.
-    fn step(
-        &mut self,
-        mechanism: Mechanism,
-        mut exchange: Box<ServerExchange>,
-        token: &[u8],
-        is_bare: bool,
-    ) -> Result<(Vec<u8>, Option<Duration>), String> {
-        match exchange.step(token) {
+    pub fn finish(&mut self, Stepped(step, result): Stepped) -> Verdict {
+        let Step {
+            mechanism,
+            exchange,
+            header,
+            ..
+        } = *step;
+        // The server's token and the lifetime of a session that has begun, or the message for the client.
+        let outcome = match result {
             Ok(ServerStep::Challenge(token)) => {
                 self.state = State::Exchanging {
                     mechanism,
                     exchange,
-                    is_bare,
+                    is_bare: header.is_none(),
                 };
                 Ok((token, None))
             }
             Ok(ServerStep::Done(token, login)) => {
-                Ok((token, self.begin_session(mechanism, login)?))
+                let lifetime = self.begin_session(mechanism, login);
+                lifetime.map(|it| (token, it))
             }
-            Err(LoginError {
-                message,
-                reason,
-                user,
-            }) => {
-                self.audit(mechanism.name(), user.as_deref(), &reason);
-                Err(message)
+            Err(error) => {
+                self.audit(mechanism.name(), error.user.as_deref(), &error.reason);
+                Err(error.message)
             }
+        };
+        match (header, outcome) {
+            (Some(header), outcome) => {
+                authenticated(&header, outcome).unwrap_or_else(Verdict::Close)
+            }
+            // The other mechanisms end with a token, even if it is empty.
+            (None, Ok(_)) if mechanism == Mechanism::Gssapi && self.login().is_some() => {
+                Verdict::Proceed
+            }
+            (None, Ok((token, _))) => {
+                let length = (token.len() as u32).to_be_bytes();
+                Verdict::Respond([&length[..], &token].concat().into())
+            }
+            (None, Err(_)) => Verdict::Fail(None),
         }
     }
 
@@ -311,6 +326,31 @@ impl SaslSession {
     pub fn audit(&self, mechanism: &str, user: Option<&str>, reason: &str) {
         audit::login_failed(self.address, self.listener.name(), mechanism, user, reason);
     }
+}
+
+fn authenticated(
+    header: &RequestHeader,
+    outcome: Result<(Vec<u8>, Option<Duration>), String>,
+) -> Result<Verdict, String> {
+    let response = SaslAuthenticateResponse::default();
+    Ok(match outcome {
+        Ok((token, lifetime)) => {
+            let lifetime_ms = lifetime
+                .filter(|_| header.api_version >= 1)
+                .map_or(0, |it| it.as_millis());
+            let response = response
+                .with_auth_bytes(token.into())
+                .with_session_lifetime_ms(lifetime_ms.try_into().unwrap_or(i64::MAX));
+            Verdict::Respond(encode(header, &response)?)
+        }
+        Err(message) => {
+            let error = ResponseError::SaslAuthenticationFailed;
+            let response = response
+                .with_error_code(error.code())
+                .with_error_message(Some(message.into()));
+            Verdict::Fail(Some((error, encode(header, &response)?)))
+        }
+    })
 }
 
 fn parse<T: Decodable>(frame: &[u8]) -> Result<(RequestHeader, T), String> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ringmain_base::log::debug;
 
-use super::sasl::{SaslLogin, SaslSession, Verdict};
+use super::sasl::{Handled, SaslLogin, SaslSession, Verdict};
 use crate::net::frame_reader::FrameReader;
 use crate::net::tls::TlsSession;
 use crate::net::transport::Transport;
@@ -20,7 +20,7 @@ use crate::shard::core::Shard;
 use crate::shard::messages::{ShardDisk, SharedFile};
 use ringmain_io::executor;
 use ringmain_io::socket::Socket;
-use ringmain_io::workers::Lane;
+use ringmain_io::workers::{self, Lane};
 use ringmain_observability::ShardMetrics;
 use ringmain_observability::request_trace::now_ns;
 use ringmain_security::listener::ListenerSecurity;
@@ -228,18 +228,28 @@ impl<S: Service<File>> Service<File> for Session<S> {
                 .begin(observer, api, context.peer, &context.principal, client_id);
         }
         let was_logged_in = sasl.borrow().login().is_some();
-        let verdict = sasl.borrow_mut().handle(&frame.bytes);
+        let handled = sasl.borrow_mut().handle(&frame.bytes);
+        let verdict = match handled {
+            Handled::Decided(verdict) => verdict,
+            Handled::Blocks(step) => {
+                let stepped = Box::pin(workers::run(Lane::Handshake, || step.run())).await;
+                sasl.borrow_mut().finish(stepped)
+            }
+        };
         let respond = |bytes| Outcome::Reply(Reply::from_bytes(bytes));
         Started::Done(match verdict {
             Verdict::Serve => return self.service.start(context, frame, charge).await,
             Verdict::Respond(bytes) if was_logged_in => {
+                let charge = Rc::clone(charge);
                 return Started::Pending(Box::pin(async move {
                     // In a task: this future is not polled while earlier responses wait for the socket.
                     executor::spawn_local(executor::sleep(REAUTHENTICATION_PAUSE)).await;
+                    charge.trace().ready();
                     respond(bytes)
                 }));
             }
             Verdict::Respond(bytes) => respond(bytes),
+            Verdict::Proceed => Outcome::Nothing,
             Verdict::Fail(response) => {
                 self.shard.metrics().count_failed_authentication();
                 let delay = sasl.borrow().failure_delay();

@@ -12,7 +12,7 @@ export interface ApiFailure {
 export interface Session {
   node_id: number;
   version: string;
-  login: "none" | "password" | "token" | "password_or_token" | "certificate";
+  login: "none" | "password" | "token" | "password_or_token" | "certificate" | "kerberos";
   /** Null until logged in, and where there is no authentication. */
   principal: string | null;
   /** Why this caller gets no records and changes, and what to do; null if it gets them. */

@@ -1,0 +1,105 @@
+//! The side that presents a ticket.
+
+use std::sync::Arc;
+
+use super::tickets::Tickets;
+use super::{NO_SECURITY_LAYER, example_entry};
+use crate::SecurityError;
+use crate::sasl::jaas;
+use ringmain_base::text::printable;
+use ringmain_config::kerberos::KerberosLogin;
+use ringmain_config::security::SecuritySettings;
+use ringmain_io::gssapi::{Context, GssError, GssErrorKind};
+
+pub(crate) struct Client {
+    service_name: String,
+    tickets: Arc<Tickets>,
+}
+
+impl Client {
+    /// Blocks to load the library. Does not use the network.
+    pub fn load(settings: &SecuritySettings, mechanism_key: &str) -> Result<Self, SecurityError> {
+        let key = settings.name_of(jaas::KEY);
+        let Some(login) = KerberosLogin::load(settings).map_err(SecurityError)? else {
+            return Err(SecurityError(format!(
+                "{}: GSSAPI, the default, is Kerberos; set it to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER, or set {key} to {}",
+                settings.name_of(mechanism_key),
+                example_entry("NAME@REALM")
+            )));
+        };
+        let tickets = Tickets::load(login.source, settings)
+            .map_err(|problem| SecurityError(format!("{key}: {problem}")))?;
+        Ok(Self {
+            service_name: login.service_name,
+            tickets: Arc::new(tickets),
+        })
+    }
+
+    /// The exchange with the broker at `host`, and its first token. Blocks if it has to ask the KDC.
+    pub fn start(&self, host: &str) -> Result<(Initiating, Vec<u8>), SecurityError> {
+        let (context, token) = self.first_token(host)?;
+        let unanswered = Unanswered(Some(Arc::clone(&self.tickets)));
+        Ok((Initiating::Proof(context, unanswered), token))
+    }
+
+    /// Blocks likewise.
+    pub fn first_token(&self, host: &str) -> Result<(Context, Vec<u8>), SecurityError> {
+        let service = &self.service_name;
+        self.tickets.initiate(service, host).map_err(|error| {
+            let advice = match error.kind {
+                GssErrorKind::ClockSkew => "remove the clock skew between this host and the KDC",
+                GssErrorKind::KdcUnreachable => "check the KDC, and its address in krb5.conf",
+                GssErrorKind::UnknownService => {
+                    "check sasl.kerberos.service.name, and that the host name is the one in the broker's principal"
+                }
+                _ => &self.tickets.advice(),
+            };
+            let problem = format!("no Kerberos ticket for {service}/{host} ({error}); {advice}");
+            SecurityError(printable(&problem))
+        })
+    }
+}
+
+/// Which token is awaited.
+pub(crate) enum Initiating {
+    Proof(Context, Unanswered),
+    Offer(Context),
+    Outcome,
+}
+
+/// An exchange that ends before the server's proof may have had a ticket for a key that is gone.
+pub(crate) struct Unanswered(Option<Arc<Tickets>>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|it| it.note_refusal());
+    }
+}
+
+impl Initiating {
+    /// The next state and its token, or `None` when the log-in is complete. Blocks to read `krb5.conf`.
+    pub fn step(self, response: &[u8]) -> Result<Option<(Self, Vec<u8>)>, SecurityError> {
+        let invalid = |error: GssError| {
+            SecurityError(printable(&format!(
+                "the server's Kerberos token is invalid: {error}"
+            )))
+        };
+        match self {
+            Self::Proof(mut context, mut unanswered) => {
+                context.complete(response).map_err(invalid)?;
+                unanswered.0 = None;
+                Ok(Some((Self::Offer(context), Vec::new())))
+            }
+            Self::Offer(mut context) => match context.unwrap(response).map_err(invalid)?[..] {
+                [layers, _, _, _] if layers & NO_SECURITY_LAYER[0] != 0 => {
+                    let choice = context.wrap(&NO_SECURITY_LAYER).map_err(invalid)?;
+                    Ok(Some((Self::Outcome, choice)))
+                }
+                _ => Err(SecurityError(
+                    "the server insists on a SASL security layer, which Kafka's protocol does not have".into(),
+                )),
+            },
+            Self::Outcome => Ok(None),
+        }
+    }
+}

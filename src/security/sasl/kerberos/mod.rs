@@ -1,0 +1,47 @@
+//! GSSAPI (RFC 4752) with Kerberos. As in Kafka, it only authenticates: there is no security layer.
+//!
+//! ```text
+//!   client                               server
+//!   ticket and authenticator      ->
+//!                                 <-     its own proof      these two only if the client
+//!   an empty token                ->                        wants mutual authentication
+//!                                 <-     wrap(the layers on offer)
+//!   wrap(its choice, a name)      ->
+//! ```
+//!
+//! [`server`] accepts tickets and maps their principals by [`names`]; [`client`] presents those of [`tickets`].
+
+mod client;
+mod names;
+mod server;
+mod tickets;
+
+pub(super) use client::{Client, Initiating};
+pub(super) use server::{Accepting, Server};
+
+use std::io;
+
+use ringmain_config::security::KERBEROS_MODULE;
+
+/// The message of both sides: the bit for "no security layer", and a largest message size of 0.
+const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
+
+/// A value of `sasl.jaas.config`, for advice.
+fn example_entry(principal: &str) -> String {
+    format!(
+        "`{KERBEROS_MODULE} required useKeyTab=true keyTab=\"FILE\" principal=\"{principal}\";`"
+    )
+}
+
+/// The library's own errors do not tell a missing file from a missing key, and it would wait for a pipe.
+fn check_keytab_file(path: &str) -> Result<(), String> {
+    let check = || match std::fs::metadata(path)?.is_file() {
+        true => std::fs::File::open(path).map(drop),
+        false => Err(io::Error::other("it is not a regular file")),
+    };
+    check().map_err(|error| {
+        format!(
+            "the keytab {path} cannot be read: {error}; correct keyTab, or the file's permissions"
+        )
+    })
+}
