@@ -97,6 +97,8 @@ fn the_check_reads_the_keytab() {
     let pipe = rustix::fs::FileType::Fifo;
     rustix::fs::mknodat(rustix::fs::CWD, &path, pipe, 0o600.into(), 0).unwrap();
     assert!(refusal(&settings).contains("not a regular file"));
+    std::fs::remove_file(folder.join("krb5.conf")).unwrap();
+    assert!(refusal(&settings).contains("no krb5.conf with a default_realm"));
 }
 
 #[test]

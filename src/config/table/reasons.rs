@@ -20,7 +20,7 @@ pub(super) const ISSUER: &str =
     "a token's issuer is checked whenever `sasl.oauthbearer.expected.issuer` is set";
 pub(super) const JAVA: &str = "Java classes cannot be loaded; remove the key";
 pub(super) const JAVA_TLS: &str = "TLS does not use Java's providers";
-pub(super) const KERBEROS: &str = "the Kerberos library replaces a ticket after half its lifetime";
+pub(super) const KERBEROS: &str = "Kerberos tickets are renewed after half their lifetime";
 pub(super) const LOGIN_REFRESH: &str = "a node fetches a new OAuth token when it needs one";
 pub(super) const LZ4_LEVEL: &str = "the broker always compresses LZ4 at the fastest level";
 pub(super) const METADATA: &str = "Ringmain keeps its metadata in `metadata/` of the data directory \

@@ -127,16 +127,17 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// `None` stands for the system's default. With a keytab, the library gets a ticket-granting ticket if the cache has
-    /// none, and tries to replace one that is past half its lifetime.
+    /// Without a principal or a cache, it takes the system's default. Only with a keytab does it ask the KDC: for a
+    /// ticket-granting ticket, if the cache has none or one that is past half its lifetime.
     pub fn acquire(
         principal: Option<&str>,
         cache: Option<&str>,
         keytab: Option<&str>,
     ) -> Result<Self, GssError> {
         let cache = cache.map(|it| (c"ccache", it.to_owned()));
-        let keytab = keytab.map(|it| (c"client_keytab", format!("FILE:{it}")));
-        let store: Vec<_> = cache.into_iter().chain(keytab).collect();
+        // An empty keytab stops the library before it sends a request. A missing one does not.
+        let keytab = keytab.map_or("MEMORY:empty".to_owned(), |it| format!("FILE:{it}"));
+        let store = Vec::from_iter(cache.into_iter().chain([(c"client_keytab", keytab)]));
         let (credential, lifetime) = acquire(principal, &[KERBEROS], USAGE_INITIATE, &store)?;
         Ok(Self {
             credential,
@@ -144,10 +145,10 @@ impl Initiator {
         })
     }
 
-    /// The context and its first token. Asks the KDC unless the cache has a ticket for the service.
-    pub fn initiate(&self, service: &str, host: &str) -> Result<(Context, Vec<u8>), GssError> {
+    /// The context and its first token. Asks the KDC unless the cache has a ticket for `service`, which is `NAME@HOST`.
+    pub fn initiate(&self, service: &str) -> Result<(Context, Vec<u8>), GssError> {
         let library = self.credential.library;
-        let name = import(library, &format!("{service}@{host}"), &SERVICE_NAME)?;
+        let name = import(library, service, &SERVICE_NAME)?;
         let mut context = Context::new(library);
         // Otherwise each step would look the host up again.
         // SAFETY: `name` is a name, and the target is null.
@@ -383,8 +384,7 @@ fn acquire(
             0,
             &mechanisms,
             usage,
-            // The library refuses an empty store.
-            if entries.is_empty() { null() } else { &store },
+            &store,
             &mut credential.handle,
             null_mut(),
             &mut seconds,

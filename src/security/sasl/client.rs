@@ -98,7 +98,7 @@ impl SaslClient {
             }
             Credentials::OAuth(source) => Ok(format!("Bearer {}", source.token()?)),
             Credentials::Kerberos(client) => {
-                let (_, token) = client.first_token(host)?;
+                let token = client.http_token(host)?;
                 Ok(format!("Negotiate {}", STANDARD.encode(token)))
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::tickets::Tickets;
-use super::{NO_SECURITY_LAYER, example_entry};
+use super::{HTTP_SERVICE, NO_SECURITY_LAYER, example_entry};
 use crate::SecurityError;
 use crate::sasl::jaas;
 use ringmain_base::text::printable;
@@ -37,18 +37,25 @@ impl Client {
 
     /// The exchange with the broker at `host`, and its first token. Blocks if it has to ask the KDC.
     pub fn start(&self, host: &str) -> Result<(Initiating, Vec<u8>), SecurityError> {
-        let (context, token) = self.first_token(host)?;
+        let (context, token) = self.first_token(&self.service_name, host)?;
         let unanswered = Unanswered(Some(Arc::clone(&self.tickets)));
         Ok((Initiating::Proof(context, unanswered), token))
     }
 
-    /// Blocks likewise.
-    pub fn first_token(&self, host: &str) -> Result<(Context, Vec<u8>), SecurityError> {
-        let service = &self.service_name;
-        self.tickets.initiate(service, host).map_err(|error| {
+    /// For one request with HTTP Negotiate. Blocks likewise.
+    pub fn http_token(&self, host: &str) -> Result<Vec<u8>, SecurityError> {
+        Ok(self.first_token(HTTP_SERVICE, host)?.1)
+    }
+
+    fn first_token(&self, service: &str, host: &str) -> Result<(Context, Vec<u8>), SecurityError> {
+        let initiated = self.tickets.initiate(&format!("{service}@{host}"));
+        initiated.map_err(|error| {
             let advice = match error.kind {
                 GssErrorKind::ClockSkew => "remove the clock skew between this host and the KDC",
                 GssErrorKind::KdcUnreachable => "check the KDC, and its address in krb5.conf",
+                GssErrorKind::UnknownService if service == HTTP_SERVICE => {
+                    "create that principal and add its key to the node's keytab, or use the host name that has one"
+                }
                 GssErrorKind::UnknownService => {
                     "check sasl.kerberos.service.name, and that the host name is the one in the broker's principal"
                 }

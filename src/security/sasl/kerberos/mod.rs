@@ -26,6 +26,10 @@ use ringmain_config::security::KERBEROS_MODULE;
 /// The message of both sides: the bit for "no security layer", and a largest message size of 0.
 const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
 
+/// HTTP Negotiate (RFC 4559) takes a first token without proof of its session key. So it has its own principal, for which
+/// no token that was overheard on a Kafka listener is valid.
+const HTTP_SERVICE: &str = "HTTP";
+
 /// A value of `sasl.jaas.config`, for advice.
 fn example_entry(principal: &str) -> String {
     format!(

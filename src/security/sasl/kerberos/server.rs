@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::names::NameRules;
-use super::{NO_SECURITY_LAYER, check_keytab_file, example_entry};
+use super::{HTTP_SERVICE, NO_SECURITY_LAYER, check_keytab_file, example_entry};
 use crate::SecurityError;
 use crate::sasl::{Login, LoginError, Mechanism, ServerStep, jaas};
 use ringmain_config::kerberos::{KerberosLogin, TicketSource};
@@ -36,7 +36,14 @@ impl Server {
         };
         let refuse = |problem: String| SecurityError(format!("{key}: {problem}"));
         let realm = gssapi::default_realm().map_err(|it| refuse(it.text))?;
-        let rules = NameRules::parse(&settings.list(RULES), realm)
+        let rules = settings.list(RULES);
+        if realm.is_none() && rules == ["DEFAULT"] {
+            return Err(SecurityError(format!(
+                "{}: DEFAULT maps nobody, because no krb5.conf with a default_realm is found; name one in KRB5_CONFIG",
+                settings.name_of(RULES)
+            )));
+        }
+        let rules = NameRules::parse(&rules, realm)
             .map_err(|problem| SecurityError(format!("{} {problem}", settings.name_of(RULES))))?;
         let this = Self {
             principal,
@@ -44,7 +51,8 @@ impl Server {
             rules,
             replays: replay_cache().map_err(refuse)?,
         };
-        this.acceptor(Mechanisms::Kerberos).map_err(refuse)?;
+        this.acceptor(&this.principal, Mechanisms::Kerberos)
+            .map_err(refuse)?;
         Ok(this)
     }
 
@@ -52,15 +60,18 @@ impl Server {
         Accepting::Ticket(Arc::clone(self))
     }
 
-    /// For HTTP Negotiate (RFC 4559), where the ticket is the whole log-in. Blocks.
+    /// For HTTP Negotiate, with the host and realm of the listener's principal. Blocks.
     pub fn check_ticket(&self, token: &[u8]) -> Result<Login, LoginError> {
-        let (_, login) = self.accept(token, Mechanisms::KerberosOrSpnego)?;
+        let (_, host_and_realm) = (self.principal.split_once('/'))
+            .ok_or_else(|| refusal("the listener's principal has no host"))?;
+        let principal = format!("{HTTP_SERVICE}/{host_and_realm}");
+        let (_, login) = self.accept(token, &principal, Mechanisms::KerberosOrSpnego)?;
         Ok(login)
     }
 
     /// With the principal named, tickets for other services in the keytab are refused.
-    fn acceptor(&self, mechanisms: Mechanisms) -> Result<Acceptor, String> {
-        let (principal, keytab) = (&self.principal, &self.keytab);
+    fn acceptor(&self, principal: &str, mechanisms: Mechanisms) -> Result<Acceptor, String> {
+        let keytab = &self.keytab;
         check_keytab_file(keytab)?;
         Acceptor::acquire(principal, keytab, self.replays, mechanisms).map_err(|error| {
             format!(
@@ -69,13 +80,21 @@ impl Server {
         })
     }
 
-    fn accept(&self, token: &[u8], forms: Mechanisms) -> Result<(Accepted, Login), LoginError> {
+    fn accept(
+        &self,
+        token: &[u8],
+        principal: &str,
+        forms: Mechanisms,
+    ) -> Result<(Accepted, Login), LoginError> {
         // The library would blame the keytab.
         if token.is_empty() {
             return Err(refusal("the first token is empty"));
         }
-        let accepted = self.acceptor(forms).map_err(refusal)?.accept(token);
-        let accepted = accepted.map_err(|error| self.explain(&error))?;
+        let accepted = self
+            .acceptor(principal, forms)
+            .map_err(refusal)?
+            .accept(token);
+        let accepted = accepted.map_err(|error| self.explain(&error, principal))?;
         let name = self.rules.apply(&accepted.client).map_err(|problem| {
             let reason = format!("{problem}; add a rule for it to {RULES}");
             with_cause(reason, "no rule maps the principal to a user").with_user(&accepted.client)
@@ -84,8 +103,8 @@ impl Server {
     }
 
     /// The client is told the causes that it can do something about.
-    fn explain(&self, error: &GssError) -> LoginError {
-        let (principal, keytab) = (&self.principal, &self.keytab);
+    fn explain(&self, error: &GssError, principal: &str) -> LoginError {
+        let keytab = &self.keytab;
         let (cause, advice) = match error.kind {
             GssErrorKind::ClockSkew => (
                 "clock skew",
@@ -151,13 +170,17 @@ impl Accepting {
             Ok((ServerStep::Challenge(offer), Some(next)))
         };
         match self {
-            Self::Ticket(server) => match server.accept(token, Mechanisms::Kerberos)? {
-                (accepted, login) if accepted.reply.is_empty() => offer(accepted.context, login),
-                (Accepted { context, reply, .. }, login) => Ok((
-                    ServerStep::Challenge(reply),
-                    Some(Self::Empty(context, login)),
-                )),
-            },
+            Self::Ticket(server) => {
+                match server.accept(token, &server.principal, Mechanisms::Kerberos)? {
+                    (accepted, login) if accepted.reply.is_empty() => {
+                        offer(accepted.context, login)
+                    }
+                    (Accepted { context, reply, .. }, login) => Ok((
+                        ServerStep::Challenge(reply),
+                        Some(Self::Empty(context, login)),
+                    )),
+                }
+            }
             Self::Empty(context, login) if token.is_empty() => offer(context, login),
             Self::Empty(..) => Err(refusal("the second token is not empty")),
             Self::Choice(mut context, login) => {
