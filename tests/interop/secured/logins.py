@@ -44,11 +44,11 @@ def refused(session: Session, everything: bool) -> None:
             assert re.search(expected, answer.get("error", "")), f"{session.name} as {login}: {answer}"
 
 
-def reauthentication(session: Session, mechanism: str) -> None:
+def reauthentication(session: Session, login: Login) -> None:
     """A producer works for more than two session lifetimes. Only Java reports its re-authentications."""
     pause_ms = 20 if session.name == "java" else 100
     earlier = java_timeouts(session) if session.name == "java" else 0
-    answer = session.exchange(Login("REAUTH", mechanism), REAUTH_MS * 5 // 2 // pause_ms, pause_ms)
+    answer = session.exchange(login, REAUTH_MS * 5 // 2 // pause_ms, pause_ms)
     if session.name == "java":
         del answer["values"]
         assert answer["successful-reauthentication-total"] >= 1, answer

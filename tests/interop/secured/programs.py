@@ -7,7 +7,6 @@ exchange  login topic group values pause_ms
 Any answer may be `error` instead, with the client's own text. java/Secured.java has more requests.
 """
 
-import os
 import uuid
 from dataclasses import dataclass
 from typing import Any
@@ -60,7 +59,7 @@ class Session:
         language, program = PROGRAMS[name]
         runner = LANGUAGES[language](target)
         with open(servers.home / f"{name}.log", "w") as log:
-            self.program = Program(runner.command([program]), os.environ | runner.environment(), log)
+            self.program = Program(runner.command([program]), servers.environment | runner.environment(), log)
 
     def describe(self, login: Login) -> dict[str, str]:
         servers, protocol = self.servers, LISTENERS[login.listener][0]

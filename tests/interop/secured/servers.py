@@ -54,6 +54,7 @@ class Servers:
         self.subnet, self.reservation = reserve_subnet()
         self.hosts = [f"{self.subnet}.{node}" for node in self.ids]
         self.processes: list[subprocess.Popen[bytes]] = []
+        self.environment = dict(os.environ)  # of nodes and clients
         self.authority = Authority(home / "stores")
         with ThreadPoolExecutor() as pool:
             truststore = pool.submit(self.authority.truststore)
@@ -139,14 +140,25 @@ class Servers:
     def is_ready(self, node: int) -> bool:
         raise NotImplementedError
 
+    def launch(self, node: int) -> subprocess.Popen[bytes]:
+        config = self.home / f"server-{node}.properties"
+        write_properties(config, self.settings(node))
+        command = self.command(node, config)
+        with open(self.home / f"node-{node}.log", "a") as log:
+            return subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+
     def start(self) -> None:
         for node in self.ids:
-            config = self.home / f"server-{node}.properties"
-            write_properties(config, self.settings(node))
-            command = self.command(node, config)
-            with open(self.home / f"node-{node}.log", "a") as log:
-                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+            self.processes.append(self.launch(node))
+        self.wait_until_ready()
 
+    def restart(self, node: int) -> None:
+        self.processes[node - 1].terminate()
+        self.processes[node - 1].wait(timeout=60)
+        self.processes[node - 1] = self.launch(node)
+        self.wait_until_ready()
+
+    def wait_until_ready(self) -> None:
         def are_ready() -> bool:
             for node, process in zip(self.ids, self.processes, strict=True):
                 assert process.poll() is None, f"node {node} does not start:\n{self.log(node)[-3000:]}"
@@ -172,7 +184,7 @@ class RingmainServers(Servers):
         super().__init__(home, nodes)
         self.binary = binary
         self.registry_listener: str | None = "SASL_SSL"
-        self.starts = 0
+        self.starts = dict.fromkeys(self.ids, 0)
 
     def settings(self, node: int) -> dict[str, object]:
         settings = super().settings(node)
@@ -184,8 +196,11 @@ class RingmainServers(Servers):
 
     def start(self) -> None:
         self.processes.clear()
-        self.starts += 1
         super().start()
+
+    def launch(self, node: int) -> subprocess.Popen[bytes]:
+        self.starts[node] += 1
+        return super().launch(node)
 
     def command(self, node: int, config: Path) -> list[str]:
         allowed = sorted(os.sched_getaffinity(0))
@@ -195,7 +210,7 @@ class RingmainServers(Servers):
         return [self.binary, "serve", "--config", str(config), *words]
 
     def is_ready(self, node: int) -> bool:
-        return self.log(node).count("ringmain ready ") == self.starts
+        return self.log(node).count("ringmain ready ") == self.starts[node]
 
     def stop(self) -> None:
         for process in self.processes:
@@ -212,10 +227,11 @@ class KafkaServers(Servers):
         self.java = [*java, f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={self.issuer.url}/jwks"]
 
     def command(self, node: int, config: Path) -> list[str]:
-        """Also formats the node's directory."""
+        """Also formats a new node's directory."""
         words = ["kafka.tools.StorageTool", "format", "-t", "cmluZ21haW4tdGVzdHMtMQ", "-c", str(config)]
         words += [word for user in INITIAL_USERS for word in ("--add-scram", user)]
-        subprocess.run([*self.java, *words], check=True, stdout=subprocess.DEVNULL, timeout=300)
+        if not (self.home / f"node-{node}").exists():
+            subprocess.run([*self.java, *words], check=True, stdout=subprocess.DEVNULL, timeout=300)
         return [*self.java, "kafka.Kafka", str(config)]
 
     def is_ready(self, node: int) -> bool:
