@@ -10,8 +10,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jcmturner/gokrb5/v8/client"
+	"github.com/jcmturner/gokrb5/v8/config"
+	"github.com/jcmturner/gokrb5/v8/keytab"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/kerberos"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
@@ -20,7 +24,7 @@ import (
 )
 
 type login struct {
-	Bootstrap, TLS, Authority, Keystore, Mechanism, User, Password string
+	Bootstrap, TLS, Authority, Keystore, Mechanism, User, Password, Keytab string
 }
 
 type request struct {
@@ -64,7 +68,17 @@ func (it login) options() []kgo.Opt {
 	if mechanism, ok := mechanisms[it.Mechanism]; ok {
 		options = append(options, kgo.SASL(mechanism))
 	}
+	if it.Mechanism == "GSSAPI" {
+		options = append(options, kgo.SASL(it.kerberos()))
+	}
 	return options
+}
+
+func (it login) kerberos() sasl.Mechanism {
+	settings := wire.Must(config.Load(os.Getenv("KRB5_CONFIG")))
+	keys := wire.Must(keytab.Load(it.Keytab))
+	user := client.NewWithKeytab(it.User, settings.LibDefaults.DefaultRealm, keys, settings, client.DisablePAFXFAST(true))
+	return kerberos.Auth{Client: user, Service: "kafka"}.AsMechanismWithClose()
 }
 
 func exchange(it request) ([]string, error) {

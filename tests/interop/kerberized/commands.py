@@ -1,0 +1,90 @@
+"""`ringmain serve --check`, and the client commands with each kind of client file."""
+
+import subprocess
+from pathlib import Path
+
+from kerberized.programs import KerberosLogin, java_properties, librdkafka_properties
+from kerberized.servers import Kerberized, keytab_jaas, login_module
+from secured.programs import unique
+from secured.servers import write_properties
+from waiting import PATIENCE_S
+
+
+class Commands:
+    """Ringmain's binary as a client of the servers."""
+
+    def __init__(self, binary: str, servers: Kerberized):
+        self.binary, self.servers = binary, servers
+
+    def file(self, properties: dict[str, str]) -> Path:
+        path = self.servers.home / f"{unique('client')}.properties"
+        write_properties(path, dict(properties))
+        return path
+
+    def attempt(self, *words: object, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+        command, environment = [self.binary, *map(str, words)], self.servers.environment | variables
+        return subprocess.run(
+            command, env=environment, input=stdin, capture_output=True, text=True, timeout=PATIENCE_S
+        )
+
+    def run(self, *words: object, stdin: str = "", **variables: str) -> str:
+        done = self.attempt(*words, stdin=stdin, **variables)
+        assert done.returncode == 0, done
+        return done.stdout
+
+
+def log_in(commands: Commands) -> None:
+    servers, kdc = commands.servers, commands.servers.kdc
+    by_keytab, by_cache = KerberosLogin(), KerberosLogin(cache=kdc.kinit("app"))
+    cache_variable = {"KRB5CCNAME": f"FILE:{by_cache.cache}"}
+    default_cache = {"sasl.jaas.config": login_module("useTicketCache=true")}
+    java_option = {
+        "KRB5_CONFIG": str(kdc.config_without_realms),
+        "KAFKA_OPTS": f"-Xmx1g -Djava.security.krb5.conf={kdc.config}",
+    }
+    cases: list[tuple[dict[str, str], dict[str, str]]] = [
+        (java_properties(servers, by_keytab), {}),
+        (java_properties(servers, KerberosLogin("SASL_SSL")), {}),
+        (java_properties(servers, by_cache), {}),
+        (java_properties(servers, by_cache) | default_cache, cache_variable),
+        (librdkafka_properties(servers, by_keytab), {}),
+        (librdkafka_properties(servers, by_cache), cache_variable),
+        (java_properties(servers, by_keytab), java_option),
+    ]
+    for properties, variables in cases:
+        value, options = unique("value"), ["app-commands", "--command-config", commands.file(properties)]
+        commands.run("produce", *options, stdin=f"{value}\n", **variables)
+        read = commands.run("consume", *options, **variables).splitlines()
+        assert read[-1:] == [value], f"with {properties} and {variables}: read {read}, not {value}"
+
+
+def without_credentials(commands: Commands) -> None:
+    """The error names the file."""
+    servers, kdc = commands.servers, commands.servers.kdc
+    absent_cache = kdc.new_cache()
+    cases = [
+        (java_properties(servers, KerberosLogin(user="nobody")), kdc.keytab("nobody")),
+        (librdkafka_properties(servers, KerberosLogin(user="nobody")), kdc.keytab("nobody")),
+        (java_properties(servers, KerberosLogin(cache=absent_cache)), absent_cache),
+    ]
+    for properties, file in cases:
+        done = commands.attempt("topic", "list", "--command-config", commands.file(properties))
+        assert done.returncode in (1, 2) and str(file) in done.stderr, done
+
+
+def check_keytab(commands: Commands) -> None:
+    servers = commands.servers
+    config, garbage = servers.home / "checked.properties", servers.home / "garbage.keytab"
+    garbage.touch(0o600)
+    garbage.write_text("no keytab")
+
+    def check(keytab: Path) -> subprocess.CompletedProcess[str]:
+        jaas = {"listener.name.sasl_ssl.gssapi.sasl.jaas.config": keytab_jaas(servers.service(), keytab)}
+        write_properties(config, servers.settings(1) | jaas)
+        return commands.attempt("serve", "--check", "--config", config)
+
+    done = check(servers.keytab())
+    assert done.returncode == 0, done
+    for keytab in (servers.home / "absent.keytab", servers.kdc.keytab("app"), garbage):
+        done = check(keytab)
+        assert done.returncode == 2 and str(keytab) in done.stdout + done.stderr, done
