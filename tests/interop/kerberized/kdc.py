@@ -1,10 +1,13 @@
 """MIT's KDC on loopback, with two realms. All its files, and those of its users, are in one folder."""
 
+import contextlib
 import os
 import re
+import signal
 import socket
 import subprocess
 import uuid
+from collections.abc import Iterator
 from pathlib import Path
 
 from broker import reserve_port
@@ -133,6 +136,16 @@ class Kdc:
                 return probe.connect_ex(self.address) == 0
 
         wait_for(listens, "the KDC")
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Connections are accepted, but get no response."""
+        assert self.process
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
 
     def stop(self) -> None:
         if self.process:

@@ -165,7 +165,9 @@ def without_kdc(kcat: Kcat, restarts: bool) -> None:
 
 
 def assert_refused(answer: Answer) -> None:
-    assert (answer.get("code"), answer.get("message")) == (SASL_AUTHENTICATION_FAILED, REFUSAL), answer
+    """Ringmain may add the cause to Kafka's message."""
+    assert answer.get("code") == SASL_AUTHENTICATION_FAILED, answer
+    assert answer["message"].startswith(REFUSAL), answer
 
 
 def assert_kcat_refused(

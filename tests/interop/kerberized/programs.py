@@ -10,6 +10,7 @@ from typing import Any
 from kerberized.kdc import qualified
 from kerberized.servers import Kerberized, keytab_jaas, login_module
 from secured.programs import Answer, JavaSession, Login, Session, unique
+from secured.stores import password
 from waiting import PATIENCE_S
 
 INTEROP = Path(__file__).resolve().parent.parent
@@ -29,7 +30,7 @@ def common_properties(servers: Kerberized, login: KerberosLogin) -> dict[str, st
     return {
         "bootstrap.servers": servers.bootstrap(login.listener),
         "security.protocol": servers.protocol(login.listener),
-        "sasl.mechanism": "GSSAPI",
+        "sasl.mechanism": login.mechanism,
         "sasl.kerberos.service.name": login.service,
     }
 
@@ -47,6 +48,8 @@ def java_properties(servers: Kerberized, login: KerberosLogin) -> dict[str, str]
 def librdkafka_properties(servers: Kerberized, login: KerberosLogin) -> dict[str, str]:
     """A ticket cache is named only by the environment."""
     properties = common_properties(servers, login) | {"ssl.ca.location": str(servers.authority.certificate)}
+    if login.mechanism != "GSSAPI":
+        return properties | {"sasl.username": login.user, "sasl.password": password(login.user)}
     if login.cache:
         return properties | {"sasl.kerberos.min.time.before.relogin": "0"}
     keytab = str(servers.kdc.keytab(login.user))

@@ -66,6 +66,20 @@ def restarted_node_is_dialed(kcat: Kcat, start: int) -> None:
         assert_issued(servers.kdc, start, servers.service(node), TICKET_GRANTING, servers.service(restarted))
 
 
+def nodes_outlast_hung_kdc(kcat: Kcat) -> None:
+    """Two nodes serve while their tickets expire and they dial the third, which waits for its own."""
+    servers, login = kcat.servers, KerberosLogin(mechanism="SCRAM-SHA-256", user="admin")
+    with servers.kdc.paused():
+        outlive_tickets(servers.kdc)
+        servers.relaunch(servers.ids[-1])
+        for partition in range(len(servers.ids)):
+            values = kcat.produce(login, "before", partition)
+            assert set(values) <= set(kcat.consume(login, "before"))
+    servers.wait_until_ready()
+    wait_for(lambda: is_in_sync(kcat.topics(ADMIN)["before"], len(servers.ids)), "full ISRs", 20)
+    replicate(kcat, "after-outage")
+
+
 class Link:
     """The link `old`, which reaches its source through the proxy."""
 
@@ -73,7 +87,9 @@ class Link:
 
     def __init__(self, source: Kerberized, target: Commands):
         self.source, self.target, self.values = source, target, list[str]()
-        self.admin = target.file(java_properties(target.servers, ADMIN))
+        # With a ticket that lasts through an outage of the KDC.
+        cache = source.kdc.kinit("admin", target.servers.service())
+        self.admin = target.file(java_properties(target.servers, KerberosLogin(cache=cache)))
 
     def produce(self) -> None:
         self.values += Kcat(self.source).produce(ADMIN, self.TOPIC)

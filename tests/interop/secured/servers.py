@@ -152,10 +152,13 @@ class Servers:
             self.processes.append(self.launch(node))
         self.wait_until_ready()
 
-    def restart(self, node: int) -> None:
+    def relaunch(self, node: int) -> None:
         self.processes[node - 1].terminate()
         self.processes[node - 1].wait(timeout=60)
         self.processes[node - 1] = self.launch(node)
+
+    def restart(self, node: int) -> None:
+        self.relaunch(node)
         self.wait_until_ready()
 
     def wait_until_ready(self) -> None:
