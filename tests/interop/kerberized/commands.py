@@ -3,11 +3,12 @@
 import subprocess
 from pathlib import Path
 
+from kerberized.kdc import REALM
 from kerberized.programs import KerberosLogin, java_properties, librdkafka_properties
 from kerberized.servers import Kerberized, keytab_jaas, login_module
 from secured.programs import unique
-from secured.servers import write_properties
-from waiting import PATIENCE_S
+from secured.servers import ADMIN_PORT, write_properties
+from waiting import PATIENCE_S, wait_for
 
 
 class Commands:
@@ -70,6 +71,47 @@ def without_credentials(commands: Commands) -> None:
     for properties, file in cases:
         done = commands.attempt("topic", "list", "--command-config", commands.file(properties))
         assert done.returncode in (1, 2) and str(file) in done.stderr, done
+
+
+def admin_http(commands: Commands) -> None:
+    """The node's admin HTTP has the users of a listener with GSSAPI."""
+    servers, kdc = commands.servers, commands.servers.kdc
+    address, service = f"{servers.hosts[0]}:{ADMIN_PORT}", f"HTTP/{servers.hosts[0]}"
+
+    def status(user: str, *options: str) -> str:
+        curl = ["curl", "-s", "--noproxy", "*", "--negotiate", "-u", ":", "-o", "/dev/null", *options]
+        cache = f"KRB5CCNAME=FILE:{kdc.kinit(user)}"
+        return kdc.run("env", cache, *curl, "-w", "%{http_code}", f"http://{address}/metrics")
+
+    client = commands.file(java_properties(servers, KerberosLogin(user="admin")))
+    words = ["cluster", "status", "--admin", address, "--command-config", client]
+    done = commands.attempt(*words)
+    assert service in done.stderr and "add its key to the node's keytab" in done.stderr, done
+    kdc.add(service, servers.keytab())
+    assert "cores of broker 1" in commands.run(*words)
+    # A ticket for the Kafka listener counts for nothing here.
+    found = [status("admin"), status("app"), status("admin", "--service-name", "kafka")]
+    assert found == ["200", "403", "401"], found
+
+
+def renew_cached_ticket(commands: Commands) -> None:
+    servers, kdc = commands.servers, commands.servers.kdc
+    cache = kdc.new_cache()
+    client = commands.file(java_properties(servers, KerberosLogin(cache=cache)))
+    kdc.allow_renewal("app")
+    kdc.run("kinit", "-c", cache, "-l", "20s", "-r", "1h", "-k", "-t", kdc.keytab("app"), f"app@{REALM}")
+
+    def ticket() -> list[str]:
+        listing = subprocess.run(["klist", "-c", cache], env=kdc.environment, capture_output=True, text=True)
+        return [line for line in listing.stdout.splitlines() if "krbtgt" in line]
+
+    first = ticket()
+    words = [commands.binary, "consume", "app-commands", "--follow", "--command-config", str(client)]
+    with subprocess.Popen(words, env=servers.environment, stdout=subprocess.DEVNULL) as consumer:
+        try:
+            wait_for(lambda: ticket() not in ([], first), "a renewed ticket")
+        finally:
+            consumer.kill()
 
 
 def check_keytab(commands: Commands) -> None:

@@ -72,7 +72,8 @@ class Kdc:
         self.config_without_realms.write_text(defaults)
         databases = "".join(
             f"  {realm} = {{\n    database_name = {folder}/{realm}.db\n"
-            f"    key_stash_file = {folder}/{realm}.stash\n    default_principal_flags = +preauth\n  }}\n"
+            f"    key_stash_file = {folder}/{realm}.stash\n    default_principal_flags = +preauth\n"
+            "    max_renewable_life = 1h\n  }\n"
             for realm in (REALM, PARTNER)
         )
         (folder / "kdc.conf").write_text(f"""\
@@ -105,6 +106,10 @@ class Kdc:
     def new_key(self, name: str, keytab: Path) -> None:
         """Makes the next key version, and appends it to the keytab."""
         self._admin(qualified(name).split("@")[1], "ktadd", "-k", keytab, qualified(name))
+
+    def allow_renewal(self, name: str) -> None:
+        for principal in (name, f"krbtgt/{REALM}"):
+            self._admin(REALM, "modprinc", "-maxrenewlife", "1h", qualified(principal))
 
     def new_cache(self) -> Path:
         return self.folder / f"{uuid.uuid4().hex[:8]}.cache"
