@@ -12,6 +12,7 @@ PRINCIPALS = {"Alice/Ops": "alice-ops", f"Bob@{PARTNER}": "partner-Bob", "Carol/
 UNMAPPED = f"app@{PARTNER}"
 REFUSAL = "Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI"
 SASL_AUTHENTICATION_FAILED = 58
+MUTUAL_OPTIONS, NO_OPTIONS = "a20703050020000000", "a20703050000000000"  # of an AP-REQ (RFC 4120)
 
 
 def add_users(servers: Kerberized) -> None:
@@ -112,8 +113,11 @@ def replay(kcat: Kcat) -> None:
     finally:
         servers.proxy.handshake_version_max = 1
     token = servers.proxy.recordings[0].sent[0].hex()
-    for _ in range(6):
-        assert_refused(probe(servers, servers.kdc.new_cache(), port=PROXIED_PORT, first_token=token))
+    # No key protects the options, so a cache of whole tokens would miss this one.
+    changed = token.replace(MUTUAL_OPTIONS, NO_OPTIONS, 1)
+    assert changed != token
+    for it in (token, changed) * 3:
+        assert_refused(probe(servers, servers.kdc.new_cache(), port=PROXIED_PORT, first_token=it))
     kcat.topics(login)
 
 

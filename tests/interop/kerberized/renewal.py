@@ -111,6 +111,7 @@ class Link:
         source = ["--source", self.source.proxy.endpoint, "--command-config", client]
         target = ["--bootstrap", self.target.servers.endpoint(ADMIN.listener), "--target-config", self.admin]
         self.target.run("link", "create", "old", "--topic", self.TOPIC, *source, *target)
+        self.source.kdc.keytab("link").unlink()  # the nodes have their own copy
         self.wait_for_copy()
 
     def copies_with_new_tickets(self) -> None:
