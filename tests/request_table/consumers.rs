@@ -12,7 +12,7 @@ use super::table::Table;
 
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
-const IS_AWAY: i32 = -2;
+pub const IS_AWAY: i32 = -2;
 
 pub fn ask(table: &mut Table) {
     let topic = &table.topic("shared", 2);
@@ -24,7 +24,7 @@ pub fn ask(table: &mut Table) {
 }
 
 /// A heartbeat that says nothing new.
-fn beat(group: &str, member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+pub fn beat(group: &str, member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group_id(group))
         .with_member_id(text(member))
@@ -34,7 +34,7 @@ fn beat(group: &str, member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest 
         .with_topic_partitions(None)
 }
 
-fn join(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
+pub fn join(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
     beat(group, "one", JOINS)
         .with_rebalance_timeout_ms(60_000)
         .with_subscribed_topic_names(Some(vec![name(topic)]))

@@ -16,6 +16,7 @@
 mod support;
 
 mod answers;
+mod assignors;
 mod authorization;
 mod cluster;
 mod configs;
@@ -64,6 +65,7 @@ fn requests_are_answered_as_by_kafka() {
     sasl::ask_without_sasl(&mut table);
     patterns::ask(&mut table);
     delegation_tokens::ask(&mut table);
+    assignors::ask(&mut table);
     frames::ask(&mut table);
     cluster::ask_cordoned(&mut table);
     compare(&table, "");

@@ -12,6 +12,8 @@ type Counts = BTreeMap<Text, usize>;
 #[derive(Debug, Default)]
 pub(super) struct Census {
     pub patterns: Counts,
+    /// The server-side assignors that members ask for.
+    pub assignors: Counts,
     pub classic_members: usize,
     /// Of the classic members.
     pub protocols: Counts,
@@ -29,6 +31,9 @@ impl Census {
     fn count(&mut self, subscription: &Subscription, step: isize) {
         if let Some(pattern) = wanted(subscription) {
             adjust(&mut self.patterns, pattern, step);
+        }
+        if let Some(assignor) = &subscription.assignor {
+            adjust(&mut self.assignors, assignor, step);
         }
         if let Some(classic) = &subscription.classic {
             self.classic_members = self.classic_members.saturating_add_signed(step);

@@ -102,11 +102,16 @@ impl ConsumerGroup {
         let has_changed = self.epoch.epoch == 0
             || subscription.topics != known.subscription.topics
             || wanted(&subscription) != wanted(&known.subscription);
+        let former_assignor = self.assignor(&turn.settings.consumer);
         if subscription != *known.subscription || !self.members.contains_key(id) {
             let subscription = Some(Rc::new(subscription));
             self.store(turn, ConsumerRecord::Subscription(id.clone(), subscription));
         }
-        self.follow_topics(turn, topics, has_changed.then_some((reason, id)));
+        let has_new_assignor = self.assignor(&turn.settings.consumer) != former_assignor;
+        let reason = has_changed
+            .then_some(reason)
+            .or(has_new_assignor.then_some(RebalanceReason::AssignorChanged));
+        self.follow_topics(turn, topics, reason.map(|it| (it, id)));
         if self.is_assignment_due(turn.now, assignment_interval) {
             self.choose_targets(turn, topics);
         }

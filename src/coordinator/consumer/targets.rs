@@ -199,11 +199,7 @@ impl ConsumerGroup {
 
     /// The one that most members ask for, or the first of the settings.
     pub(super) fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
-        let votes = |assignor: &Assignor| {
-            let members = self.members.values();
-            let asked = members.filter_map(|member| member.subscription.assignor.as_deref());
-            asked.filter(|name| *name == assignor.name()).count()
-        };
+        let votes = |assignor: &Assignor| self.census.assignors.get(assignor.name());
         let most = settings
             .assignors
             .iter()
