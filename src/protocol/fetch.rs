@@ -188,7 +188,6 @@ pub fn encode_with_hints<Records>(
     response: FetchResponse<Records>,
     hints: &LeaderHints,
 ) -> Vec<Piece<Records>> {
-    const CURRENT_LEADER_TAG: u32 = 1;
     let mut places = 0..;
     let version = request.api_version;
     let flexible = version >= FLEXIBLE_FROM;
@@ -212,7 +211,7 @@ pub fn encode_with_hints<Records>(
                 record_bytes += partition.record_bytes;
                 cuts.push((buffer.len(), partition.records));
             }
-            hints.put_leader(&mut buffer, place, CURRENT_LEADER_TAG, flexible);
+            hints.put_fetch_tags(&mut buffer, place, flexible);
         }
         buffer.put_no_tags(flexible);
     }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, BytesMut};
 
 use super::wire::Writer;
-use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_base::{LeaderEpoch, NodeId, Offset};
 
 pub const PRODUCE_HINTS_FROM: i16 = 10;
 pub const FETCH_HINTS_FROM: i16 = 16;
 const NODE_ENDPOINTS_TAG: u32 = 0;
+const DIVERGING_EPOCH_TAG: u32 = 0;
 
 /// Empty for earlier versions.
 #[derive(Debug, Default)]
@@ -19,6 +20,8 @@ pub struct LeaderHints {
     pub endpoints: BTreeMap<NodeId, NodeEndpoint>,
     /// Of a Fetch response: the preferred read replicas (KIP-392), by place.
     pub read_replicas: BTreeMap<usize, NodeId>,
+    /// Of a Fetch response: the last epoch that the client's log has in common with ours, and its end (KIP-595), by place.
+    pub diverging_epochs: BTreeMap<usize, (LeaderEpoch, Offset)>,
 }
 
 #[derive(Debug)]
@@ -39,6 +42,19 @@ impl LeaderHints {
         field.put_i32(epoch.0);
         field.put_no_tags(true);
         put_only_tag(buffer, tag, &field);
+    }
+
+    /// Ends a partition of a Fetch response. One that diverges has no error, and so no current leader.
+    pub(super) fn put_fetch_tags(&self, buffer: &mut BytesMut, place: usize, flexible: bool) {
+        const CURRENT_LEADER_TAG: u32 = 1;
+        let Some((epoch, end_offset)) = self.diverging_epochs.get(&place) else {
+            return self.put_leader(buffer, place, CURRENT_LEADER_TAG, flexible);
+        };
+        let mut field = BytesMut::new();
+        field.put_i32(epoch.0);
+        field.put_i64(end_offset.0);
+        field.put_no_tags(true);
+        put_only_tag(buffer, DIVERGING_EPOCH_TAG, &field);
     }
 
     /// Ends the response with its tagged fields.

@@ -32,6 +32,7 @@ mod faults;
 mod gaps;
 mod harness;
 mod health;
+mod last_epochs;
 mod links;
 mod lockouts;
 mod log_secrets;

@@ -18,6 +18,7 @@ use crate::harness::disk::flip;
 use crate::harness::node::Node;
 use crate::harness::object_store::{ObjectStore, SECRET};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::last_epochs::{Fetched, fetch_after};
 use crate::share_groups;
 use crate::support::batch::{Batch, Received, now_ms};
 use crate::support::calls::{self, EARLIEST, FETCH_BY_NAME, MAX_TIMESTAMP, code};
@@ -71,6 +72,28 @@ fn start_on(mut cluster: Cluster, store: &ObjectStore) -> Cluster {
 /// Three records, three of which fill a segment.
 fn large_batch() -> Batch {
     Batch::sized(3, 100_000)
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_fetch_diverges_in_an_epoch_that_only_the_store_has() {
+    let (mut cluster, _store) = start(3, directory);
+    cluster.create("t", &[1, 2, 3], TIERED);
+    fill(&cluster, 1);
+    cluster[1].stop();
+    cluster.wait_state("t", 2, &[2, 3]);
+    fill(&cluster, 6);
+    wait_local_start(&cluster, 18);
+    for node in [&cluster[3], &cluster[2]] {
+        wait_until("one local segment", || node.segments("t-0").len() == 1);
+        for (offset, expected) in [
+            (6, Fetched::Diverging(0, 3)),
+            (21, Fetched::Diverging(0, 3)),
+            (3, Fetched::Records),
+        ] {
+            wait_equal("the response", expected, || fetch_after(node, offset, 0));
+        }
+    }
 }
 
 fn fill(cluster: &Cluster, batches: usize) {

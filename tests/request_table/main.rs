@@ -26,6 +26,7 @@ mod differences;
 mod frames;
 mod group_configs;
 mod groups;
+mod last_epochs;
 mod newer;
 mod patterns;
 mod quorum;
@@ -66,6 +67,7 @@ fn requests_are_answered_as_by_kafka() {
     patterns::ask(&mut table);
     delegation_tokens::ask(&mut table);
     assignors::ask(&mut table);
+    last_epochs::ask(&mut table);
     frames::ask(&mut table);
     cluster::ask_cordoned(&mut table);
     compare(&table, "");

@@ -164,7 +164,13 @@ fn produce(table: &mut Table) {
     });
 }
 
-fn fetch_of(table: &Table, version: i16, topic: &str, partition: i32, offset: i64) -> FetchRequest {
+pub fn fetch_of(
+    table: &Table,
+    version: i16,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> FetchRequest {
     let mut request = fetch_request(topic, partition, offset);
     if version > FETCH_BY_NAME {
         request.topics[0].topic = name("");

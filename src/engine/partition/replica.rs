@@ -11,6 +11,7 @@ pub(crate) mod flush_times;
 pub mod follower;
 mod follower_reads;
 pub(super) mod gaps;
+pub(crate) mod last_fetched_epoch;
 mod leader;
 mod moving;
 mod producer_expiry;
@@ -136,6 +137,8 @@ pub struct CountedRead<S> {
     pub awaited_since: Option<std::time::Duration>,
     /// The size of a first batch that was left out, because the reader has no memory for it.
     pub needed_bytes: usize,
+    /// Nothing was read, because the reader's log differs from this one after that point. Boxed, since it is rare.
+    pub diverging_epoch: Option<Box<EpochEnd>>,
 }
 
 impl<S> CountedRead<S> {
@@ -153,6 +156,7 @@ impl<S> CountedRead<S> {
             is_loading: false,
             awaited_since: None,
             needed_bytes: 0,
+            diverging_epoch: None,
         }
     }
 }
@@ -455,6 +459,7 @@ impl<D: Disk> Partition<D> {
             is_loading: false,
             awaited_since: None,
             needed_bytes: 0,
+            diverging_epoch: None,
         })
     }
 

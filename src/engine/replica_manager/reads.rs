@@ -3,6 +3,7 @@
 use super::Replica;
 use super::core::Core;
 use crate::partition::ReplicaError;
+use crate::partition::replica::last_fetched_epoch::ServedAs;
 use crate::partition::replica::{CountedRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::tier::remote_reads::ReadRequest;
@@ -20,6 +21,8 @@ pub struct ReadItem {
     pub isolation: Isolation,
 }
 
+type Found<C> = CountedRead<SharedFile<<<C as Core>::Runtime as Runtime>::Disk>>;
+
 impl<C: Core> ReadReplicas for C {}
 
 pub trait ReadReplicas: Core {
@@ -31,12 +34,10 @@ pub trait ReadReplicas: Core {
         bytes_max: usize,
         first: FirstBatch,
         is_debugging: bool,
-    ) -> Result<CountedRead<SharedFile<<Self::Runtime as Runtime>::Disk>>, ReplicaError> {
-        let is_heard = |leader| self.hears_leader(leader);
+    ) -> Result<Found<Self>, ReplicaError> {
         let (epoch, isolation) = (item.leader_epoch, item.isolation);
         let read_local = async |offset| {
-            if !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))
-            {
+            if serves_as_follower(self, partition, is_debugging) {
                 partition
                     .read_on_follower(offset, epoch, isolation, bytes_max, first, is_debugging)
                     .await
@@ -54,6 +55,21 @@ pub trait ReadReplicas: Core {
             load_bytes: item.bytes_max,
         };
         partition.read_with(self.tier(), request, read_local).await
+    }
+
+    /// What a read returns instead of records if the reader's log, which ends with `last_fetched`, is no prefix of this one.
+    fn find_divergence(
+        &self,
+        partition: &Replica<Self::Runtime>,
+        item: &ReadItem,
+        last_fetched: LeaderEpoch,
+        is_debugging: bool,
+    ) -> Result<Option<Found<Self>>, ReplicaError> {
+        let served_as = match serves_as_follower(self, partition, is_debugging) {
+            true => ServedAs::Follower { is_debugging },
+            false => ServedAs::Leader,
+        };
+        Ok(partition.find_divergence(served_as, item.leader_epoch, last_fetched, item.offset)?)
     }
 
     /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,
@@ -78,4 +94,13 @@ pub trait ReadReplicas: Core {
         let read = found.ok()?.ok()?.read;
         (!read.has_more).then_some(read.bytes)
     }
+}
+
+fn serves_as_follower<C: Core>(
+    core: &C,
+    partition: &Replica<C::Runtime>,
+    is_debugging: bool,
+) -> bool {
+    let is_heard = |leader| core.hears_leader(leader);
+    !partition.is_leader() && (is_debugging || partition.leader().is_some_and(is_heard))
 }

@@ -12,6 +12,7 @@ use crate::partition::consumers::limits::is_worth_reading;
 use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
 use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::reads::ReadReplicas;
+use ringmain_base::LeaderEpoch;
 use ringmain_base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
 use ringmain_io::disk::Extent;
 use ringmain_io::executor::{self, TimedOut};
@@ -54,6 +55,8 @@ pub enum Wanted {
 #[derive(Clone)]
 pub struct GrantedRead {
     pub item: ReadItem,
+    /// Of the record before the item's offset; negative if the client names none.
+    pub last_fetched_epoch: LeaderEpoch,
     pub granted_bytes: usize,
     /// Its first batch is returned even if it exceeds the limits (KIP-74).
     pub at_least_one: bool,
@@ -196,6 +199,14 @@ impl Read {
         item.bytes_max = item.bytes_max.min(self.response_bytes_max);
         let partition = partitions.get(item.key)?;
         partition.subscribe(read.notifier);
+        let last_fetched = read.last_fetched_epoch;
+        let find_divergence = || match last_fetched {
+            LeaderEpoch(..0) => Ok(None),
+            _ => shard.find_divergence(&partition, &item, last_fetched, self.is_debugging),
+        };
+        if let Some(diverged) = find_divergence()? {
+            return Ok(diverged);
+        }
         let is_from_file = read.at_least_one
             && matches!(
                 self.wanted,
@@ -215,6 +226,10 @@ impl Read {
         };
         let reading = shard.read_replica(&partition, &item, bytes_max, first, self.is_debugging);
         let found = (partitions.unless_stalled(item.key, std::pin::pin!(reading))).await??;
+        // A remote read may have brought the manifest, which has the epochs of remote records.
+        if let Some(diverged) = find_divergence()? {
+            return Ok(diverged);
+        }
         Ok(match self.wanted {
             Wanted::Records {
                 copied_bytes_max, ..

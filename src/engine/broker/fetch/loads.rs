@@ -9,6 +9,7 @@ use futures_util::FutureExt;
 use super::{Fetch, Part};
 use crate::partition::consumers::subscriptions::Subscriber;
 use crate::shard::reads::{GrantedRead, Wanted};
+use ringmain_base::LeaderEpoch;
 use ringmain_base::time::monotonic_now;
 
 impl Fetch {
@@ -41,6 +42,7 @@ impl Fetch {
                 loads[slot].1 = Some(subscription);
                 reads.push(GrantedRead {
                     item: loads[slot].0,
+                    last_fetched_epoch: LeaderEpoch::UNKNOWN,
                     granted_bytes: 0,
                     at_least_one: false,
                     notifier,

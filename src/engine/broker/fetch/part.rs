@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::broker::errors::ResponseError;
 use crate::broker::fetch_session::Session;
+use crate::partition::EpochEnd;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::consumers::watch_set::{Position, Status};
 use crate::partition::state::Isolation;
@@ -81,6 +82,11 @@ impl Part {
         self.read()?.awaited_since
     }
 
+    /// See [`CountedRead::diverging_epoch`].
+    pub fn diverging_epoch(&self) -> Option<&EpochEnd> {
+        self.read()?.diverging_epoch.as_deref()
+    }
+
     pub fn may_have_records(&self) -> bool {
         self.found.is_none() || self.has_more()
     }
@@ -88,6 +94,7 @@ impl Part {
     /// Whether the client has to act on it. A partition that is offline stays so, and its consumers ask again at once.
     pub fn ends_wait(&self) -> bool {
         self.preferred_replica.is_some()
+            || self.diverging_epoch().is_some()
             || matches!(self.found, Some(Err(error)) if error != ResponseError::KafkaStorageError)
     }
 

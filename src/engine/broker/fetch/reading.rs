@@ -188,6 +188,8 @@ impl Fetch {
         let reads: Vec<GrantedRead> = self.with_session(|session| {
             let begin = |it: &Candidate| GrantedRead {
                 item: parts[it.index].item.expect("a candidate has a target"),
+                last_fetched_epoch: (session.partitions[parts[it.index].slot].request)
+                    .last_fetched_epoch,
                 granted_bytes: it.granted_bytes,
                 at_least_one: Some(it.index) == first,
                 notifier: session.watch.begin_read(parts[it.index].slot),
@@ -219,7 +221,10 @@ impl Fetch {
         self.with_session(|session| {
             let asked = round.iter().map(|it| &parts[it.index]);
             for part in asked.clone() {
-                if let Some((position, found)) = part.position().zip(part.read()) {
+                // A divergence is reported to each fetch, like an error.
+                if let Some((position, found)) = part.position().zip(part.read())
+                    && found.diverging_epoch.is_none()
+                {
                     session.watch.end_read(part.slot, position, found.read.info);
                 }
             }

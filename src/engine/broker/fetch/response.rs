@@ -1,5 +1,7 @@
 //! Puts a fetch's response together from extents, and notes in the session what it tells.
 
+use std::collections::BTreeMap;
+
 use super::part::Found;
 use super::{Fetch, Part};
 use crate::broker::dispatch::BrokerOutcome;
@@ -40,9 +42,14 @@ impl Fetch {
             parts.retain(|part| answer(session, part, is_incremental));
         })?;
         self.count_traffic(&parts, charge);
-        let preferred = parts.iter().enumerate();
-        let preferred = preferred.filter_map(|(place, it)| Some((place, it.preferred_replica?)));
-        let read_replicas = preferred.collect();
+        let (mut read_replicas, mut diverging_epochs) = (BTreeMap::new(), BTreeMap::new());
+        for (place, part) in parts.iter().enumerate() {
+            if let Some(node) = part.preferred_replica {
+                read_replicas.insert(place, node);
+            } else if let Some(common) = part.diverging_epoch() {
+                diverging_epochs.insert(place, (common.epoch, common.end_offset));
+            }
+        }
         let version = header.api_version;
         let topics = self.with_session(|it| by_topic(it, parts, version, charge.trace()))?;
         let broker = &self.broker;
@@ -62,6 +69,7 @@ impl Fetch {
         let hints = (version >= FETCH_HINTS_FROM).then(|| Redirects::new(broker).hints(codes));
         let hints = LeaderHints {
             read_replicas,
+            diverging_epochs,
             ..hints.unwrap_or_default()
         };
         let response = FetchResponse {
@@ -110,7 +118,7 @@ fn answer(session: &mut Session, part: &Part, is_incremental: bool) -> bool {
         has_records: part.bytes() > 0,
         has_error: info.is_none(),
         has_preferred_replica: part.preferred_replica.is_some(),
-        has_diverging_epoch: false,
+        has_diverging_epoch: part.diverging_epoch().is_some(),
     };
     let stays_here = session.partitions[part.slot].stays_here();
     if stays_here && info.map(Status::Quiet) == Some(part.status(session)) {

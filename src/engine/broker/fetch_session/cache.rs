@@ -98,8 +98,12 @@ impl Session {
         let key = PartitionKey::of(self.uses_topic_ids, &request);
         if let Some(&slot) = self.slots.get(&key) {
             if self.partitions[slot].request != request {
+                match request.last_fetched_epoch {
+                    LeaderEpoch(..0) => self.watch.make_due(slot),
+                    // Only the owner can compare it with the log.
+                    _ => self.watch.reset(slot),
+                }
                 self.partitions[slot].request = request;
-                self.watch.make_due(slot);
             }
             return slot;
         }

@@ -74,7 +74,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Returns the leader's high watermark if this follower is in the ISR and its last fetch succeeded.
-    fn check_serving(
+    pub(super) fn check_serving(
         &self,
         claimed: LeaderEpoch,
         is_debugging: bool,
