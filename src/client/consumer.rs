@@ -18,7 +18,7 @@ use super::cluster::{Cluster, by_leader};
 use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
-use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
+use super::fetched::{FetchedPartition, LEADER_FETCH_VERSION, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
 use super::retry::Retry;
 use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of, topic_name};
@@ -300,7 +300,7 @@ impl Reader {
             .connect(leader)
             .map_err(ClientError::of_advertised)?;
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
-        let version = client.version(ApiKey::Fetch, 4, 12)?;
+        let version = client.version(ApiKey::Fetch, 4, LEADER_FETCH_VERSION)?;
         let mut empty_fetches = 0;
         while !stretches.is_empty() {
             let request = self.request(stretches);

@@ -168,7 +168,14 @@ fn a_follower_and_a_node_without_a_replica_name_the_leader() {
         let topic = FetchTopic::default()
             .with_topic_id(metadata.topics[0].topic_id)
             .with_partitions(vec![FetchPartition::default()]);
-        let fetched = wire.call(16, &FetchRequest::default().with_topics(vec![topic]));
+        let request = FetchRequest::default().with_topics(vec![topic]);
+        if node == 1 {
+            wait_equal("the follower's error", 0, || {
+                wire.call(16, &request).responses[0].partitions[0].error_code
+            });
+            continue;
+        }
+        let fetched = wire.call(16, &request);
         let partition = &fetched.responses[0].partitions[0];
         assert_eq!(partition.error_code, code::NOT_LEADER_OR_FOLLOWER);
         assert_eq!(
@@ -324,7 +331,8 @@ fn every_replica_answers_the_debugging_replica_id() {
             assert_eq!(list(node, -2, time), list(&cluster[1], -1, time), "{time}");
         }
     }
-    assert_eq!(fetch(&cluster[2], -1).0, code::NOT_LEADER_OR_FOLLOWER);
+    // A follower serves a consumer too, without a rack or a selector, but does not list offsets for it.
+    wait_equal("a consumer's fetch", (0, 2, 1), || fetch(&cluster[2], -1));
     assert_eq!(
         list(&cluster[2], -1, LATEST).0,
         code::NOT_LEADER_OR_FOLLOWER

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::Encodable;
 
 use super::{Found, Gap, Survey};
 use crate::TopicInfo;
-use crate::fetched::read_fetch_answer;
+use crate::fetched::{LEADER_FETCH_VERSION, read_fetch_answer};
 use crate::responses::{read_structs, skip_throttle_time};
 use crate::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name};
 use crate::transactions::{OpenWriter, read_producers};
@@ -26,7 +26,6 @@ use ringmain_protocol::wire::WireError;
 pub const FETCH_BYTES_MAX: i32 = 4 << 20;
 
 const LOG_DIRS_VERSION: i16 = 4;
-const FETCH_VERSION: i16 = 12;
 
 /// By topic and partition.
 pub type PerTopic<T> = BTreeMap<String, BTreeMap<i32, Found<T>>>;
@@ -191,7 +190,8 @@ impl Survey<'_> {
             (node, request)
         });
         let requests: BTreeMap<_, _> = requests.collect_compact();
-        let mut responses = self.ask_nodes(ApiKey::Fetch, FETCH_VERSION, requests, read_fetched);
+        let mut responses =
+            self.ask_nodes(ApiKey::Fetch, LEADER_FETCH_VERSION, requests, read_fetched);
         let results = positions
             .iter()
             .map(|it| match responses.get_mut(&it.leader) {
@@ -269,7 +269,7 @@ fn read_offsets(body: &[u8]) -> Result<Results<Listed>, WireError> {
 }
 
 fn read_fetched(body: &Bytes) -> Result<BTreeMap<i32, Found<Fetched>>, WireError> {
-    let partitions = read_fetch_answer(body, FETCH_VERSION)?.partitions;
+    let partitions = read_fetch_answer(body, LEADER_FETCH_VERSION)?.partitions;
     let response_bytes = partitions.iter().map(|it| it.records.len()).sum();
     let results = partitions.into_iter().map(|it| {
         let fetched = Fetched {

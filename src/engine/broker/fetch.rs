@@ -111,7 +111,7 @@ impl Fetch {
         charge.trace().allow_wait(max_wait);
         let bytes_min = u64::try_from(request.min_bytes).unwrap_or(0);
         let (image, now) = (broker.image(), Instant::now());
-        let rack = replica_selector::client_rack(&broker, &request, version);
+        let rack = replica_selector::client_rack(&request, version);
         let is_debugging = request.replica_id == DEBUGGING_REPLICA_ID;
         let needs_leader = rack.is_none() && !is_debugging && image.brokers().len() > 1;
         let access = Access {

@@ -12,16 +12,9 @@ use ringmain_protocol::fetch::FetchRequest;
 
 const FOLLOWER_READS_FROM: i16 = 11;
 
-/// The rack, perhaps empty, of a consumer that followers may serve. One that names a rack is served without a selector
-/// too, because its leader may have one.
-pub(super) fn client_rack<'a>(
-    broker: &Broker,
-    request: &'a FetchRequest,
-    version: i16,
-) -> Option<&'a str> {
-    let is_consumer = version >= FOLLOWER_READS_FROM && request.replica_id < 0;
-    (is_consumer && (broker.has_rack_selector || !request.rack_id.is_empty()))
-        .then_some(&request.rack_id)
+/// The rack, perhaps empty, of a consumer that followers may serve.
+pub(super) fn client_rack(request: &FetchRequest, version: i16) -> Option<&str> {
+    (version >= FOLLOWER_READS_FROM && request.replica_id < 0).then_some(&request.rack_id)
 }
 
 /// The brokers to which this one may send a consumer in `rack`.
