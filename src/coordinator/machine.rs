@@ -127,6 +127,13 @@ impl Group {
         !is_stored && self.offsets.is_empty() && self.classic.is_deserted()
     }
 
+    /// A group that the log knows only by its offsets needs this record if its last `deleted` ones go.
+    fn record_to_keep(&self, id: &Text, deleted: usize) -> Option<Record> {
+        let is_stored = self.stored.is_some() || self.consumer.is_some();
+        let is_emptied = deleted > 0 && self.offsets.iter().nth(deleted).is_none();
+        (!is_stored && is_emptied).then(|| empty_group(id, self.classic.state_since()))
+    }
+
     fn replay_consumer(&mut self, record: &ConsumerRecord) {
         let group = self.consumer.get_or_insert_default();
         group.replay(record);
@@ -469,9 +476,9 @@ impl GroupCoordinator {
             return;
         }
         self.become_classic(id, out);
-        if !self.groups.contains_key(id) {
-            self.groups
-                .insert(id.clone(), Group::new(&self.budget, now));
+        // The group exists from its first join on, also if no member ever gets an assignment.
+        if self.groups.get(id).is_none_or(|it| it.stored.is_none()) {
+            self.store(out, empty_group(id, now));
         }
         self.turn(now, id, out, |group, turn| group.join(turn, from, request));
     }
@@ -492,6 +499,10 @@ impl GroupCoordinator {
         let group = self.groups.get(&request.group);
         if group.is_none() && !request.member.is_empty() {
             return Err(GroupError::UnknownMember);
+        }
+        let group_bytes = Group::OVERHEAD_BYTES + request.group.len();
+        if group.is_none() && !self.budget.has_room(group_bytes) {
+            return Err(GroupError::NotAvailable);
         }
         let classic = group.map(|group| &group.classic);
         let is_full = |group: &ClassicGroup| {
@@ -650,6 +661,14 @@ impl GroupCoordinator {
                 })
             });
         Some((id.clone(), stored.chain(consumer).chain(offsets).collect()))
+    }
+}
+
+/// The record of a classic group that has had no generation.
+fn empty_group(id: &Text, since: TimestampMs) -> Record {
+    Record::Group {
+        group: id.clone(),
+        value: Some(Rc::new(ClassicGroup::new(since).metadata())),
     }
 }
 

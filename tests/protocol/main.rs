@@ -18,6 +18,7 @@ mod connection_moves;
 mod consumer_groups;
 mod coordinator_stop;
 mod deprecated_calls;
+mod empty_groups;
 mod fetch_costs;
 mod fetch_memory;
 mod fetch_rules;

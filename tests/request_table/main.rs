@@ -23,6 +23,7 @@ mod configs;
 mod consumers;
 mod delegation_tokens;
 mod differences;
+mod empty_groups;
 mod frames;
 mod group_configs;
 mod groups;
@@ -67,6 +68,7 @@ fn requests_are_answered_as_by_kafka() {
     patterns::ask(&mut table);
     delegation_tokens::ask(&mut table);
     assignors::ask(&mut table);
+    empty_groups::ask(&mut table);
     last_epochs::ask(&mut table);
     frames::ask(&mut table);
     cluster::ask_cordoned(&mut table);

@@ -43,7 +43,7 @@ impl ClassicGroup {
     }
 
     /// What the log is to say of the group as it is.
-    pub(super) fn metadata(&self) -> GroupMetadata {
+    pub(crate) fn metadata(&self) -> GroupMetadata {
         let members = self.members.iter().map(|member| MemberMetadata {
             id: member.id.clone(),
             instance: member.instance.clone(),

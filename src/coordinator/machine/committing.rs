@@ -163,7 +163,7 @@ impl GroupCoordinator {
         if classic.state() != State::Empty && !classic.is_of_consumers() {
             return Err(GroupError::NotEmpty);
         }
-        let mut answers = Vec::new();
+        let (mut answers, mut deleted) = (Vec::new(), 0);
         for TopicPartitions { topic, partitions } in topics {
             let is_subscribed = group.is_subscribed(topic);
             for partition in partitions {
@@ -174,9 +174,13 @@ impl GroupCoordinator {
                 answers.push(Ok(()));
                 if group.offsets.knows(topic, *partition) {
                     out.decision.records.push(forgotten(id, topic, *partition));
+                    deleted += 1;
                 }
             }
         }
+        out.decision
+            .records
+            .extend(group.record_to_keep(id, deleted));
         Ok(answers)
     }
 

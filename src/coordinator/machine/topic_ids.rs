@@ -4,6 +4,7 @@
 //! stored with the offset and compared with the metadata. An offset without one, from an earlier release, is valid
 //! for the topic that has its name, and is stored again with that topic's id.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::GroupCoordinator;
@@ -55,7 +56,7 @@ impl GroupCoordinator {
         topics: impl IntoIterator<Item = &'a Text>,
         deleted: &[Text],
     ) -> Decision {
-        let mut out = Decision::default();
+        let (mut out, mut counts) = (Decision::default(), BTreeMap::new());
         for topic in topics {
             let ids = self.groups_by_topic.get(topic).into_iter().flatten();
             for (id, group) in ids.filter_map(|id| self.groups.get_key_value(id)) {
@@ -64,9 +65,13 @@ impl GroupCoordinator {
                         || (topic_id.is_none() && deleted.contains(topic))
                     {
                         out.records.push(forgotten(id, topic, partition));
+                        counts.entry(id).or_insert((group, 0)).1 += 1;
                     }
                 }
             }
+        }
+        for (id, (group, count)) in counts {
+            out.records.extend(group.record_to_keep(id, count));
         }
         out
     }

@@ -6,6 +6,7 @@ fn a_first_member_waits_for_others_then_leads_and_assigns() {
     let id = "client-00000000-0000-0000-0000-000000000001";
     let (joiner, decision) = scene.ask(join("client", "", &["range", "roundrobin"]));
     let expected = Decision {
+        records: vec![empty_group(&GROUP.into(), scene.now)],
         timers: vec![session(id, Some(300_000)), group_timer(joining, Some(3000))],
         ..Decision::default()
     };
@@ -122,7 +123,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
         member: id.clone(),
     };
     let expected = Decision {
-        records: Vec::new(),
+        records: vec![empty_group(&GROUP.into(), scene.now)],
         replies: vec![(first, Reply::Join(Err(refusal)))],
         timers: vec![session(&id, Some(10_000))],
     };
@@ -155,7 +156,7 @@ fn a_client_without_id_gets_one_and_comes_again() {
     );
 }
 
-/// Ids that were given out and forgotten leave nothing behind.
+/// Ids that were given out and forgotten leave nothing behind the next expiry.
 #[test]
 fn a_group_that_nobody_joined_is_forgotten() {
     let mut scene = Scene::new();
@@ -165,6 +166,8 @@ fn a_group_that_nobody_joined_is_forgotten() {
     }));
     assert_eq!(scene.machine.group_count(), 1);
     scene.timeout(session_timer("client-00000000-0000-0000-0000-000000000001"));
+    assert_eq!(scene.state(), Some("Empty"));
+    scene.handle(Event::ExpireOffsets);
     assert_eq!(scene.machine.group_count(), 0);
     assert_eq!(scene.budget.used_bytes(), 0);
 }
@@ -624,7 +627,20 @@ fn ids_that_nobody_joins_with_count_until_they_are_forgotten() {
         let group = GROUP.into();
         scene.timeout(Timer::Session { group, member });
     }
-    assert_eq!(scene.budget.used_bytes(), before);
+    let empty_bytes = Group::OVERHEAD_BYTES + GROUP.len();
+    assert_eq!(scene.budget.used_bytes(), before + empty_bytes);
+}
+
+#[test]
+fn groups_of_refused_joins_stay_within_the_budget() {
+    let mut scene = Scene::with_budget(10_000);
+    for number in 0..100 {
+        scene.ask(Request::Join(JoinRequest {
+            group: format!("group-{number}").into(),
+            ..join_request("a", "", &[])
+        }));
+    }
+    assert!((1..=10_000).contains(&scene.budget.used_bytes()));
 }
 
 #[test]

@@ -205,8 +205,9 @@ fn a_pending_offset_keeps_its_group_and_goes_with_it() {
     scene.commit_in(7, to_commit("u", 0, 1, ""));
     let deleted = scene.handle(Event::TopicsDeleted(vec!["u".into()]));
     assert_eq!(deleted.records.len(), 1);
-    assert_eq!(scene.ask(delete("t", &[0])).1.records.len(), 1);
-    assert_eq!(scene.machine.group_count(), 0);
+    // The second record keeps the group.
+    assert_eq!(scene.ask(delete("t", &[0])).1.records.len(), 2);
+    assert_eq!(scene.state(), Some("Empty"));
     scene.commit_in(7, at(3));
     let group = GROUP.into();
     let gone = Reply::DeleteGroup(Ok(()));
