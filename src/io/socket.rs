@@ -380,6 +380,14 @@ impl Socket {
         poll_fn(|context| self.watch.poll_ended(context)).await;
     }
 
+    /// Resolves when nothing can be sent any more. A peer that has only sent its end may still read. For the same task.
+    #[doc(hidden)]
+    pub async fn broken(&self) {
+        if !self.is_shut_down() {
+            poll_fn(|context| self.watch.poll_broken(context)).await;
+        }
+    }
+
     /// Resolves when the socket's queue has room again, after a write that found none.
     pub async fn wait_for_room(&self) -> io::Result<()> {
         self.watch.note_full();

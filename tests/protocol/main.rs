@@ -24,6 +24,7 @@ mod fetch_memory;
 mod fetch_rules;
 mod group_configs;
 mod groups;
+mod half_close;
 mod handshake;
 mod heavy_batches;
 mod kerberos;

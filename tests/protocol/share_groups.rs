@@ -453,6 +453,19 @@ fn a_closed_connection_releases_its_records_and_its_place() {
 }
 
 #[test]
+fn a_parked_fetch_responds_when_its_client_closes_its_half() {
+    let queue = Queue::start("", &[]);
+    let mut one = queue.member("one");
+    one.take(4);
+    let parked = fetch_request((GROUP, "one", one.epoch), queue.topic, 0).with_max_wait_ms(600_000);
+    one.wire.send(1, &parked);
+    queue.broker.wait_parked(1);
+    one.wire.finish_writing();
+    one.wire.read_frame().expect("a response");
+    assert_eq!(queue.member("two").take(4), delivered(&[0, 1, 2, 3], 2));
+}
+
+#[test]
 fn a_parked_fetch_takes_nothing_once_another_connection_has_closed_its_session() {
     let queue = Queue::start("", &[]);
     let (mut one, mut closer) = (queue.member("one"), queue.member("one"));

@@ -27,6 +27,7 @@ mod empty_groups;
 mod frames;
 mod group_configs;
 mod groups;
+mod half_close;
 mod last_epochs;
 mod newer;
 mod patterns;
@@ -69,6 +70,7 @@ fn requests_are_answered_as_by_kafka() {
     delegation_tokens::ask(&mut table);
     assignors::ask(&mut table);
     empty_groups::ask(&mut table);
+    half_close::ask(&mut table);
     last_epochs::ask(&mut table);
     frames::ask(&mut table);
     cluster::ask_cordoned(&mut table);

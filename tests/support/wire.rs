@@ -152,6 +152,15 @@ impl Wire {
         is_silent
     }
 
+    /// Ends our half of the TLS session, and leaves the socket open.
+    pub fn send_close_notify(&mut self) {
+        let tls = self.tls.as_mut().expect("a TLS session");
+        tls.send_close_notify();
+        while tls.wants_write() {
+            tls.write_tls(&mut self.stream).unwrap();
+        }
+    }
+
     /// Closes our half of the connection.
     pub fn finish_writing(&self) {
         let _ = self.stream.shutdown(Shutdown::Write);

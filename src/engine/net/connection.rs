@@ -54,8 +54,8 @@ pub enum Outcome<S> {
 pub enum Started<S> {
     Done(Outcome<S>),
     Pending(Pin<Box<dyn Future<Output = Outcome<S>>>>),
-    /// The same, but the connection's next request starts when it is there. Dropped if the peer goes:
-    /// it may take minutes.
+    /// The same, but the connection's next request starts when it is there. Dropped soon after the peer's
+    /// end: it may take minutes.
     Alone(Pin<Box<dyn Future<Output = Outcome<S>>>>),
 }
 
@@ -94,6 +94,12 @@ pub(crate) type ServiceState = Box<dyn Any + Send>;
 
 /// A connection that is to pause starts no request for this long at most, while its responses are sent.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// A peer that has sent its end may still read, or may be gone: only a response would tell. The connection waits this
+/// long for its responses, which is the default of the clients' `request.timeout.ms`.
+const HALF_CLOSED_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The same for a request that runs [alone](Started::Alone), such as a join. Clients often die during that wait.
+const HALF_CLOSED_ALONE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// After so many bytes of requests and replies other connections get their turn. Some milliseconds' worth
 /// of a fast client's bytes are in its socket's buffer: without turns, that is how long they would wait.
@@ -140,7 +146,7 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         // A peer that has gone frees no room. What it has sent is read still.
         let ended = async || {
             socket.ended().await;
-            outbound.finish();
+            Box::pin(outbound.linger(&socket, unsent, HALF_CLOSED_WAIT_MAX)).await;
         };
         futures_lite::future::or(outbound.wait_for_room(unsent), ended()).await;
         // A response may mute the connection while it waits here. A muted one must hold no shared memory.
@@ -177,7 +183,14 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         let charge = Rc::new(unsent.charge());
         charge.trace().received(reader.read_at_ns());
         let started = match service.start(context, frame, &charge).await {
-            Started::Alone(outcome) => Started::Done(unless_ended(&socket, outcome).await),
+            Started::Alone(outcome) => {
+                let abandoned = async {
+                    socket.ended().await;
+                    Box::pin(outbound.linger(&socket, unsent, HALF_CLOSED_ALONE_WAIT_MAX)).await;
+                    Outcome::Nothing
+                };
+                Started::Done(futures_lite::future::or(outcome, abandoned).await)
+            }
             started => started,
         };
         if let Started::Done(outcome) = &started {
@@ -186,8 +199,14 @@ pub(crate) async fn serve_until_paused<F: DiskFile, S: Service<F>, T>(
         }
         outbound.push(Queued { started, charge });
     };
-    // What was started goes on (acks=0 counts), but nobody reads replies any more: a parked fetch
-    // must not keep the connection for its whole wait.
+    if matches!(end, FrameError::Closed | FrameError::ClosedInFrame) {
+        let drained = async {
+            outbound.drain().await;
+        };
+        let abandoned = outbound.linger(&socket, unsent, HALF_CLOSED_WAIT_MAX);
+        Box::pin(futures_lite::future::or(drained, abandoned)).await;
+    }
+    // What was started goes on (acks=0 counts), but nobody reads replies any more.
     outbound.finish();
     reader.transport().shutdown();
     writer.cancel().await;
@@ -204,16 +223,6 @@ async fn wait_until_unmuted(socket: &Socket, unsent: &ConnectionUnsent) -> Resul
         executor::sleep(left.min(CHECK_INTERVAL)).await;
     }
     Ok(())
-}
-
-/// The outcome, or nothing where the peer goes before it is there. What the peer sent before its end
-/// counts all the same.
-async fn unless_ended<S>(socket: &Socket, outcome: impl Future<Output = Outcome<S>>) -> Outcome<S> {
-    let ended = async {
-        socket.ended().await;
-        Outcome::Nothing
-    };
-    futures_lite::future::or(outcome, ended).await
 }
 
 /// A started request and what its reply is charged with.
@@ -268,6 +277,16 @@ impl<F: DiskFile> Outbound<F> {
     fn finish(&self) {
         self.finished.set(true);
         self.added.notify_all();
+    }
+
+    /// For a peer that has sent its end. Has waiting fetches respond now, and resolves when the peer is taken for gone.
+    /// Its later requests get no responses then.
+    async fn linger(&self, socket: &Socket, unsent: &ConnectionUnsent, wait_max: Duration) {
+        if !self.finished.get() {
+            unsent.interrupt_fetches();
+            let _ = executor::timeout(wait_max, socket.broken()).await;
+            self.finish();
+        }
     }
 
     async fn wait_for_room(&self, unsent: &ConnectionUnsent) {

@@ -26,6 +26,8 @@ pub(super) struct Watched {
     output: Direction,
     /// The peer has sent its end, or the connection is broken: that does not change any more.
     has_ended: Cell<bool>,
+    /// Nothing can be sent any more either.
+    is_broken: Cell<bool>,
     /// The error for which the kernel does not watch the socket.
     failure: Cell<Option<i32>>,
 }
@@ -45,6 +47,7 @@ impl Watch {
             input: Direction::default(),
             output: Direction::default(),
             has_ended: Cell::new(false),
+            is_broken: Cell::new(false),
             failure: Cell::new(None),
         });
         watched.input.is_ready.set(true);
@@ -74,6 +77,15 @@ impl Watch {
     /// it does not.
     pub fn poll_ended(&self, context: &Context<'_>) -> Poll<()> {
         if self.watched.has_ended.get() || self.watched.failure.get().is_some() {
+            return Poll::Ready(());
+        }
+        self.watched.input.wait(context);
+        Poll::Pending
+    }
+
+    /// Ready where the connection was reset, or shut down in both directions. For the same task.
+    pub(crate) fn poll_broken(&self, context: &Context<'_>) -> Poll<()> {
+        if self.watched.is_broken.get() {
             return Poll::Ready(());
         }
         self.watched.input.wait(context);
@@ -119,6 +131,7 @@ impl Watched {
         let has_ended = events.intersects(end);
         self.has_ended.set(self.has_ended.get() || has_ended);
         let is_broken = events.intersects(PollFlags::HUP | PollFlags::ERR);
+        self.is_broken.set(self.is_broken.get() || is_broken);
         let input = (has_ended || events.contains(PollFlags::IN)).then(|| self.input.wake());
         let output = (is_broken || events.contains(PollFlags::OUT)).then(|| self.output.wake());
         input.flatten().into_iter().chain(output.flatten())

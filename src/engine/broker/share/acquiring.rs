@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures_lite::future::or;
+use futures_util::FutureExt;
+
 use super::fetch::{PENDING_WAIT, Partitions, check_partition, failure, wait_of};
 use super::watching::Watching;
 use crate::broker::context::RequestContext;
@@ -61,7 +64,7 @@ impl Fetch<'_> {
     pub async fn run(&self, group: &Text, partitions: &mut Partitions) {
         let wait = wait_of(self.limits);
         self.charge.trace().allow_wait(wait + PENDING_WAIT);
-        let session = self.session;
+        let (session, mut interrupted) = (self.session, self.charge.interrupted());
         let mut watching = Watching::begin(&self.broker.shard, group, session);
         if wait.is_zero() {
             // The request's own acknowledgements may release records, whose notification would come too late.
@@ -135,9 +138,14 @@ impl Fetch<'_> {
             } else {
                 left
             };
-            let is_over = pass.is_due
-                || left.is_zero()
-                || (watching.wait(pause).await.is_err() && !is_pending);
+            let is_over = pass.is_due || left.is_zero() || {
+                let woken = watching.wait(pause).map(Some);
+                match or((&mut interrupted).map(|()| None), woken).await {
+                    Some(woken) => woken.is_err() && !is_pending,
+                    // Its client may be gone, so it takes no records.
+                    None => return,
+                }
+            };
             // The wait for `MinBytes` ends with a pass that takes what there is.
             if is_over && bytes_min.take().is_none() {
                 session
