@@ -271,6 +271,11 @@ impl BrokerConfig {
         self.unsigned("ringmain.producer.state.bytes")
     }
 
+    #[doc(hidden)]
+    pub fn producer_id_expiration_check_interval_ms(&self) -> u64 {
+        self.unsigned("producer.id.expiration.check.interval.ms")
+    }
+
     /// In bytes per second; `None` for the default, which is no limit.
     #[doc(hidden)]
     pub fn throttled_rate(&self, setting: &str) -> Option<u64> {

@@ -140,10 +140,20 @@ pub const METADATA_VERSION: FeatureRange = FeatureRange {
     max: 33,
 };
 
+/// Eligible leader replicas (KIP-966). Elections and recovery depend on them in every release, so this too is
+/// reported, not stored, and has one level.
+pub const ELR_VERSION: FeatureRange = FeatureRange {
+    name: "eligible.leader.replicas.version",
+    max: 1,
+};
+
+/// The features that are always at their highest level.
+pub const FIXED_FEATURES: &[FeatureRange] = &[ELR_VERSION, METADATA_VERSION];
+
 impl FeatureRange {
     #[doc(hidden)]
     pub fn min(&self) -> i16 {
-        if *self == METADATA_VERSION {
+        if FIXED_FEATURES.contains(self) {
             self.max
         } else {
             0

@@ -100,6 +100,7 @@ def feature_command(broker, kafka):
         text = command("describe")
         finalized = dict(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S+)", text))
         assert finalized["metadata.version"] == "4.4-IV2", text
+        assert finalized["eligible.leader.replicas.version"] == "1", text
         return finalized["group.version"]
 
     levels = [level()]

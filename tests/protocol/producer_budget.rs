@@ -4,11 +4,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::{DescribeProducersRequest, ProduceRequest};
 
 use crate::support::batch::Batch;
 use crate::support::calls::{
-    PRODUCE_BY_NAME, alter_brokers, code, create_topic, produce, produce_ok, produce_request,
+    PRODUCE_BY_NAME, alter_brokers, code, create_topic, name, produce, produce_ok, produce_request,
 };
 use crate::support::wire::Wire;
 use crate::support::{Broker, Settings, eventually};
@@ -103,5 +104,20 @@ fn a_full_budget_evicts_idle_producers() {
     });
     eventually("the metric", PATIENCE, || {
         broker.metric("producers_evicted_total") > 0
+    });
+}
+
+#[test]
+fn silent_producers_are_removed_at_the_check_interval() {
+    let config =
+        "producer.id.expiration.ms = 100\nproducer.id.expiration.check.interval.ms = 100\n";
+    let (_broker, mut wire) = start(config, 0..1);
+    let topic = TopicRequest::default()
+        .with_name(name(TOPIC))
+        .with_partition_indexes(vec![0]);
+    let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+    eventually("the producer is removed", PATIENCE, || {
+        let partition = &wire.call(0, &request).topics[0].partitions[0];
+        partition.error_code == 0 && partition.active_producers.is_empty()
     });
 }

@@ -12,7 +12,8 @@ use kafka_protocol::messages::{
     ListConfigResourcesRequest,
 };
 
-use super::support::calls::text;
+use super::support::calls::{alter_brokers, text};
+use super::support::wait_until;
 use super::table::Table;
 use super::tree::{only, without_configs};
 
@@ -25,6 +26,23 @@ pub fn ask(table: &mut Table) {
     replace(table, topic);
     alter(table, topic);
     list(table);
+}
+
+/// It leaves a throttle set, so it comes after the rows that describe the broker.
+pub fn ask_throttled(table: &mut Table) {
+    const RATE: &str = "leader.replication.throttled.rate";
+    let keys = [RATE, "follower.replication.throttled.rate"];
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_resource_name(text("1"))
+        .with_configuration_keys(Some(keys.map(text).to_vec()));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    table.ask("throttles that are not set", .., |_, _| request.clone());
+    assert_eq!(alter_brokers(&mut table.wire, &["1"], RATE, "1000"), [0]);
+    wait_until("the throttle is set", || {
+        !table.wire.call(4, &request).results[0].configs.is_empty()
+    });
+    table.ask("a throttle that is set", .., |_, _| request.clone());
 }
 
 fn list(table: &mut Table) {

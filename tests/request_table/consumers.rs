@@ -3,8 +3,10 @@
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, UpdateFeaturesRequest,
+    ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
+    UpdateFeaturesRequest,
 };
+use serde_json::Value;
 
 use super::support::calls::{name, text};
 use super::support::groups::{commit, group_id};
@@ -218,6 +220,7 @@ fn committing(table: &mut Table, topic: &str) {
 fn features(table: &mut Table) {
     const UPGRADE: i8 = 1;
     const DOWNGRADE: i8 = 2;
+    const ELR: &str = "eligible.leader.replicas.version";
     let rows = [
         ("the level that there is", "group.version", 1, UPGRADE),
         ("a lower one, as an upgrade", "group.version", 0, UPGRADE),
@@ -240,6 +243,11 @@ fn features(table: &mut Table) {
         ("older metadata", "metadata.version", 27, DOWNGRADE),
         ("metadata of the future", "metadata.version", 99, UPGRADE),
         ("an unknown kind of change", "group.version", 1, 9),
+        ("ELR", ELR, 1, UPGRADE),
+        ("ELR, as a downgrade", ELR, 1, DOWNGRADE),
+        ("ELR of the future", ELR, 2, UPGRADE),
+        ("no ELR, as an upgrade", ELR, 0, UPGRADE),
+        ("no ELR", ELR, 0, DOWNGRADE),
     ];
     for (row, feature, level, change) in rows {
         // Version 0 cannot ask without changing.
@@ -258,4 +266,10 @@ fn features(table: &mut Table) {
         });
     }
     table.ask("no features", .., |_, _| UpdateFeaturesRequest::default());
+    let only_elr = |it: &mut Value| *it = it["finalized_features"][ELR].take();
+    table.ask_seen("the level of ELR", 3.., only_elr, |_, _| {
+        ApiVersionsRequest::default()
+            .with_client_software_name(text("a-client"))
+            .with_client_software_version(text("1.0"))
+    });
 }

@@ -72,6 +72,7 @@ fn requests_are_answered_as_by_kafka() {
     empty_groups::ask(&mut table);
     half_close::ask(&mut table);
     last_epochs::ask(&mut table);
+    configs::ask_throttled(&mut table);
     frames::ask(&mut table);
     cluster::ask_cordoned(&mut table);
     compare(&table, "");

@@ -4,15 +4,6 @@ use super::*;
 
 const KEYS: &str = include_str!("kafka_keys.tsv");
 
-/// Kafka reads these without a definition in `KafkaConfig`.
-const UNDEFINED: [&str; 5] = [
-    "allow.everyone.if.no.acl.found",
-    "follower.replication.throttled.rate",
-    "leader.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-    "super.users",
-];
-
 fn rows(resource: &str) -> Vec<&'static Setting> {
     match resource {
         "broker" => broker_settings().collect(),

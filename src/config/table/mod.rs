@@ -186,9 +186,19 @@ pub fn broker_setting(name: &str) -> Option<&'static Setting> {
     BROKER_INDEX.get(name).copied()
 }
 
+/// Kafka reads these without a definition in `KafkaConfig`.
+pub const UNDEFINED: [&str; 5] = [
+    "allow.everyone.if.no.acl.found",
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+    "super.users",
+];
+
 /// Whether Kafka leaves this broker, topic or group setting out of its descriptions unless it is set.
 pub(super) fn is_internal(name: &str) -> bool {
     name == "internal.segment.bytes"
+        || UNDEFINED.contains(&name)
         || broker_internal::ROWS
             .iter()
             .any(|it| it.name == name || it.name.strip_prefix("group.") == Some(name))

@@ -14,7 +14,9 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::{ControllerErrorKind, FeatureChange, FeatureUpdate, MetadataImage};
 use ringmain_protocol::api_versions::{self, ApiVersionsRequest, Features};
 use ringmain_protocol::frame::RequestHeader;
-use ringmain_protocol::versions::{APIS, ApiRange, FEATURES, METADATA_VERSION};
+use ringmain_protocol::versions::{
+    APIS, ApiRange, ELR_VERSION, FEATURES, FIXED_FEATURES, FeatureRange,
+};
 
 /// ApiVersions, which has rules of its own (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
@@ -56,8 +58,8 @@ pub fn handshake_for(
         .iter()
         .map(|it| (it.name, image.feature_level(it.name)));
     let levels = levels.filter(|(_, level)| *level > 0);
-    let levels = levels.chain([(METADATA_VERSION.name, METADATA_VERSION.max)]);
-    let supported = [FEATURES, &[METADATA_VERSION]].concat();
+    let levels = levels.chain(FIXED_FEATURES.iter().map(|it| (it.name, it.max)));
+    let supported = [FEATURES, FIXED_FEATURES].concat();
     let features = Features {
         supported: &supported,
         finalized: levels.collect(),
@@ -88,15 +90,13 @@ pub async fn update_features(
         (update.feature.to_string(), FeatureUpdate { level, change })
     });
     let mut updates: BTreeMap<String, FeatureUpdate> = updates.collect_compact();
-    let (name, level) = (METADATA_VERSION.name, METADATA_VERSION.max);
-    let outcome = match updates.remove(name) {
-        Some(it) if it.level != level || it.change == FeatureChange::Unknown => {
-            Err(ControllerErrorKind::InvalidUpdateVersion.with(format!(
-                "Feature {name} is always {level} (4.4-IV2) and cannot be changed. \
-                 Ringmain upgrades its metadata by itself."
-            )))
-        }
-        _ => {
+    let refused = FIXED_FEATURES.iter().find(|feature| {
+        let update = updates.remove(feature.name);
+        update.is_some_and(|it| it.level != feature.max || it.change == FeatureChange::Unknown)
+    });
+    let outcome = match refused {
+        Some(feature) => Err(ControllerErrorKind::InvalidUpdateVersion.with(why_fixed(feature))),
+        None => {
             (broker
                 .control
                 .update_features(updates, request.validate_only))
@@ -115,4 +115,18 @@ pub async fn update_features(
         _ => Vec::new(),
     };
     UpdateFeaturesResponse::default().with_results(results)
+}
+
+fn why_fixed(feature: &FeatureRange) -> String {
+    let FeatureRange { name, max } = feature;
+    match *feature == ELR_VERSION {
+        true => format!(
+            "Feature {name} is always {max} and cannot be changed. \
+             Ringmain needs eligible leader replicas to elect a leader with all acknowledged records after a crash."
+        ),
+        false => format!(
+            "Feature {name} is always {max} (4.4-IV2) and cannot be changed. \
+             Ringmain upgrades its metadata by itself."
+        ),
+    }
 }

@@ -54,8 +54,7 @@ impl<R: Runtime> ReplicaManager<R> {
 
     /// Keeps the background work going until the task is dropped.
     pub async fn keep_up(self, config: Arc<BrokerConfig>) {
-        /// The default of Kafka's internal `producer.id.expiration.check.interval.ms`.
-        const PRODUCER_EXPIRY_CHECK_MS: u64 = 600_000;
+        let expiry_interval_ms = config.producer_id_expiration_check_interval_ms();
         let interval_ms = config.checkpoint_interval_ms;
         let stores = self.keep_each_store(|this, store| this.keep_store_up(store, interval_ms));
         let shared = async {
@@ -64,7 +63,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 R::tick(Duration::from_millis(store::TICK_MS)).await;
                 since_expiry_ms += store::TICK_MS;
                 self.tick_shared(R::timestamp());
-                if since_expiry_ms >= PRODUCER_EXPIRY_CHECK_MS {
+                if since_expiry_ms >= expiry_interval_ms {
                     since_expiry_ms = 0;
                     self.expire_producers(R::timestamp());
                 }
