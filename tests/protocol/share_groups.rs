@@ -287,6 +287,26 @@ fn a_slow_member_gets_the_records_of_all_partitions_in_one_fetch() {
     }
 }
 
+/// Every other record was released once more than its neighbours, and has reached half of the delivery limit.
+#[test]
+fn released_records_with_alternating_delivery_counts_come_back_together() {
+    let queue = Queue::empty("", &[]);
+    queue.append(&Batch::of(&["a"; 40]));
+    assert_eq!(queue.reset(0), 0);
+    let mut member = queue.member("one");
+    member.take(40);
+    let even: Vec<_> = (0..40).step_by(2).map(|it| (it, it, RELEASE)).collect();
+    assert_eq!(member.acknowledge(&even), 0);
+    member.take(20);
+    assert_eq!(member.acknowledge(&[(0, 39, RELEASE)]), 0);
+    member.take(40);
+    assert_eq!(member.acknowledge(&[(0, 39, RELEASE)]), 0);
+    for half in [0..20, 20..40] {
+        let expected: Vec<_> = half.map(|it| (it, 4 - it as i16 % 2)).collect();
+        assert_eq!(member.take(1), expected);
+    }
+}
+
 /// The member fails on every response with the poison record. Partition 4 gets a new record before each fetch.
 #[test]
 #[ignore = "gate"]

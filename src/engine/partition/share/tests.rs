@@ -3,6 +3,7 @@
 mod parts;
 
 use std::collections::BTreeMap;
+use std::iter::repeat_with;
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -259,6 +260,32 @@ fn records_that_keep_failing_are_delivered_in_smaller_groups_and_at_last_alone()
     let expected = [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4)].into_iter();
     let expected = expected.chain(alone(0)).chain([(4, 7, 4)]).chain(alone(4));
     assert_eq!(deliveries, expected.collect::<Vec<_>>());
+}
+
+/// Twelve records were delivered together and have failed so often. New ones follow.
+#[test]
+fn the_record_that_has_failed_most_limits_a_delivery_of_mixed_counts() {
+    let config = ShareConfig::with(&[]);
+    let log = [span(0, 12, true), span(12, 15, true)];
+    for (failures, expected) in [
+        ([2, 3, 2, 3, 2, 3, 2, 3, 2, 3, 2, 3], &[6, 6, 3][..]),
+        ([3, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1], &[6, 9]),
+        ([1, 1, 1, 1, 1, 1, 1, 1, 3, 2, 3, 2], &[8, 4, 3]),
+        ([3, 2, 4, 3, 3, 4, 4, 2, 2, 2, 2, 2], &[2, 1, 2, 1, 1, 8]),
+    ] {
+        let mut window = Window::load(&Snapshot::at(Offset::ZERO), Offset(15));
+        fetch(&mut window, &log[..1], demand(0, 99, false), 0, &config);
+        for (offset, count) in (0..).zip(failures) {
+            for _ in 1..count {
+                acknowledge(&mut window, &[range(offset, offset, Release)], &config).unwrap();
+                fetch(&mut window, &log, demand(0, 1, true), 1, &config);
+            }
+        }
+        window.release_all(Holder(0), &config);
+        let size = || fetch(&mut window, &log, demand(0, 99, false), 0, &config).len();
+        let sizes: Vec<_> = repeat_with(size).take_while(|it| *it > 0).collect();
+        assert_eq!(sizes, expected, "{failures:?}");
+    }
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub struct Demand {
 }
 
 /// Whether a record has failed so often that it may be what crashes its consumers. Its next delivery shares a response
-/// only with records of its own partition that have failed as often.
+/// only with a limited number of records of its own partition.
 pub(crate) fn is_suspect(failed_deliveries: i16, config: &ShareConfig) -> bool {
     failed_deliveries >= suspect_threshold(config)
 }
@@ -128,6 +128,10 @@ impl Run {
 fn locked(holder: Holder, now: Duration, config: &ShareConfig) -> State {
     let until = now + Duration::from_millis(config.lock_ms.unsigned_abs().into());
     State::Acquired { holder, until }
+}
+
+fn record_count(ranges: &[AcquiredRange]) -> i64 {
+    ranges.iter().map(AcquiredRange::count).sum()
 }
 
 impl Window {
@@ -227,7 +231,10 @@ impl Window {
         config: &ShareConfig,
     ) -> Vec<AcquiredRange> {
         let (mut acquired, mut left) = (Vec::<AcquiredRange>::new(), demand.records_max);
-        let (mut position, mut is_exact, mut is_limited) = (from, demand.is_exact, false);
+        let (mut position, mut is_exact) = (from, demand.is_exact);
+        // The highest delivery count of a suspect so far, which limits the whole delivery. Lower counts must not end it:
+        // with every other record released once more, each fetch would get one record.
+        let mut suspect_count = None;
         let lock = locked(demand.holder, now, config);
         'batches: for batch in batches {
             if left <= 0 || position > self.end() {
@@ -247,18 +254,20 @@ impl Window {
             } = self.isolate(first..end);
             while let Some(&run) = self.runs.get(index).filter(|it| it.first < end) {
                 if run.state == State::Available && (left > 0 || !is_exact) {
-                    let limit = run.redelivery_limit(config);
-                    if limit.is_some() && demand.has_records {
-                        break 'batches;
+                    if let Some(limit) = run.redelivery_limit(config)
+                        && suspect_count < Some(run.delivery_count)
+                    {
+                        left = left.min(limit - record_count(&acquired));
+                        if left <= 0 || demand.has_records {
+                            break 'batches;
+                        }
+                        (is_exact, suspect_count) = (true, Some(run.delivery_count));
                     }
-                    let former_count = acquired.last().map(|it| it.delivery_count - 1);
-                    if former_count.is_some_and(|it| it != run.delivery_count)
-                        && (is_limited || limit.is_some())
+                    // The new records behind a suspect do not join it.
+                    if suspect_count.is_some()
+                        && self.runs[index..].iter().all(|it| it.delivery_count == 0)
                     {
                         break 'batches;
-                    }
-                    if let Some(limit) = limit.filter(|_| !is_limited) {
-                        (left, is_exact, is_limited) = (left.min(limit), true, true);
                     }
                     if is_exact {
                         self.split(run.first.plus(left));
@@ -287,7 +296,7 @@ impl Window {
                 index += 1;
             }
         }
-        let size = acquired.iter().map(AcquiredRange::count).sum::<i64>();
+        let size = record_count(&acquired);
         for run in &mut self.runs {
             if (run.state, run.delivery_count) == (lock, 1) {
                 run.first_delivery_size = size.try_into().unwrap_or(u32::MAX);

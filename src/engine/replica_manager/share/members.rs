@@ -292,20 +292,17 @@ impl Acquire {
                 ranges
             });
             let ranges = ranges.unwrap_or_default();
-            let Some(&last) = ranges.last() else {
+            let Some(count_max) = ranges.iter().map(|it| it.delivery_count).max() else {
                 continue;
             };
             sent_end = spans.last().map(|it| it.offsets.end);
             acquired.records.extend(found.batches.select(&ranges));
             acquired.ranges.extend(ranges);
-            acquired.has_suspects = is_suspect(last.delivery_count - 1, config);
+            acquired.has_suspects = is_suspect(count_max - 1, config);
             demand.has_records = true;
             demand.records_max = self.demand.records_max - acquired.count();
             // The window may have limited a redelivery on purpose.
-            if demand.records_max <= 0
-                || last.delivery_count > 1
-                || acquired.bytes() >= self.bytes_max
-            {
+            if demand.records_max <= 0 || count_max > 1 || acquired.bytes() >= self.bytes_max {
                 return Ok(());
             }
         }
