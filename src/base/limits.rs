@@ -294,6 +294,10 @@ pub const SHARE_SESSION_SIZE_MAX: usize = 20_000;
 /// their group. Beyond it a change that adds to them gets POLICY_VIOLATION.
 pub const GROUP_CONFIGS_BYTES_MAX: usize = 64 << 20;
 
+/// Subscriptions to client metrics, against all of which each telemetry request is matched. Beyond it a new one gets
+/// POLICY_VIOLATION.
+pub const CLIENT_SUBSCRIPTIONS_MAX: usize = 100;
+
 /// Memory for all ACLs, in bytes: about 100,000 with names of usual length. Beyond it a new one gets
 /// POLICY_VIOLATION, as for the next two.
 pub const ACLS_BYTES_MAX: usize = 64 << 20;

@@ -42,8 +42,8 @@ where
         let mut group = Batch::new(&image);
         let mut next = Some(first);
         while let Some(request) = next {
-            if matches!(request, Request::AlterGroupConfigs { .. }) && !store.supports_entries() {
-                let message = "This metadata store cannot hold group configs.";
+            if matches!(request, Request::AlterNamedConfigs { .. }) && !store.supports_entries() {
+                let message = "This metadata store cannot hold group configs or subscriptions.";
                 request.refuse(ControllerErrorKind::InvalidRequest.with(message));
             } else {
                 group.decide(&request, &mut context);

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
-use super::controller::group_configs::{GroupEdits, GroupRefusals};
 use super::controller::links::{LinkCommand, LinkReply};
+use super::controller::named_configs::{Named, NamedEdits, NamedRefusals};
 use super::controller::reassign::{ReassignErrors, Reassignments};
 use super::controller::security::SecurityRefusals;
 use super::controller::stop_permit::PermitRequest;
@@ -69,12 +69,14 @@ impl ControlHandle {
 
     /// Resolves as [`ControlHandle::submit`] does.
     #[doc(hidden)]
-    pub async fn alter_group_configs(
+    pub async fn alter_named_configs(
         &self,
-        edits: GroupEdits,
+        kind: Named,
+        edits: NamedEdits,
         validate_only: bool,
-    ) -> Answer<GroupRefusals> {
-        self.call(|reply| Request::AlterGroupConfigs {
+    ) -> Answer<NamedRefusals> {
+        self.call(|reply| Request::AlterNamedConfigs {
+            kind,
             edits,
             validate_only,
             reply,

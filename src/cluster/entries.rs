@@ -38,6 +38,11 @@ pub enum MetadataEntry {
         group: String,
         overrides: Overrides,
     },
+    /// All configs of a subscription to client metrics. An empty map removes it.
+    ClientSubscriptionReplaced {
+        name: String,
+        overrides: Overrides,
+    },
     /// A link, or one of its mirrors.
     Link(Box<LinkChange>),
     /// A process has registered, or has begun its controlled shutdown.
@@ -69,6 +74,7 @@ impl MetadataEntry {
     /// The metadata level that all nodes must support before it is written.
     pub(crate) fn level(&self) -> u16 {
         match self {
+            Self::ClientSubscriptionReplaced { .. } => 3,
             Self::Link(_) => 2,
             Self::MetadataLevelSet(level) => *level,
             Self::Tier(_) => TIER_LEVEL,

@@ -13,6 +13,7 @@ use tracing::{Level, enabled};
 
 use super::controller::active::Changes;
 use super::controller::draft::{Drafts, PartitionOutcome};
+use super::controller::named_configs::Named;
 use super::entries::MetadataEntry;
 use super::image::{MetadataImage, Overrides};
 use super::records::MetadataRecord;
@@ -67,6 +68,10 @@ impl Events {
                 MetadataEntry::Record(record) => events.add_record(image, record),
                 MetadataEntry::GroupConfigsReplaced { group, overrides } => {
                     events.add_configs("group", group, image.group_overrides(group), overrides);
+                }
+                MetadataEntry::ClientSubscriptionReplaced { name, overrides } => {
+                    let before = Named::ClientMetrics.overrides(image, name);
+                    events.add_configs("client-metrics", name, before, overrides);
                 }
                 _ => {}
             }

@@ -54,6 +54,7 @@ pub struct MetadataImage {
     next_producer_id: ProducerId,
     feature_levels: Arc<BTreeMap<String, i16>>,
     group_overrides: SharedMap<Arc<str>, Arc<Overrides>>,
+    client_subscriptions: Arc<BTreeMap<String, Overrides>>,
     registrations: Arc<BTreeMap<NodeId, Registration>>,
     replica_states: SharedMap<PartitionKey, Arc<ReplicaStates>>,
     election_defaults: Option<Arc<Overrides>>,
@@ -198,6 +199,7 @@ impl MetadataImage {
             next_producer_id: ProducerId(0),
             feature_levels: Arc::default(),
             group_overrides: SharedMap::default(),
+            client_subscriptions: Arc::default(),
             registrations: Arc::default(),
             replica_states: SharedMap::default(),
             election_defaults: None,
@@ -298,6 +300,12 @@ impl MetadataImage {
         groups.map(|(group, overrides)| (&**group, &**overrides))
     }
 
+    /// The configs of each subscription to client metrics, by its name.
+    #[doc(hidden)]
+    pub fn client_subscriptions(&self) -> &Arc<BTreeMap<String, Overrides>> {
+        &self.client_subscriptions
+    }
+
     /// The first producer id that no block holds yet.
     pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
@@ -367,6 +375,14 @@ impl MetadataImage {
                     } else {
                         groups.insert(group.as_str().into(), Arc::new(overrides.clone()));
                     }
+                    self.version += 1;
+                }
+                MetadataEntry::ClientSubscriptionReplaced { name, overrides } => {
+                    let subscriptions = Arc::make_mut(&mut self.client_subscriptions);
+                    match overrides.is_empty() {
+                        true => subscriptions.remove(name),
+                        false => subscriptions.insert(name.clone(), overrides.clone()),
+                    };
                     self.version += 1;
                 }
                 MetadataEntry::RegistrationReplaced { node, registration } => {
@@ -485,6 +501,12 @@ impl MetadataImage {
                 overrides: overrides.clone(),
             }
         });
+        let subscriptions = self.client_subscriptions.iter().map(|(name, overrides)| {
+            MetadataEntry::ClientSubscriptionReplaced {
+                name: name.clone(),
+                overrides: overrides.clone(),
+            }
+        });
         let records = self.to_records().into_iter().map(MetadataEntry::Record);
         let level = Some(self.metadata_level).filter(|it| *it != FIRST_METADATA_LEVEL);
         level
@@ -493,6 +515,7 @@ impl MetadataImage {
             .chain(records)
             .chain(self.links.to_changes().map(MetadataEntry::from_link))
             .chain(groups)
+            .chain(subscriptions)
             .chain(self.replication_entries())
             .chain(self.tier_entries())
             .chain(self.security.to_changes().map(MetadataEntry::from_security))

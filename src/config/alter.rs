@@ -209,7 +209,7 @@ fn respelled(entries: &Entries, changes: &[Change]) -> Entries {
 }
 
 /// `list_setting` gets the name and the verb of an append or subtract, and finds the list or says why there is none.
-fn apply_changes(
+pub(super) fn apply_changes(
     current: &Entries,
     changes: &[Change],
     list_setting: impl Fn(&str, &str) -> Result<&'static Setting, String>,

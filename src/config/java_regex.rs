@@ -13,6 +13,8 @@ use fancy_regex::{Regex, RegexBuilder};
 
 /// Steps back in one search. Only patterns with lookaround, back references or atomic groups backtrack.
 const BACKTRACKS_MAX: usize = 200_000;
+/// The library's default.
+const COMPILED_BYTES_MAX: usize = 10 << 20;
 const CLASS_DEPTH_MAX: usize = 32;
 const VERTICAL_SPACE: &str = r"\x{a}-\x{d}\x{85}\x{2028}\x{2029}";
 const HORIZONTAL_SPACE: &str =
@@ -36,6 +38,11 @@ type Groups = Vec<Option<Range<usize>>>;
 impl JavaRegex {
     /// The error completes a sentence about the pattern.
     pub fn new(pattern: &str) -> Result<Self, String> {
+        Self::with_size_limit(pattern, COMPILED_BYTES_MAX)
+    }
+
+    /// `bytes_max` bounds each automaton of the pattern.
+    pub(crate) fn with_size_limit(pattern: &str, bytes_max: usize) -> Result<Self, String> {
         let mut translator = Translator {
             rest: &without_quotes(pattern),
             flags: Flags::default(),
@@ -46,6 +53,7 @@ impl JavaRegex {
         let compile = |source: &str| {
             let compiled = RegexBuilder::new(source)
                 .backtrack_limit(BACKTRACKS_MAX)
+                .delegate_size_limit(bytes_max)
                 .build();
             compiled.map_err(|error| match error {
                 // Its position is one in the rewritten pattern.

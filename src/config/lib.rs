@@ -14,6 +14,7 @@ pub mod alter;
 mod bootstrap;
 pub mod broker;
 pub mod client;
+pub mod client_metrics;
 pub mod cluster;
 mod core_keys;
 pub mod cores;

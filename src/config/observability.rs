@@ -14,6 +14,15 @@ pub struct MetricsLimits {
     pub groups: usize,
 }
 
+/// The limits on what clients push (KIP-714).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientMetricsLimits {
+    /// Of one push, compressed or not.
+    pub push_bytes: i32,
+    /// Of all series of the node.
+    pub series_bytes: usize,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
     Text,
@@ -35,6 +44,15 @@ impl BrokerConfig {
             topics: reader.unsigned("ringmain.metrics.max.topics"),
             partitions: reader.unsigned("ringmain.metrics.max.partitions"),
             groups: reader.unsigned("ringmain.metrics.max.groups"),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn client_metrics_limits(&self) -> ClientMetricsLimits {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        ClientMetricsLimits {
+            push_bytes: reader.unsigned("telemetry.max.bytes"),
+            series_bytes: reader.unsigned("ringmain.metrics.max.client.bytes"),
         }
     }
 

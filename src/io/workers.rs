@@ -29,6 +29,8 @@ pub enum Lane {
     Handshake,
     /// Those that may be with other nodes.
     PeerHandshake,
+    /// Matching subscriptions to client metrics, and decoding what clients push.
+    ClientMetrics,
 }
 
 struct Workers {
@@ -51,7 +53,7 @@ thread_local! {
         time: Duration::ZERO,
         updated_at: Instant::now(),
     });
-    static LANES: [Workers; 5] = std::array::from_fn(|_| Workers {
+    static LANES: [Workers; 6] = std::array::from_fn(|_| Workers {
         permits: Semaphore::new(WORKER_THREADS_PER_LANE_MAX),
         threads: ThreadPool::new("worker", NICE_INCREMENT),
     });

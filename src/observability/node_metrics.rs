@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
+use super::client_metrics::ClientMetrics;
 use super::share::ShareMetrics;
 use super::snapshot::DiskSpace;
 use super::tier::TierMetrics;
@@ -22,6 +23,7 @@ pub struct NodeMetrics {
     tier: Arc<TierMetrics>,
     links: Mutex<BTreeMap<String, LinkMetrics>>,
     shares: ShareMetrics,
+    clients: ClientMetrics,
     io_backend: OnceLock<IoBackend>,
 }
 
@@ -54,6 +56,10 @@ impl NodeMetrics {
 
     pub fn shares(&self) -> &ShareMetrics {
         &self.shares
+    }
+
+    pub fn clients(&self) -> &ClientMetrics {
+        &self.clients
     }
 
     pub fn tier(&self) -> &Arc<TierMetrics> {

@@ -74,6 +74,7 @@ impl MetricsRegistry {
         if let Err(error) = prometheus_text::encode(&mut text, &self.registry) {
             ringmain_base::log::error!(%error, "metrics cannot be written");
         }
+        self.node.clients().append_to(&mut text, Instant::now());
         text
     }
 }

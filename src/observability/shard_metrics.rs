@@ -184,7 +184,7 @@ impl ShardMetrics {
     }
 
     #[doc(hidden)]
-    pub fn node(&self) -> &NodeMetrics {
+    pub fn node(&self) -> &Arc<NodeMetrics> {
         &self.node
     }
 

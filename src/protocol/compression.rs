@@ -33,6 +33,23 @@ pub fn decompressor<'a>(
     Ok(Box::new(stream.take(DECOMPRESSED_BYTES_MAX)))
 }
 
+/// All that `packed` holds. It fails beyond `bytes_max`, and gzip also once `is_overdue`.
+pub fn decompress_within(
+    compression: Compression,
+    packed: &[u8],
+    bytes_max: usize,
+    is_overdue: &dyn Fn() -> bool,
+) -> io::Result<Vec<u8>> {
+    let mut plain = Vec::new();
+    let stream = Decoder::new(compression, packed, is_overdue)?;
+    if stream.take(bytes_max as u64 + 1).read_to_end(&mut plain)? > bytes_max {
+        return Err(io::Error::other(format!(
+            "it decompresses to more than {bytes_max} bytes"
+        )));
+    }
+    Ok(plain)
+}
+
 /// Whether decoding `packed_bytes` takes a few milliseconds at most, if the caller limits the output.
 pub fn is_cheap_to_decode(compression: Compression, packed_bytes: usize) -> bool {
     match compression {
@@ -148,6 +165,16 @@ mod tests {
                 .read_to_end(&mut unpacked)
                 .unwrap();
             assert!(unpacked == records, "{compression:?}");
+        }
+    }
+
+    #[test]
+    fn decompression_within_a_limit_refuses_one_byte_more() {
+        for compression in Compression::ALL {
+            let packed = compress(compression, &[0; 100_000][..]).unwrap();
+            let within = |bytes_max| decompress_within(compression, &packed, bytes_max, &|| false);
+            assert_eq!(within(100_000).unwrap().len(), 100_000, "{compression:?}");
+            assert!(within(99_999).is_err(), "{compression:?}");
         }
     }
 

@@ -76,6 +76,7 @@ error_codes! {
     EndTxnResponse { error_code }
     ExpireDelegationTokenResponse { error_code }
     FindCoordinatorResponse { error_code, coordinators { error_code } }
+    GetTelemetrySubscriptionsResponse { error_code }
     HeartbeatResponse { error_code }
     IncrementalAlterConfigsResponse { responses { error_code } }
     InitProducerIdResponse { error_code }
@@ -95,6 +96,7 @@ error_codes! {
         groups { error_code, topics { partitions { error_code } } }
     }
     OffsetForLeaderEpochResponse { topics { partitions { error_code } } }
+    PushTelemetryResponse { error_code }
     RemoveRaftVoterResponse { error_code }
     RenewDelegationTokenResponse { error_code }
     SaslAuthenticateResponse { error_code }

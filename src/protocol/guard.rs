@@ -580,6 +580,20 @@ const SCHEMAS: &[Schema] = &[
         fields: &[all(TEXTS), all(INT8)],
     },
     Schema {
+        key: ApiKey::GetTelemetrySubscriptions,
+        fields: &[all(UUID)],
+    },
+    Schema {
+        key: ApiKey::PushTelemetry,
+        fields: &[
+            all(UUID),
+            all(INT32),
+            all(INT8),
+            all(INT8),
+            all(Shape::Bytes),
+        ],
+    },
+    Schema {
         key: ApiKey::ListConfigResources,
         fields: &[from(1, INT8S)],
     },

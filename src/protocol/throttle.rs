@@ -118,6 +118,8 @@ mod tests {
             ListTransactions ListTransactionsResponse
             ConsumerGroupHeartbeat ConsumerGroupHeartbeatResponse
             ConsumerGroupDescribe ConsumerGroupDescribeResponse
+            GetTelemetrySubscriptions GetTelemetrySubscriptionsResponse
+            PushTelemetry PushTelemetryResponse
             ListConfigResources ListConfigResourcesResponse
             DescribeTopicPartitions DescribeTopicPartitionsResponse
             AddRaftVoter AddRaftVoterResponse

@@ -92,6 +92,8 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::ListTransactions, 0, 2),
     range(ApiKey::ConsumerGroupHeartbeat, 0, 1),
     range(ApiKey::ConsumerGroupDescribe, 0, 1),
+    range(ApiKey::GetTelemetrySubscriptions, 0, 0),
+    range(ApiKey::PushTelemetry, 0, 0),
     range(ApiKey::ListConfigResources, 0, 1),
     range(ApiKey::DescribeTopicPartitions, 0, 0),
     range(ApiKey::ShareGroupHeartbeat, 1, 1),

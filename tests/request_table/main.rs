@@ -18,6 +18,7 @@ mod support;
 mod answers;
 mod assignors;
 mod authorization;
+mod client_metrics;
 mod cluster;
 mod configs;
 mod consumers;
@@ -64,6 +65,7 @@ fn requests_are_answered_as_by_kafka() {
     shares::ask(&mut table);
     transactions::ask(&mut table);
     group_configs::ask(&mut table);
+    client_metrics::ask(&mut table);
     security::ask(&mut table);
     sasl::ask_without_sasl(&mut table);
     patterns::ask(&mut table);

@@ -10,6 +10,7 @@ pub mod backlog;
 pub mod batch;
 pub mod calls;
 pub mod certificates;
+pub mod client_metrics;
 pub mod floods;
 pub mod groups;
 pub mod log_dirs;

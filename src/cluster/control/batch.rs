@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::Answer;
 use crate::controller::draft::Drafts;
 use crate::controller::elect_leaders::{self, ElectionResults, ElectionType};
-use crate::controller::group_configs::{self, GroupEdits, GroupRefusals};
 use crate::controller::links::{self, LinkCommand, LinkReply};
+use crate::controller::named_configs::{self, Named, NamedEdits, NamedRefusals};
 use crate::controller::reassign::{self, ReassignErrors, Reassignments};
 use crate::controller::security::{self, SecurityRefusals};
 use crate::controller::stop_permit::{self, PermitRequest};
@@ -41,10 +41,11 @@ pub enum Request {
     StopPermit(PermitRequest, flume::Sender<Answer<()>>),
     /// The control plane passes it to the quorum's leader.
     Quorum(QuorumRequest, flume::Sender<Answer<QuorumDescription>>),
-    AlterGroupConfigs {
-        edits: GroupEdits,
+    AlterNamedConfigs {
+        kind: Named,
+        edits: NamedEdits,
         validate_only: bool,
-        reply: flume::Sender<Answer<GroupRefusals>>,
+        reply: flume::Sender<Answer<NamedRefusals>>,
     },
     AlterSecurity {
         changes: Vec<SecurityChange>,
@@ -70,7 +71,7 @@ impl Request {
             Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::StopPermit(_, reply) => drop(reply.try_send(Err(error))),
-            Self::AlterGroupConfigs { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::AlterNamedConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
             Self::StoreInitialUsers(_, reply) => drop(reply.try_send(Err(error))),
             Self::ElectLeaders { reply, .. } => drop(reply.try_send(Err(error))),
@@ -143,12 +144,13 @@ impl Batch {
             Request::Command(command, reply) => {
                 respond(reply, self.decide_command(command, context))
             }
-            Request::AlterGroupConfigs {
+            Request::AlterNamedConfigs {
+                kind,
                 edits,
                 validate_only,
                 reply,
             } => {
-                let (entries, refusals) = group_configs::decide(&self.image, edits.clone());
+                let (entries, refusals) = named_configs::decide(&self.image, *kind, edits.clone());
                 let entries = if *validate_only { Vec::new() } else { entries };
                 respond(reply, self.add(entries).map(|()| refusals))
             }

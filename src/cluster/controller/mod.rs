@@ -24,7 +24,7 @@ mod assign;
 mod configs;
 mod error;
 mod features;
-pub mod group_configs;
+pub mod named_configs;
 mod partitions;
 mod topics;
 

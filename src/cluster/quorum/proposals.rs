@@ -88,6 +88,7 @@ impl<F: MetadataFiles> Quorum<F> {
             | MetadataEntry::Record(
                 MetadataRecord::TopicCreated { .. } | MetadataRecord::PartitionsAdded { .. },
             ) => true,
+            MetadataEntry::ClientSubscriptionReplaced { overrides, .. } => !overrides.is_empty(),
             MetadataEntry::Security(change) => !change.is_removal(),
             _ => false,
         };

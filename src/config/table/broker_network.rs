@@ -105,6 +105,6 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["socket.send.buffer.bytes", Int, "102400", Any, High, ReadOnly, Effective,
       "SO_SNDBUF of client connections, in bytes. Applies only when set; otherwise, and with -1, \
        the kernel autotunes the buffer."],
-    ["telemetry.max.bytes", Int, "1048576", AtLeast(1), Low, ReadOnly, Inert(TELEMETRY),
-      "The largest push of client metrics (KIP-714), in bytes."],
+    ["telemetry.max.bytes", Int, "1048576", AtLeast(1), Low, ReadOnly, Effective,
+      "The largest push of client metrics (KIP-714), in bytes, both compressed and decompressed."],
 };

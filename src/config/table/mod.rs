@@ -13,6 +13,7 @@ mod broker_network;
 mod broker_security;
 mod broker_tiered;
 mod classes;
+pub(super) mod client_metrics;
 pub(super) mod group;
 mod own;
 mod reasons;

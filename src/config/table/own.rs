@@ -85,6 +85,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.memory.bytes", Long, "0", AtLeast(0), High, ReadOnly, Effective,
       "Memory for the whole broker, in bytes. The budgets that are not set shrink to fit it. 0 means \
        the control group's limit, or else the machine's memory."],
+    ["ringmain.metrics.max.client.bytes", Long, "33554432", AtLeast(0), Low, ReadOnly, Effective,
+      "The most bytes that the series pushed by clients take in `/metrics`, and about as much memory. \
+       One client gets at most a 32nd."],
     ["ringmain.metrics.max.groups", Int, "5000", AtLeast(0), Low, ReadOnly, Effective,
       "The most pairs of a consumer group and a topic that have their own series in `/metrics`."],
     ["ringmain.metrics.max.partitions", Int, "10000", AtLeast(0), Low, ReadOnly, Effective,

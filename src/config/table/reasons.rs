@@ -46,7 +46,6 @@ pub(super) const SHARE_ASSIGNOR: &str =
     "share groups have one assignor, which runs with the next heartbeat";
 pub(super) const SHARE_STATE: &str = "share groups keep their state in `__consumer_offsets`";
 pub(super) const STREAMS: &str = "streams groups are not supported yet";
-pub(super) const TELEMETRY: &str = "client telemetry is not supported yet";
 pub(super) const THREADS: &str = "one executor per core does all work, see `ringmain.cores`";
 pub(super) const THROTTLES: &str = "replication throttles use a token bucket, not sample windows";
 pub(super) const TIER_CACHE: &str = "`ringmain.tier.cache.bytes` holds indexes too";

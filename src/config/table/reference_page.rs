@@ -20,6 +20,9 @@ fn the_page_matches_the_settings_table() {
         &sections("broker", broker_settings(), broker_row),
         &sections("topic", topic_settings(), topic_row),
         &sections("group", super::group::ROWS.iter(), |it| row(it, "")),
+        &sections("client metrics", super::client_metrics::ROWS.iter(), |it| {
+            row(it, "")
+        }),
     ]
     .concat();
     if std::env::var_os("RINGMAIN_UPDATE_DOCS").is_some() {

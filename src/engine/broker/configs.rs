@@ -1,10 +1,13 @@
 //! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
 
+mod client_metrics;
 mod cordon;
 mod families;
 mod group;
 mod loggers;
 mod security;
+
+use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -19,7 +22,7 @@ use ringmain_base::log::warn;
 
 use super::errors::{ResponseError, alter_code, controller_code, text};
 use super::{Broker, repeated};
-use ringmain_cluster::controller::group_configs::{GroupEdits, GroupRefusals};
+use ringmain_cluster::controller::named_configs::{Named, NamedEdits};
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use ringmain_cluster::image::ELECTION_SETTINGS;
 use ringmain_cluster::pools;
@@ -39,9 +42,6 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const BROKER_LOGGER: i8 = 8;
 pub(super) const CLIENT_METRICS: i8 = 16;
-
-const NO_CLIENT_METRICS: &str = "Ringmain does not support client metrics (KIP-714), so it has no subscriptions. \
-    Collect the metrics from the clients themselves.";
 pub(super) const GROUP: i8 = 32;
 
 pub(super) const NAMED_TWICE: &str = "Each resource must appear at most once.";
@@ -82,24 +82,28 @@ pub async fn describe_configs(
             request.include_documentation,
         );
         let image = broker.image();
-        let group = (resource.resource_type == GROUP)
-            .then(|| image.group_overrides(&resource.resource_name));
+        let named = match resource.resource_type {
+            GROUP => Some((Named::Group, group::SOURCE)),
+            CLIENT_METRICS => Some((Named::ClientMetrics, client_metrics::SOURCE)),
+            _ => None,
+        };
+        let own =
+            named.map(|(kind, source)| (kind.overrides(&image, &resource.resource_name), source));
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);
         results.push(match described {
             Ok(settings) => {
                 let configs = settings.into_iter().map(|one| {
-                    let is_override = group.is_some_and(|it| it.contains_key(one.name));
+                    let own = own.filter(|(overrides, _)| overrides.contains_key(one.name));
                     let config = described_setting(
                         one,
                         request.include_synonyms,
                         request.include_documentation,
                     );
-                    if is_override {
-                        group::mark_override(config)
-                    } else {
-                        config
+                    match own {
+                        Some((_, source)) => with_source(config, source),
+                        None => config,
                     }
                 });
                 result.with_configs(configs.chain(of_families).collect())
@@ -150,7 +154,12 @@ fn describe_resource(
             )),
             Err(_) => invalid_request(format!("Broker id must be an integer, but it is: {name}")),
         },
-        CLIENT_METRICS => invalid_request(NO_CLIENT_METRICS.to_owned()),
+        CLIENT_METRICS => {
+            client_metrics::check_name(name)?;
+            let image = broker.image();
+            let own = Named::ClientMetrics.overrides(&image, name);
+            Ok(ringmain_config::client_metrics::describe(own, wanted))
+        }
         kind => invalid_request(format!("Unsupported resource type: {kind}")),
     }
 }
@@ -181,6 +190,17 @@ fn described_setting(
         .with_documentation(with_documentation.then(|| text(&described.documentation)))
 }
 
+/// For the own value of a group or subscription, whose sources `config::Source` lacks.
+fn with_source(
+    mut config: DescribeConfigsResourceResult,
+    source: i8,
+) -> DescribeConfigsResourceResult {
+    if let Some(synonym) = config.synonyms.first_mut() {
+        synonym.source = source;
+    }
+    config.with_config_source(source)
+}
+
 /// One resource of an alteration: the words of the request, and what they come to.
 struct Alteration {
     kind: i8,
@@ -192,7 +212,7 @@ struct Alteration {
 
 enum Edit {
     TopicOrBroker(ConfigChange),
-    Group(ConfigEdit),
+    Named(Named, ConfigEdit),
     Loggers(loggers::LevelChanges),
 }
 
@@ -204,12 +224,13 @@ enum Wish {
 }
 
 impl Alteration {
-    fn new(broker: &Broker, kind: i8, name: &str, wish: Wish) -> Self {
+    async fn new(broker: &Broker, kind: i8, name: &str, wish: Wish) -> Self {
         let proposed = security::proposed_settings(broker, kind, name, &wish);
         let change = match kind {
-            GROUP => {
-                group::check_id(name).map(|()| Edit::Group(group::edit(broker.config(), wish)))
-            }
+            GROUP => group::check_id(name)
+                .map(|()| Edit::Named(Named::Group, group::edit(broker.config(), wish))),
+            CLIENT_METRICS => (client_metrics::edit(broker, name, wish).await)
+                .map(|edit| Edit::Named(Named::ClientMetrics, edit)),
             // As in Kafka, AlterConfigs does not know this type.
             BROKER_LOGGER if let Wish::Change(changes) = &wish => {
                 loggers::check(broker.node_id(), name, changes).map(Edit::Loggers)
@@ -244,7 +265,6 @@ fn resource_of(broker: &Broker, kind: i8, name: &str) -> Result<ConfigResource, 
             Ok(BrokerScope::ThisBroker) => Ok(ConfigResource::Broker(broker.node_id())),
             Err(error) => Err((alter_code(&error), error.to_string())),
         },
-        CLIENT_METRICS => invalid_request(NO_CLIENT_METRICS.to_owned()),
         _ => invalid_request(format!("Unknown resource type {kind}")),
     }
 }
@@ -376,7 +396,8 @@ fn refuse_repeated(alterations: &mut [Alteration]) {
 
 pub async fn alter_configs(broker: &Broker, request: AlterConfigsRequest) -> AlterConfigsResponse {
     use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
-    let alterations = request.resources.into_iter().map(|resource| {
+    let mut alterations = Vec::new();
+    for resource in request.resources {
         let named: Vec<(String, Option<String>)> = resource
             .configs
             .into_iter()
@@ -387,14 +408,10 @@ pub async fn alter_configs(broker: &Broker, request: AlterConfigsRequest) -> Alt
                 )
             })
             .collect();
-        Alteration::new(
-            broker,
-            resource.resource_type,
-            &resource.resource_name,
-            Wish::Replace(named),
-        )
-    });
-    let results = alter_all(broker, alterations.collect(), request.validate_only).await;
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        alterations.push(Alteration::new(broker, kind, name, Wish::Replace(named)).await);
+    }
+    let results = alter_all(broker, alterations, request.validate_only).await;
     let responses = results.into_iter().map(|(kind, name, refusal)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -414,7 +431,8 @@ pub async fn incremental_alter_configs(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-    let alterations = request.resources.into_iter().map(|resource| {
+    let mut alterations = Vec::new();
+    for resource in request.resources {
         let changes = resource
             .configs
             .into_iter()
@@ -424,14 +442,10 @@ pub async fn incremental_alter_configs(
                 value: config.value.map(|value| value.to_string()),
             })
             .collect();
-        Alteration::new(
-            broker,
-            resource.resource_type,
-            &resource.resource_name,
-            Wish::Change(changes),
-        )
-    });
-    let results = alter_all(broker, alterations.collect(), request.validate_only).await;
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        alterations.push(Alteration::new(broker, kind, name, Wish::Change(changes)).await);
+    }
+    let results = alter_all(broker, alterations, request.validate_only).await;
     let responses = results.into_iter().map(|(kind, name, refusal)| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(kind)
@@ -460,23 +474,25 @@ async fn alter_all(
             one.change = Err(refusal);
         }
     }
-    let (mut changes, mut group_edits) = (Vec::new(), GroupEdits::new());
+    let (mut changes, mut named_edits) = (Vec::new(), BTreeMap::<Named, NamedEdits>::new());
     for one in &alterations {
         match &one.change {
             Ok(Edit::TopicOrBroker(change)) => changes.push(change.clone()),
-            Ok(Edit::Group(edit)) => drop(group_edits.insert(one.name.clone(), edit.clone())),
+            Ok(Edit::Named(kind, edit)) => {
+                let edits = named_edits.entry(*kind).or_default();
+                edits.insert(one.name.clone(), edit.clone());
+            }
             Ok(Edit::Loggers(changes)) if !validate_only => changes.apply(),
             Ok(Edit::Loggers(_)) | Err(_) => {}
         }
     }
-    let group_refusals = if group_edits.is_empty() {
-        Ok(GroupRefusals::new())
-    } else {
-        broker
+    let mut named_refusals = BTreeMap::new();
+    for (kind, edits) in named_edits {
+        let refusals = broker
             .control
-            .alter_group_configs(group_edits, validate_only)
-            .await
-    };
+            .alter_named_configs(kind, edits, validate_only);
+        named_refusals.insert(kind, refusals.await);
+    }
     let reply = if changes.is_empty() {
         Ok(Reply::ConfigsAltered(Vec::new()))
     } else {
@@ -495,7 +511,7 @@ async fn alter_all(
             let refused = match (&one.change, &reply) {
                 (Err(refusal), _) => Some(refusal.clone()),
                 (Ok(Edit::Loggers(_)), _) => None,
-                (Ok(Edit::Group(_)), _) => match &group_refusals {
+                (Ok(Edit::Named(kind, _)), _) => match &named_refusals[kind] {
                     Ok(refusals) => refusals.get(&one.name).map(as_refusal),
                     Err(error) => Some(as_refusal(error)),
                 },
@@ -513,20 +529,20 @@ async fn alter_all(
         .collect()
 }
 
-/// The resources that have settings. Client metrics have none here.
+/// The resources that have settings.
 pub fn list_config_resources(
     broker: &Broker,
     version: i16,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     use kafka_protocol::messages::list_config_resources_response::ConfigResource;
-    // Version 0 could ask for client metrics only.
+    let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     let wanted = match version {
+        // Version 0 could ask for client metrics only.
         0 => vec![CLIENT_METRICS],
-        _ if request.resource_types.is_empty() => vec![TOPIC, BROKER, BROKER_LOGGER, GROUP],
+        _ if request.resource_types.is_empty() => known.to_vec(),
         _ => request.resource_types,
     };
-    let known = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     if wanted.iter().any(|kind| !known.contains(kind)) {
         return ListConfigResourcesResponse::default()
             .with_error_code(ResponseError::UnsupportedVersion.code());
@@ -544,6 +560,10 @@ pub fn list_config_resources(
     for kind in [BROKER_LOGGER, BROKER] {
         let brokers = image.brokers().filter(|_| wanted.contains(&kind));
         resources.extend(brokers.map(|node| resource(kind, &node.id.to_string())));
+    }
+    if wanted.contains(&CLIENT_METRICS) {
+        let names = image.client_subscriptions().keys();
+        resources.extend(names.map(|name| resource(CLIENT_METRICS, name)));
     }
     if wanted.contains(&GROUP) {
         resources.extend(image.configured_groups().map(|(id, _)| resource(GROUP, id)));

@@ -18,7 +18,7 @@ use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
 use super::context::RequestContext;
 use super::throttling::Meter;
-use super::{Broker, features, fetch, members, produce, share};
+use super::{Broker, features, fetch, members, produce, share, telemetry};
 use crate::net::connection::ServiceState;
 use crate::net::{
     ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service,
@@ -136,6 +136,7 @@ impl BrokerService {
             header.client_id.as_deref(),
         );
         if api.key == ApiKey::ApiVersions {
+            telemetry::note_software(charge.usage(), &header, &frame.bytes);
             return match features::handshake(&self.0, &header, &frame.bytes) {
                 Ok(bytes) => {
                     // In every version, the code follows the length and the correlation id.
@@ -220,6 +221,7 @@ impl BrokerService {
             context: &context,
             connection,
             header: &header,
+            usage: charge.usage(),
         };
         let request = Request::new(&header, frame, charge.trace());
         match answer(api, call, &request).await {
@@ -441,6 +443,12 @@ async fn answer(key: ApiKey, call: Call<'_>, request: &Request<'_>) -> Result<By
         ApiKey::AddRaftVoter => request.serve::<api::AddRaftVoterRequest>(call).await,
         ApiKey::RemoveRaftVoter => request.serve::<api::RemoveRaftVoterRequest>(call).await,
         ApiKey::ListConfigResources => request.serve::<api::ListConfigResourcesRequest>(call).await,
+        ApiKey::GetTelemetrySubscriptions => {
+            request
+                .serve::<api::GetTelemetrySubscriptionsRequest>(call)
+                .await
+        }
+        ApiKey::PushTelemetry => request.serve::<api::PushTelemetryRequest>(call).await,
         ApiKey::SaslHandshake => request.serve::<api::SaslHandshakeRequest>(call).await,
         ApiKey::SaslAuthenticate => request.serve::<api::SaslAuthenticateRequest>(call).await,
         ApiKey::DescribeAcls => request.serve::<api::DescribeAclsRequest>(call).await,

@@ -20,7 +20,12 @@ use ringmain_protocol::versions::{
 
 /// ApiVersions, which has rules of its own (KIP-511).
 pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Result<Bytes, String> {
-    handshake_for(&broker.image(), Some(broker.node_id()), APIS, header, frame)
+    let image = broker.image();
+    let apis = APIS
+        .iter()
+        .filter(|it| super::telemetry::is_advertised(&image, it.key));
+    let apis: Vec<ApiRange> = apis.copied().collect();
+    handshake_for(&image, Some(broker.node_id()), &apis, header, frame)
 }
 
 /// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.

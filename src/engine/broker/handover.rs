@@ -1,4 +1,4 @@
-//! The broker's part in moving a connection to another core: counting its traffic, and handing over its fetch sessions.
+//! The broker's part in moving a connection to another core: counting its traffic, and handing over its fetch sessions and software name.
 
 use super::Broker;
 use super::fetch_session::{DetachedSessions, NO_SESSION};
@@ -6,6 +6,12 @@ use crate::net::connection::ServiceState;
 use crate::net::usage::ConnectionUsage;
 use crate::shard::messages::PartitionKey;
 use ringmain_base::TimestampMs;
+use ringmain_protocol::api_versions::ClientSoftware;
+
+struct Detached {
+    sessions: DetachedSessions,
+    software: Option<Box<ClientSoftware>>,
+}
 
 impl Broker {
     /// Counts one request's bytes of records.
@@ -40,7 +46,10 @@ impl Broker {
             return None;
         }
         let ids = usage.fetch_sessions.take();
-        Some(Box::new(self.fetch_sessions.borrow_mut().detach(&ids)))
+        Some(Box::new(Detached {
+            sessions: self.fetch_sessions.borrow_mut().detach(&ids),
+            software: usage.software.take(),
+        }))
     }
 
     /// False if the cache has no room for the connection's fetch sessions.
@@ -51,8 +60,12 @@ impl Broker {
     ) -> bool {
         let mut cache = self.fetch_sessions.borrow_mut();
         cache.set_cores(self.shard.connection_cores());
-        let sessions = state.downcast_mut::<DetachedSessions>();
-        let ids = sessions.and_then(|sessions| cache.attach(sessions, TimestampMs::now()));
+        let Some(Detached { sessions, software }) = state.downcast_mut::<Detached>() else {
+            return false;
+        };
+        // A copy, because a connection that is refused here takes its state back.
+        usage.software.replace(software.clone());
+        let ids = cache.attach(sessions, TimestampMs::now());
         ids.map(|ids| usage.fetch_sessions.replace(ids)).is_some()
     }
 }

@@ -3,7 +3,7 @@
 //! Reading order: [`dispatch`] (from a frame to a handler), `authorization` (what each API requires), the handlers by API family
 //! ([`produce`], [`fetch`] with its [`fetch_session`]s, [`offsets`], [`producer_ids`], [`markers`]; [`metadata`],
 //! [`topics`], [`replicas`], [`log_dirs`], [`configs`], [`quotas`], [`features`]; for groups [`groups`], [`members`],
-//! [`consumers`], [`committed`], [`transactional_offsets`], `share`; [`transactions`]), and [`errors`] (the one table of
+//! [`consumers`], [`committed`], [`transactional_offsets`], `share`; [`transactions`]; `telemetry`), and [`errors`] (the one table of
 //! error codes).
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
@@ -39,6 +39,7 @@ mod replica_selector;
 pub mod replicas;
 pub mod security_changes;
 mod share;
+mod telemetry;
 mod throttling;
 mod topic_ids;
 pub mod topics;

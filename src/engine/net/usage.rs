@@ -4,6 +4,7 @@ use std::any::Any;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 
 use ringmain_base::ShardId;
+use ringmain_protocol::api_versions::ClientSoftware;
 
 /// The service counts; whoever serves the connection takes the counts.
 #[derive(Debug, Default)]
@@ -14,6 +15,8 @@ pub struct ConnectionUsage {
     pub fetch_sessions: RefCell<Vec<i32>>,
     /// What the service remembers of the last fetch without a session.
     pub last_fetch: RefCell<Option<Box<dyn Any>>>,
+    /// From its last ApiVersions request that named one.
+    pub software: RefCell<Option<Box<ClientSoftware>>>,
     /// Set once the connection has opened a share session. Dropping it ends those sessions.
     pub share_sessions: OnceCell<Box<dyn Any>>,
 }

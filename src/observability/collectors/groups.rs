@@ -90,7 +90,7 @@ pub(super) fn encode(
 
 /// The text format escapes quotes, backslashes and line feeds only. An id that is long or has other control characters
 /// is cut and made printable, and gets its checksum to stay distinct.
-pub(super) fn label_of(id: &str) -> Cow<'_, str> {
+pub(crate) fn label_of(id: &str) -> Cow<'_, str> {
     let is_plain = |character| character == '\n' || !needs_escape(character);
     if id.len() <= LABEL_BYTES_MAX && id.chars().all(is_plain) {
         return id.into();

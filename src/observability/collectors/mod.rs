@@ -24,6 +24,8 @@ use prometheus_client::registry::Registry;
 use super::node_metrics::NodeMetrics;
 use super::shard_metrics::ShardMetrics;
 
+pub(crate) use groups::label_of;
+
 pub(super) fn register(
     registry: &mut Registry,
     shards: &[Arc<ShardMetrics>],

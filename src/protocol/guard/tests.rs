@@ -209,6 +209,10 @@ fn samples() -> Samples {
         let kinds = if version >= 1 { vec![2, 4] } else { vec![] };
         ListConfigResourcesRequest::default().with_resource_types(kinds)
     });
+    samples.add(|_| kafka_protocol::messages::GetTelemetrySubscriptionsRequest::default());
+    samples.add(|_| {
+        kafka_protocol::messages::PushTelemetryRequest::default().with_metrics("metrics".into())
+    });
     samples.add(|_| DescribeClusterRequest::default());
     samples.add(|_| {
         let cursor = Cursor::default().with_topic_name(name());

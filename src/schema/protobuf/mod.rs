@@ -19,7 +19,7 @@ mod record;
 mod tests;
 mod text;
 mod types;
-mod wire;
+pub mod wire;
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! Protobuf's binary encoding, which records and descriptors share.
+//! Protobuf's binary encoding, which records, descriptors and client metrics share.
 
 use super::ast::{FIELD_NUMBER_MAX, Scalar};
 use super::types::Kind;
@@ -6,7 +6,7 @@ use crate::SchemaError;
 
 /// Numbered as in a field's tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WireType {
+pub enum WireType {
     Varint = 0,
     Fixed64 = 1,
     Bytes = 2,
@@ -14,7 +14,7 @@ pub(super) enum WireType {
 }
 
 impl WireType {
-    pub fn of(kind: Kind) -> Self {
+    pub(super) fn of(kind: Kind) -> Self {
         use Scalar::*;
         match kind {
             Kind::Scalar(Double | Fixed64 | Sfixed64) => Self::Fixed64,
@@ -28,20 +28,20 @@ impl WireType {
 
 /// A value whose type is not known yet. The default is every type's zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Raw<'a> {
+pub struct Raw<'a> {
     pub bits: u64,
     pub bytes: &'a [u8],
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Tagged<'a> {
+pub struct Tagged<'a> {
     pub number: i32,
     pub wire_type: WireType,
     pub raw: Raw<'a>,
 }
 
 /// Holds what is left to read.
-pub(super) struct Reader<'a>(pub &'a [u8]);
+pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
     /// Skips groups.
@@ -114,7 +114,7 @@ fn malformed(problem: &str) -> SchemaError {
 }
 
 #[derive(Default)]
-pub(super) struct Writer(pub Vec<u8>);
+pub struct Writer(pub Vec<u8>);
 
 impl Writer {
     pub fn integer(&mut self, number: i32, value: i64) {

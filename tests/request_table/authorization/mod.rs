@@ -112,6 +112,7 @@ fn ask_as_each_user(table: &mut Table, world: &World) {
         transactions::ask(table, world);
         cluster::ask(table, world);
         acls::ask(table);
+        super::client_metrics::ask_without_rights(table);
         super::delegation_tokens::ask(table);
         assert_all_asked(table, user);
     }

@@ -90,3 +90,32 @@ fn a_node_that_lacks_the_level_is_refused() {
     network.start_release(4, 1, 2);
     assert_eq!(network.level(), 2);
 }
+
+#[test]
+fn a_subscription_to_client_metrics_waits_for_the_last_upgraded_node() {
+    use crate::controller::ConfigEdit;
+    use crate::controller::named_configs::Named;
+    let mut network = Network::of_three();
+    for (level, subscriptions) in [(2, 0), (3, 1)] {
+        network.start_release(3, 1, level);
+        network.wait_ready();
+        network.pass_ms(500);
+        let edit = ConfigEdit::from_fn(|_| Ok([("metrics".to_owned(), "*".to_owned())].into()));
+        let (reply, answer) = flume::bounded(1);
+        let request = crate::control::Request::AlterNamedConfigs {
+            kind: Named::ClientMetrics,
+            edits: [("all".to_owned(), edit)].into(),
+            validate_only: false,
+            reply,
+        };
+        network.handle(1, Event::Request(request));
+        network.within_ms(5100, |_| !answer.is_empty());
+        let error = answer.recv().unwrap().err();
+        assert_eq!(
+            error.is_some_and(|it| it.message.contains("Upgrade all nodes")),
+            level == 2
+        );
+        network.pass_ms(500);
+        assert_eq!(network.image(3).client_subscriptions().len(), subscriptions);
+    }
+}

@@ -126,6 +126,7 @@ fn audit(context: &RequestContext, verb: &str, kind: i8, name: &str, keys: &[Str
     let resource = match kind {
         TOPIC => format!("topic {name}"),
         GROUP => format!("group {}", shorten(name)),
+        CLIENT_METRICS => format!("client metrics subscription {}", shorten(name)),
         BROKER_LOGGER => format!("the loggers of broker {}", shorten(name)),
         _ if name.is_empty() => "all brokers".to_owned(),
         _ => format!("broker {}", shorten(name)),

@@ -17,6 +17,7 @@ mod offsets;
 pub(super) mod records;
 mod security;
 mod shares;
+mod telemetry;
 mod topics;
 mod transactions;
 
@@ -28,6 +29,7 @@ use super::context::RequestContext;
 use super::errors::ResponseError;
 use super::{Broker, repeated};
 use crate::net::ConnectionContext;
+use crate::net::usage::ConnectionUsage;
 use ringmain_protocol::frame::RequestHeader;
 
 const TOPIC_DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
@@ -41,6 +43,7 @@ pub(super) struct Call<'a> {
     pub context: &'a RequestContext,
     pub connection: &'a ConnectionContext,
     pub header: &'a RequestHeader,
+    pub usage: &'a ConnectionUsage,
 }
 
 impl Call<'_> {

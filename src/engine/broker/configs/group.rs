@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use ringmain_base::log::warn;
 
 use super::{Refusal, Wish, invalid_request, refused};
@@ -11,7 +10,7 @@ use ringmain_cluster::controller::ConfigEdit;
 use ringmain_config::{BrokerConfig, group_overrides};
 
 /// The config source of a group's own value.
-const DYNAMIC_GROUP_CONFIG: i8 = 8;
+pub(super) const SOURCE: i8 = 8;
 
 pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
     match id.len() {
@@ -34,13 +33,4 @@ pub(super) fn edit(config: Arc<BrokerConfig>, wish: Wish) -> ConfigEdit {
         }
         Ok(altered.entries)
     })
-}
-
-pub(super) fn mark_override(
-    mut config: DescribeConfigsResourceResult,
-) -> DescribeConfigsResourceResult {
-    if let Some(synonym) = config.synonyms.first_mut() {
-        synonym.source = DYNAMIC_GROUP_CONFIG;
-    }
-    config.with_config_source(DYNAMIC_GROUP_CONFIG)
 }

@@ -75,6 +75,7 @@ impl Postponed {
                 context: &self.context,
                 connection: &self.connection,
                 header: &self.header,
+                usage: charge.usage(),
             };
             match answer(api, call, &request).await {
                 Ok(response) if !charge.admit_repeatable(response.len()) => bytes = response.len(),

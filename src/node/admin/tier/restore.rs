@@ -9,6 +9,7 @@ use super::origins::unrestored_uploads;
 use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use ringmain_base::text::printable;
 use ringmain_base::{Offset, ProducerId, TimestampMs};
+use ringmain_cluster::controller::named_configs::Named;
 use ringmain_cluster::controller::tiers::{RestoredTopic, TierRequest};
 use ringmain_cluster::controller::{
     Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
@@ -233,7 +234,10 @@ impl<S: Store> Restore<'_, S> {
             (group.clone(), ConfigEdit::from_fn(merged))
         };
         let edits = catalog.group_configs.iter().map(edit).collect();
-        let refusals = self.control.alter_group_configs(edits, dry_run).await?;
+        let refusals = self
+            .control
+            .alter_named_configs(Named::Group, edits, dry_run)
+            .await?;
         report.group_configs = catalog.group_configs.len() - refusals.len();
         report
             .problems

@@ -1,0 +1,193 @@
+//! GetTelemetrySubscriptions and PushTelemetry (KIP-714). The rules and the series are in `observability::client_metrics`.
+//!
+//! Both run on a worker thread, because they match patterns, decompress, and lock the node's table of clients.
+
+mod otlp;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::{
+    ApiKey, GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
+    PushTelemetryRequest, PushTelemetryResponse,
+};
+use ringmain_base::log::warn;
+use uuid::Uuid;
+
+use super::authorization::Call;
+use super::errors::{ResponseError, text};
+use crate::net::usage::ConnectionUsage;
+use ringmain_base::TopicId;
+use ringmain_cluster::MetadataImage;
+use ringmain_config::observability::ClientMetricsLimits;
+use ringmain_io::executor::thread_cpu_time;
+use ringmain_io::workers::{self, Lane};
+use ringmain_observability::client_metrics::instances::PushHeader;
+use ringmain_observability::client_metrics::series::Push;
+use ringmain_observability::client_metrics::subscriptions::Assignment;
+use ringmain_observability::client_metrics::{Client, ClientMetrics, bounded};
+use ringmain_observability::rate_limit::RateLimit;
+use ringmain_protocol::api_versions::ClientSoftware;
+use ringmain_protocol::batch::Compression;
+use ringmain_protocol::compression::decompress_within;
+use ringmain_protocol::frame::RequestHeader;
+
+/// Clients take the first that they have. The order is Kafka's.
+const COMPRESSIONS: [Compression; 4] = [
+    Compression::Zstd,
+    Compression::Lz4,
+    Compression::Gzip,
+    Compression::Snappy,
+];
+
+/// No size bounds the cost of gzip. Beyond it: INVALID_RECORD.
+const DECOMPRESSION_CPU_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Kafka's word for a client that has not named its software.
+const UNKNOWN_SOFTWARE: &str = "unknown";
+
+/// The APIs are served also without a subscription, for the clients that have connected earlier.
+pub(super) fn is_advertised(image: &MetadataImage, api: ApiKey) -> bool {
+    !matches!(
+        api,
+        ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry
+    ) || !image.client_subscriptions().is_empty()
+}
+
+/// Remembers what an ApiVersions request says of its client.
+pub(super) fn note_software(usage: &ConnectionUsage, header: &RequestHeader, frame: &[u8]) {
+    let body = frame.get(header.body_start..).unwrap_or_default();
+    if let Ok(software) = ClientSoftware::decode(body, header.api_version)
+        && software.is_valid()
+    {
+        usage.software.replace(Some(Box::new(ClientSoftware {
+            name: bounded(&software.name),
+            version: bounded(&software.version),
+        })));
+    }
+}
+
+pub(super) async fn get_subscriptions(
+    call: Call<'_>,
+    request: GetTelemetrySubscriptionsRequest,
+) -> GetTelemetrySubscriptionsResponse {
+    let id = match request.client_instance_id {
+        id if id.is_nil() => TopicId::random().0,
+        id => id,
+    };
+    on_worker(call, id, move |job| {
+        let (response, now) = (GetTelemetrySubscriptionsResponse::default(), Instant::now());
+        let verdict = job
+            .metrics
+            .instances(now)
+            .subscribe(job.client, job.assignment, now);
+        if let Err(error) = verdict {
+            return response.with_error_code(error.code());
+        }
+        response
+            .with_client_instance_id(id)
+            .with_subscription_id(job.assignment.id)
+            .with_accepted_compression_types(COMPRESSIONS.map(|it| it.code() as i8).into())
+            .with_push_interval_ms(job.assignment.interval_ms)
+            .with_telemetry_max_bytes(job.limits.push_bytes)
+            .with_delta_temporality(true)
+            .with_requested_metrics(job.assignment.metrics.iter().map(|it| text(it)).collect())
+    })
+    .await
+}
+
+pub(super) async fn push(call: Call<'_>, request: PushTelemetryRequest) -> PushTelemetryResponse {
+    let result = match request.client_instance_id {
+        // Kafka reserves these two.
+        id if id.as_u128() <= 1 => Err(ResponseError::InvalidRequest),
+        id => on_worker(call, id, move |job| job.push(&request)).await,
+    };
+    PushTelemetryResponse::default().with_error_code(result.err().map_or(0, |it| it.code()))
+}
+
+/// One request, on its worker thread.
+struct Job<'a> {
+    metrics: &'a ClientMetrics,
+    client: &'a Client,
+    assignment: &'a Assignment<'a>,
+    limits: ClientMetricsLimits,
+}
+
+async fn on_worker<T: Send + 'static>(
+    call: Call<'_>,
+    id: Uuid,
+    work: impl FnOnce(Job<'_>) -> T + Send + 'static,
+) -> T {
+    let (software_name, software_version) = match call.usage.software.borrow().as_deref() {
+        Some(it) => (it.name.clone(), it.version.clone()),
+        None => (UNKNOWN_SOFTWARE.to_owned(), UNKNOWN_SOFTWARE.to_owned()),
+    };
+    let client = Client {
+        // Kafka prints all its UUIDs alike.
+        instance_id: TopicId(id).to_string(),
+        client_id: bounded(call.header.client_id.as_deref().unwrap_or_default()),
+        principal: bounded(&call.connection.principal),
+        address: call.connection.peer,
+        software_name,
+        software_version,
+    };
+    let stored = Arc::clone(call.broker.image().client_subscriptions());
+    let limits = call.broker.config().client_metrics_limits();
+    let node = Arc::clone(call.broker.shard().metrics().node());
+    let job = move || {
+        let metrics = node.clients();
+        work(Job {
+            metrics,
+            client: &client,
+            assignment: &metrics.subscriptions(&stored).assign(&client),
+            limits,
+        })
+    };
+    workers::run(Lane::ClientMetrics, job).await
+}
+
+impl Job<'_> {
+    fn push(&self, request: &PushTelemetryRequest) -> Result<(), ResponseError> {
+        let compression = Compression::from_code(request.compression_type.into());
+        let header = PushHeader {
+            subscription_id: request.subscription_id,
+            is_terminating: request.terminating,
+            has_known_compression: compression.is_some(),
+            is_too_large: request.metrics.len() > self.limits.push_bytes as usize,
+        };
+        let now = Instant::now();
+        (self.metrics.instances(now)).admit_push(self.client, self.assignment, header, now)?;
+        let Some(compression) = compression.filter(|_| !request.metrics.is_empty()) else {
+            return Ok(());
+        };
+        let push = self.decode(compression, &request.metrics).map_err(|reason| {
+            static WARNINGS: RateLimit<1, 10> = RateLimit::new();
+            if WARNINGS.allows() {
+                warn!(
+                    peer = %self.client.address,
+                    client_id = ?self.client.client_id,
+                    reason,
+                    "a client's metrics are refused, so it stops pushing; if they are too large, subscribe to fewer or raise telemetry.max.bytes"
+                );
+            }
+            ResponseError::InvalidRecord
+        })?;
+        (self.metrics.instances(now)).store(self.client, push, self.limits.series_bytes, now);
+        Ok(())
+    }
+
+    fn decode(&self, compression: Compression, packed: &[u8]) -> Result<Push<'_>, String> {
+        let deadline = thread_cpu_time() + DECOMPRESSION_CPU_TIME_MAX;
+        let is_overdue = || thread_cpu_time() > deadline;
+        let plain = decompress_within(
+            compression,
+            packed,
+            self.limits.push_bytes as usize,
+            &is_overdue,
+        );
+        let plain = plain.map_err(|error| error.to_string())?;
+        let mut push = Push::new(self.assignment);
+        otlp::decode(&plain, &mut push).map_err(|error| format!("it is not OTLP: {error}"))?;
+        Ok(push)
+    }
+}

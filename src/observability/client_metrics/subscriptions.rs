@@ -1,0 +1,94 @@
+//! What the cluster's subscriptions ask of one client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Client;
+use ringmain_base::log::warn;
+use ringmain_base::text::printable;
+use ringmain_config::Entries;
+use ringmain_config::client_metrics::{INTERVAL_MS_DEFAULT, Subscription};
+
+const ALL_METRICS: &str = "*";
+
+/// The configs of each subscription, as the metadata has them.
+pub type Stored = BTreeMap<String, Entries>;
+
+#[derive(Default)]
+pub struct Subscriptions {
+    stored: Arc<Stored>,
+    compiled: Vec<Subscription>,
+}
+
+/// The union of the subscriptions that match a client.
+pub struct Assignment<'a> {
+    /// The same on every node, so that a client can push to any.
+    pub id: i32,
+    pub interval_ms: i32,
+    /// Prefixes of names, sorted; or only `*`.
+    pub metrics: Vec<&'a str>,
+    /// Those that begin with no other.
+    shortest: Vec<&'a str>,
+}
+
+impl Subscriptions {
+    pub(super) fn compile(stored: &Arc<Stored>) -> Self {
+        let compiled = stored.iter().filter_map(|(name, entries)| {
+            let compiled = Subscription::compile(entries).inspect_err(|error| {
+                let (name, error) = (printable(name), printable(&error.to_string()));
+                warn!(
+                    name,
+                    error, "a client metrics subscription is ignored; alter or delete it"
+                );
+            });
+            compiled.ok()
+        });
+        Self {
+            stored: Arc::clone(stored),
+            compiled: compiled.collect(),
+        }
+    }
+
+    pub(super) fn are_of(&self, stored: &Arc<Stored>) -> bool {
+        // This compares the addresses first.
+        self.stored == *stored
+    }
+
+    pub fn assign(&self, client: &Client) -> Assignment<'_> {
+        let host = client.address.ip().to_canonical().to_string();
+        let port = client.address.port().to_string();
+        let attributes: [&str; 6] = [
+            &client.instance_id,
+            &client.client_id,
+            &client.software_name,
+            &client.software_version,
+            &host,
+            &port,
+        ];
+        let (mut metrics, mut interval_ms) = (BTreeSet::new(), INTERVAL_MS_DEFAULT);
+        for subscription in self.compiled.iter().filter(|it| it.matches(attributes)) {
+            metrics.extend(subscription.metrics.iter().map(String::as_str));
+            interval_ms = interval_ms.min(subscription.interval_ms);
+        }
+        let metrics = match metrics.contains(ALL_METRICS) {
+            true => vec![ALL_METRICS],
+            false => Vec::from_iter(metrics),
+        };
+        let mut shortest = metrics.clone();
+        shortest.dedup_by(|later, earlier| later.starts_with(*earlier));
+        let identity = format!("{} {interval_ms} {}", client.instance_id, metrics.join(","));
+        Assignment {
+            id: crc32c::crc32c(identity.as_bytes()).cast_signed(),
+            interval_ms,
+            metrics,
+            shortest,
+        }
+    }
+}
+
+impl Assignment<'_> {
+    pub(super) fn includes(&self, name: &str) -> bool {
+        let not_after = &self.shortest[..self.shortest.partition_point(|it| *it <= name)];
+        self.metrics == [ALL_METRICS] || not_after.last().is_some_and(|it| name.starts_with(it))
+    }
+}
