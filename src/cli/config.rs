@@ -1,5 +1,6 @@
 //! `ringmain config`: the settings of running brokers.
 
+mod client_metrics;
 mod get;
 mod log_level;
 pub(super) mod placement;
@@ -31,6 +32,7 @@ Examples:
   ringmain config set max.connections=5000 --broker 2
   ringmain config unset log.retention.ms
   ringmain config log-level ringmain.storage=debug
+  ringmain config client-metrics all --metrics '*' # have clients push their metrics
 
 A broker's own value overrides the cluster default, which overrides its configuration file. For
 topic settings, see `ringmain topic alter`.")]
@@ -45,6 +47,7 @@ enum ConfigCommand {
     Set(SetArgs),
     Unset(UnsetArgs),
     LogLevel(log_level::LogLevelArgs),
+    ClientMetrics(client_metrics::ClientMetricsArgs),
 }
 
 /// Change dynamic settings of one broker, or the default for all brokers.
@@ -99,6 +102,7 @@ pub(super) fn run(args: ConfigArgs) -> Result<(), Failure> {
         ConfigCommand::Set(args) => alter(&args.target, &args.settings, &[]),
         ConfigCommand::Unset(args) => alter(&args.target, &[], &distinct(&args.names)),
         ConfigCommand::LogLevel(args) => log_level::run(&args),
+        ConfigCommand::ClientMetrics(args) => client_metrics::run(&args),
     }
 }
 

@@ -22,6 +22,7 @@ pub enum Resource<'a> {
     Broker(i32),
     Loggers(i32),
     BrokerDefault,
+    ClientMetrics(&'a str),
 }
 
 impl Resource<'_> {
@@ -29,16 +30,18 @@ impl Resource<'_> {
         const TOPIC: i8 = 2;
         const BROKER: i8 = 4;
         const BROKER_LOGGER: i8 = 8;
+        const CLIENT_METRICS: i8 = 16;
         match self {
             Self::Topic(_) => TOPIC,
             Self::Broker(_) | Self::BrokerDefault => BROKER,
             Self::Loggers(_) => BROKER_LOGGER,
+            Self::ClientMetrics(_) => CLIENT_METRICS,
         }
     }
 
     fn name(self) -> StrBytes {
         match self {
-            Self::Topic(name) => text(name),
+            Self::Topic(name) | Self::ClientMetrics(name) => text(name),
             Self::Broker(id) | Self::Loggers(id) => text(&id.to_string()),
             Self::BrokerDefault => text(""),
         }
@@ -52,6 +55,7 @@ impl fmt::Display for Resource<'_> {
             Self::Broker(id) => write!(f, "node {id}"),
             Self::Loggers(id) => write!(f, "the loggers of node {id}"),
             Self::BrokerDefault => f.write_str("the cluster"),
+            Self::ClientMetrics(name) => write!(f, "subscription `{name}`"),
         }
     }
 }

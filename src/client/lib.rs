@@ -20,6 +20,7 @@ pub(crate) mod acls;
 pub mod broker_configs;
 pub mod broker_settings;
 mod brokers;
+pub mod client_metrics;
 pub mod cluster;
 mod compat;
 pub mod configs;
