@@ -3,6 +3,7 @@ import { tmpdir } from "node:os";
 import { parseArgs } from "node:util";
 import type { Browser } from "playwright-core";
 import { administration } from "./steps/administration";
+import { clients } from "./steps/clients";
 import { failures } from "./steps/failures";
 import { groups } from "./steps/groups";
 import { login, securedSettings } from "./steps/login";
@@ -60,6 +61,7 @@ async function main(): Promise<void> {
     ...records,
     ...withoutRegistry,
     ...groups,
+    ...clients,
     ...monitoring,
     ...administration,
     ...shell,

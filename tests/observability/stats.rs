@@ -179,7 +179,12 @@ fn pages_name_only_what_the_caller_may_describe() {
     }
     let http = Http::of_node(&cluster[1]);
     let (admin, app) = (http.as_user(ADMIN), http.as_user(APP));
-    for path in ["/v1/overview", "/v1/cores", "/v1/group/lag?id=mine"] {
+    for path in [
+        "/v1/overview",
+        "/v1/cores",
+        "/v1/clients",
+        "/v1/group/lag?id=mine",
+    ] {
         http.get(path).error(401);
         app.get(path).error(403);
     }
@@ -190,6 +195,7 @@ fn pages_name_only_what_the_caller_may_describe() {
     cluster[1].allow(APP, Operation::Read, Resource::Topic, "open");
     cluster.wait_visible(APP, "open");
     app.get("/v1/group/lag?id=mine").ok();
+    assert_eq!(app.get("/v1/clients").ok()["errors"].to_string(), "[]");
     app.get("/v1/group/lag?id=theirs").error(403);
     for path in ["/v1/overview", "/v1/cores"] {
         wait_until("traffic in both topics", || {

@@ -1,4 +1,4 @@
-// Two Kafka requests that neither kcat nor the command line can send.
+// Kafka requests that neither kcat nor the command line can send.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -23,10 +23,10 @@ function crc32c(bytes: Buffer): number {
 }
 
 /** Returns the response after its correlation id. */
-async function call(port: number, key: number, version: number, body: Buffer): Promise<Buffer> {
+async function call(port: number, key: number, version: number, body: Buffer, clientId = "console-test") {
   const socket = connect(port, "127.0.0.1");
   await once(socket, "connect");
-  socket.write(sized(join(int(2, key), int(2, version), int(4, 1), string("console-test"), body)));
+  socket.write(sized(join(int(2, key), int(2, version), int(4, 1), string(clientId), body)));
   let response: Buffer = Buffer.alloc(0);
   for await (const chunk of socket) {
     response = join(response, chunk);
@@ -55,4 +55,19 @@ export async function reassign(port: number, topic: string, node: number): Promi
   const topics = join(oneItem, int(1, topic.length + 1), Buffer.from(topic), oneItem, partition, noTags);
   const response = await call(port, 45, 0, join(noTags, int(4, 30_000), topics, noTags));
   assert.equal(response.readInt16BE(5), 0, "the error code of AlterPartitionReassignments");
+}
+
+/** Pushes one gauge as a new client instance (KIP-714). */
+export async function pushGauge(port: number, clientId: string, name: string, value: number): Promise<void> {
+  // Every length here fits one byte.
+  const field = (number: number, ...parts: Buffer[]) =>
+    join(int(1, number * 8 + 2), int(1, join(...parts).length), ...parts);
+  const point = Buffer.alloc(9, 4 * 8 + 1);
+  point.writeDoubleLE(value, 1);
+  const metrics = field(1, field(2, field(2, field(1, Buffer.from(name)), field(5, field(1, point)))));
+  const noTags = int(1, 0);
+  const subscription = await call(port, 71, 0, join(noTags, Buffer.alloc(16), noTags), clientId);
+  const ids = subscription.subarray(7, 27);
+  const push = join(noTags, ids, int(1, 0), int(1, 0), int(1, metrics.length + 1), metrics, noTags);
+  assert.equal((await call(port, 72, 0, push, clientId)).readInt16BE(5), 0, "the error code of PushTelemetry");
 }

@@ -3,6 +3,7 @@
 //! Reading routes use a [`ringmain_client::survey::Survey`], so they respond with what is known while a node is down.
 
 mod acls;
+mod clients;
 mod configs;
 mod cursor;
 mod disks;
@@ -59,6 +60,7 @@ pub(super) fn routes() -> Router<Console> {
         .route("/v1/tier/restore", post(tier::restore))
         .route("/v1/tier/adopt", post(tier::adopt))
         .route("/v1/tier/claim", post(tier::claim))
+        .route("/v1/clients", get(clients::list))
         .route("/v1/links", get(links::list))
         .route("/v1/reassignments", get(reassignments::list))
         .route(

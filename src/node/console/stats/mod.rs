@@ -82,6 +82,6 @@ fn require_cluster(session: &Session) -> Result<(), ApiError> {
     session.require(Operation::Describe, ResourceType::Cluster, CLUSTER)
 }
 
-fn wrong_answer() -> String {
+pub(super) fn wrong_answer() -> String {
     "it answered another question; upgrade all nodes to the same version".to_owned()
 }

@@ -1,11 +1,12 @@
 //! Answers a [`Query`] from this node's history. Only sums over topics are filtered by ACLs here; the console filters names.
 
 use std::cmp::Reverse;
+use std::time::Instant;
 
 use super::lag::TopicFilter;
 use super::query::{
-    Answer, CoreStats, DiskStats, GroupTotals, NodeCores, NodeOverview, NodeStats, Query, Symptoms,
-    TrafficStep,
+    Answer, ClientStats, CoreStats, DiskStats, GroupTotals, NodeCores, NodeOverview, NodeStats,
+    Query, Symptoms, TrafficStep,
 };
 use super::series::{CoreSample, Rates, TrafficSample};
 use super::{RECENT_SAMPLES, SAMPLE_MS, Samples};
@@ -63,7 +64,28 @@ pub fn answer(state: &AdminState, query: &Query) -> Answer {
                     .collect(),
             )
         }
+        Query::Clients => Answer::Clients(clients(state)),
     }
+}
+
+fn clients(state: &AdminState) -> Vec<ClientStats> {
+    let now = Instant::now();
+    let instances = state.metrics().node().clients().instances(now).snapshot();
+    let clients = instances.iter().map(|instance| {
+        let client = &*instance.client;
+        ClientStats {
+            instance_id: client.instance_id.clone(),
+            client_id: client.client_id.clone(),
+            principal: client.principal.clone(),
+            address: client.address.ip().to_canonical().to_string(),
+            software_name: client.software_name.clone(),
+            software_version: client.software_version.clone(),
+            idle_seconds: now.duration_since(instance.seen_at).as_secs_f64(),
+            is_closed: instance.is_terminating,
+            latency: instance.pushed.latency,
+        }
+    });
+    clients.collect()
 }
 
 fn group_totals(group: &GroupLag, counts: TopicFilter<'_>) -> GroupTotals {

@@ -11,6 +11,7 @@ use crate::admin::remote_problems::RemoteProblem;
 use ringmain_cluster::pools::warnings::Warning;
 use ringmain_config::per_core::EffectiveSetting;
 use ringmain_engine::net::console_link::User;
+use ringmain_observability::client_metrics::latency::Latency;
 use ringmain_observability::schema_registry::RegistryStatus;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,8 @@ pub enum Query {
         /// Only the topics that this user may describe count.
         viewer: Option<User>,
     },
+    /// Earlier releases refuse it.
+    Clients,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -59,6 +62,23 @@ pub enum Answer {
     GroupLag(Vec<LagPoint>),
     TopicTraffic(Vec<TopicPoint>),
     GroupTotals(Vec<(String, GroupTotals)>),
+    Clients(Vec<ClientStats>),
+}
+
+/// A client that has sent this node a telemetry request (KIP-714).
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientStats {
+    pub instance_id: String,
+    pub client_id: String,
+    pub principal: String,
+    pub address: String,
+    pub software_name: String,
+    pub software_version: String,
+    /// Since its last telemetry request.
+    pub idle_seconds: f64,
+    pub is_closed: bool,
+    pub latency: Option<Latency>,
 }
 
 /// A group at its coordinator's last measurement.

@@ -164,6 +164,24 @@ export interface Incomplete {
   errors: string[];
 }
 
+/** GET /v1/clients */
+export interface Clients extends Page<Client>, Incomplete {
+  has_subscription: boolean;
+}
+
+export interface Client {
+  node: number;
+  instance_id: string;
+  client_id: string;
+  principal: string;
+  address: string;
+  software_name: string;
+  software_version: string;
+  idle_seconds: number;
+  is_closed: boolean;
+  latency: { requests: "produce" | "fetch" | "all"; mean_seconds: number; max_seconds: number | null } | null;
+}
+
 /** GET /v1/topics gives a Page of these; `internal=true` includes the internal topics. */
 export interface TopicSummary {
   name: string;

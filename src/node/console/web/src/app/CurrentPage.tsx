@@ -1,4 +1,5 @@
 import { useRoute } from "../lib/router";
+import { ClientsPage } from "../pages/ClientsPage";
 import { CoresPage } from "../pages/cores/CoresPage";
 import { GroupPage } from "../pages/groups/GroupPage";
 import { GroupsPage } from "../pages/groups/GroupsPage";
@@ -49,6 +50,8 @@ export function CurrentPage() {
       return subject === null ? <SubjectsPage /> : <SubjectPage key={subject} name={subject} />;
     case "groups":
       return id === null ? <GroupsPage /> : <GroupPage key={id} id={id} />;
+    case "clients":
+      return <ClientsPage />;
     case "transactions":
       return <TransactionsPage />;
     case "reassignments":

@@ -6,6 +6,7 @@ export const SECTIONS = [
   { path: "topics", title: "Topics", icon: "topics", key: "t" },
   { path: "schemas", title: "Schemas", icon: "schemas", key: "m" },
   { path: "groups", title: "Groups", icon: "groups", key: "g" },
+  { path: "clients", title: "Clients", icon: "clients", key: "i" },
   { path: "transactions", title: "Transactions", icon: "transactions", key: "x" },
   { path: "reassignments", title: "Reassignments", icon: "reassignments", key: "r" },
   { path: "links", title: "Links", icon: "links", key: "l" },
