@@ -19,7 +19,7 @@ def franz_go_guess(broker: Broker | Cluster, kafka: Kafka) -> None:
 
 
 def absent_features(broker: Broker | Cluster, kafka: Kafka) -> None:
-    """kafka-delegation-tokens and kafka-client-metrics fail with the cause."""
+    """kafka-delegation-tokens fails with the cause."""
 
     def failure(tool: str, *words: str) -> str:
         command = [*kafka.java, f"org.apache.kafka.tools.{tool}", "--bootstrap-server", broker.bootstrap]
@@ -29,7 +29,4 @@ def absent_features(broker: Broker | Cluster, kafka: Kafka) -> None:
 
     text = failure("DelegationTokenCommand", "--command-config", os.devnull, "--describe")
     assert "Delegation Token requests are not allowed on PLAINTEXT" in text, text
-    if not broker.foreign:
-        text = failure("ClientMetricsCommand", "--alter", "--name", "all", "--interval", "1000")
-        assert "Ringmain does not support client metrics" in text, text
-    print("  kafka-delegation-tokens, kafka-client-metrics")
+    print("  kafka-delegation-tokens")

@@ -8,12 +8,14 @@ use kafka_protocol::messages::{FetchRequest, ProduceRequest};
 use rdkafka::producer::{BaseRecord, Producer};
 use rustls::version::TLS13;
 
+use crate::client_metrics::introduce;
 use crate::clients::{self, Deliveries};
 use crate::quotas;
 use crate::sasl::{is_served, log_in};
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, fetch_request, produce_ok, produce_request};
 use crate::support::certificates::Authority;
+use crate::support::client_metrics::{alter, subscribe};
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{Broker, Settings, poll, wait_for, wait_until};
 
@@ -366,4 +368,26 @@ fn librdkafka_s_idempotent_producer_keeps_its_order_and_its_connection() {
         }
     });
     assert_eq!(broker.metric("connections_opened_total"), opened);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_moved_connection_keeps_the_software_that_subscriptions_match() {
+    let broker = start("");
+    let mut wire = broker.wire();
+    introduce(&mut wire);
+    alter(
+        &mut wire,
+        "tests",
+        &[
+            ("metrics", Some("*")),
+            ("match", Some("client_software_name=tests")),
+        ],
+    );
+    let partition = remote_partition(&broker, &mut wire);
+    until_moved(&broker, || {
+        produce_ok(&mut wire, "t", partition, Batch::sized(1, 40_000).build());
+    });
+    assert_eq!(subscribe(&mut wire).requested_metrics.len(), 1);
+    assert_eq!(subscribe(&mut broker.wire()).requested_metrics.len(), 0);
 }

@@ -10,6 +10,7 @@ mod clients;
 #[path = "../support/cgroup.rs"]
 mod cgroup;
 
+mod client_metrics;
 mod codecs;
 mod cold_reads;
 mod compacted_reads;
