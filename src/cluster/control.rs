@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::controller::delegation_tokens::{TokenCommand, TokenResult};
 use super::controller::elect_leaders::{ElectionResults, ElectionType};
 use super::controller::links::{LinkCommand, LinkReply};
 use super::controller::named_configs::{Named, NamedEdits, NamedRefusals};
@@ -117,6 +118,12 @@ impl ControlHandle {
     pub async fn store_initial_users(&self, users: Vec<UserCredential>) -> Answer<()> {
         self.call(|reply| Request::StoreInitialUsers(users, reply))
             .await
+    }
+
+    /// Resolves as [`ControlHandle::submit`] does.
+    #[doc(hidden)]
+    pub async fn change_tokens(&self, command: TokenCommand) -> Answer<TokenResult> {
+        self.call(|reply| Request::Tokens(command, reply)).await
     }
 
     /// `None` asks for all partitions. Resolves as [`ControlHandle::submit`] does.

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::controller::delegation_tokens::TOKEN_LEVEL;
 use super::image::tiers::{TIER_LEVEL, TierChange};
 use super::image::{Overrides, PartitionChange, PartitionImage, Registration, ReplicaStates};
 use super::links::LinkChange;
@@ -65,7 +66,7 @@ pub enum MetadataEntry {
     /// The controller's static settings that elections depend on, which hold for all nodes from now on. It also
     /// carries what older releases must preserve without knowing it, such as the permit to stop.
     ElectionDefaultsSet(Overrides),
-    /// An ACL, a SCRAM credential or a quota.
+    /// An ACL, a SCRAM credential, a quota or a delegation token.
     Security(Box<SecurityChange>),
     Tier(Box<TierChange>),
 }
@@ -77,6 +78,12 @@ impl MetadataEntry {
             Self::ClientSubscriptionReplaced { .. } => 3,
             Self::Link(_) => 2,
             Self::MetadataLevelSet(level) => *level,
+            Self::Security(change) => match **change {
+                SecurityChange::TokenReplaced(_) | SecurityChange::TokenRemoved { .. } => {
+                    TOKEN_LEVEL
+                }
+                _ => FIRST_METADATA_LEVEL,
+            },
             Self::Tier(_) => TIER_LEVEL,
             Self::Record(MetadataRecord::FeatureLevelSet { name, level: 1.. })
                 if name == SHARE_VERSION.name =>

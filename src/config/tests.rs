@@ -168,8 +168,8 @@ fn every_problem_is_one_line_that_says_where_and_what_to_do() {
             "ringmain.toml:1: `sasl.login.class` cannot be set to `x.Login`: Java classes cannot be loaded; remove the key",
         ),
         (
-            "delegation.token.secret.key = \"geheim\"",
-            "ringmain.toml:1: `delegation.token.secret.key` cannot be set to `[hidden]`: delegation tokens are not supported yet; remove the key",
+            "delegation.token.secret.key = 4711",
+            "ringmain.toml:1: `delegation.token.secret.key` expects a password, found something else",
         ),
         (
             "ssl.key.password = 4711",

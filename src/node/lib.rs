@@ -21,6 +21,7 @@ mod registry;
 
 mod clean_stop;
 mod dedicated;
+mod delegation_tokens;
 mod initial_topics;
 mod lifecycle;
 mod listeners;

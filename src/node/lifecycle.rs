@@ -16,7 +16,7 @@ use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
 use super::registry::SchemaRegistry;
 use super::settings::{InForce, update_connection_limits};
-use super::{NodeError, clean_stop, initial_topics, security};
+use super::{NodeError, clean_stop, delegation_tokens, initial_topics, security};
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::MetadataImage;
@@ -347,7 +347,11 @@ impl Service<'_> {
             () = ready => {
                 self.state.set_ready();
                 announce(&ready_line());
-                signals.next().await;
+                let tokens = delegation_tokens::maintain(self.state, self.security, &self.quorum.control);
+                tokio::select! {
+                    () = signals.next() => {}
+                    never = tokens => match never {},
+                }
             }
             () = signals.next() => {}
         }

@@ -1,4 +1,4 @@
-//! The part of the metadata image that holds ACLs, SCRAM credentials and quotas.
+//! The part of the metadata image that holds ACLs, SCRAM credentials, quotas and delegation tokens.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::acl::{Acl, AclSet};
+use super::delegation::{Token, TokenSet};
 use super::quota::{QuotaEdits, QuotaEntity, QuotaSet};
 use super::sasl::credential::{ScramCredential, ScramMechanism};
 use ringmain_base::compact::CollectCompact;
@@ -18,6 +19,7 @@ pub struct SecurityImage {
     pub acls: Arc<AclSet>,
     pub credentials: Arc<CredentialSet>,
     pub quotas: Arc<QuotaSet>,
+    pub tokens: Arc<TokenSet>,
 }
 
 impl SecurityImage {
@@ -27,10 +29,12 @@ impl SecurityImage {
             acls,
             credentials,
             quotas,
+            tokens,
         } = self;
         Arc::ptr_eq(acls, &other.acls)
             && Arc::ptr_eq(credentials, &other.credentials)
             && Arc::ptr_eq(quotas, &other.quotas)
+            && Arc::ptr_eq(tokens, &other.tokens)
     }
 }
 
@@ -54,17 +58,24 @@ pub enum SecurityChange {
         entity: QuotaEntity,
         edits: QuotaEdits,
     },
+    TokenReplaced(Token),
+    TokenRemoved {
+        id: String,
+    },
 }
 
 impl SecurityChange {
     /// Whether it can only free space.
     pub fn is_removal(&self) -> bool {
         match self {
-            Self::AclRemoved(_) | Self::CredentialRemoved { .. } => true,
-            Self::QuotasEdited { edits, .. } => edits.values().all(Option::is_none),
-            Self::AclCreated(_) | Self::CredentialReplaced { .. } | Self::InitialUsersStored => {
-                false
+            Self::AclRemoved(_) | Self::CredentialRemoved { .. } | Self::TokenRemoved { .. } => {
+                true
             }
+            Self::QuotasEdited { edits, .. } => edits.values().all(Option::is_none),
+            Self::AclCreated(_)
+            | Self::CredentialReplaced { .. }
+            | Self::InitialUsersStored
+            | Self::TokenReplaced(_) => false,
         }
     }
 }
@@ -92,6 +103,12 @@ impl fmt::Display for SecurityChange {
                     mechanism.name(),
                     printable(user)
                 )
+            }
+            Self::TokenReplaced(token) => {
+                write!(f, "stored the delegation token {}", printable(&token.id))
+            }
+            Self::TokenRemoved { id } => {
+                write!(f, "removed the delegation token {}", printable(id))
             }
             Self::InitialUsersStored => f.write_str("stored the initial users"),
             Self::QuotasEdited { entity, edits } => {
@@ -126,6 +143,8 @@ impl SecurityImage {
             SecurityChange::QuotasEdited { entity, edits } => {
                 Arc::make_mut(&mut self.quotas).edit(entity, edits)
             }
+            SecurityChange::TokenReplaced(token) => Arc::make_mut(&mut self.tokens).replace(token),
+            SecurityChange::TokenRemoved { id } => Arc::make_mut(&mut self.tokens).remove(id),
         }
     }
 
@@ -156,7 +175,11 @@ impl SecurityImage {
                     .map(|(key, it)| (*key, Some(*it)))
                     .collect_compact(),
             });
-        acls.chain(credentials).chain(initial_users).chain(quotas)
+        let tokens = self.tokens.iter().cloned();
+        acls.chain(credentials)
+            .chain(initial_users)
+            .chain(quotas)
+            .chain(tokens.map(SecurityChange::TokenReplaced))
     }
 }
 

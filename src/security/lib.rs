@@ -1,12 +1,13 @@
 //! Who a caller is, and what it may do.
 //!
-//! Reading order: [`tls`] and [`sasl`] (authentication), [`acl`] (authorization), [`quota`], [`image`] (what the
+//! Reading order: [`tls`] and [`sasl`] with [`delegation`] (authentication), [`acl`] (authorization), [`quota`], [`image`] (what the
 //! metadata quorum stores of these), [`listener`] and [`node`] (all of it put together), [`trial`] (of changes), [`audit`].
 //!
 //! Deliberately absent: client sockets and Kafka's messages. `net` and `broker` drive what is here.
 
 pub mod acl;
 pub mod audit;
+pub mod delegation;
 pub mod image;
 pub mod listener;
 pub mod node;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringmain_base::log::{info, warn};
 use rustls::CommonState;
 
+use super::delegation::TokenAuthority;
 use super::sasl::{CredentialLookup, Mechanism, SaslClient, SaslServer};
 use super::tls::{self, ClientTls, ServerTls};
 use super::{ANONYMOUS, FetchFailure, SecurityError};
@@ -23,6 +24,8 @@ pub struct ListenerSecurity {
     /// For a listener that other nodes dial: the setting that names their SASL mechanism.
     peer_mechanism_key: Option<&'static str>,
     credentials: CredentialLookup,
+    /// `None` if the listener takes no delegation tokens.
+    tokens: Option<Arc<TokenAuthority>>,
     current: RwLock<Arc<Loaded>>,
     /// What the last reload failed on, so that it is reported once.
     last_failures: Mutex<Vec<SecurityError>>,
@@ -51,6 +54,7 @@ impl ListenerSecurity {
         name: &str,
         peer_mechanism_key: Option<&'static str>,
         credentials: CredentialLookup,
+        tokens: Option<Arc<TokenAuthority>>,
         problems: &mut Vec<SecurityError>,
     ) -> Self {
         let this = Self {
@@ -58,6 +62,7 @@ impl ListenerSecurity {
             protocol: security_protocol(settings, name),
             peer_mechanism_key,
             credentials,
+            tokens,
             ..Self::plaintext()
         };
         if this.protocol != SecurityProtocol::Plaintext {
@@ -96,6 +101,7 @@ impl ListenerSecurity {
             protocol: SecurityProtocol::Plaintext,
             peer_mechanism_key: None,
             credentials: Arc::new(|_, _| None),
+            tokens: None,
             current: RwLock::new(Arc::new(nothing)),
             last_failures: Mutex::default(),
         }
@@ -232,6 +238,7 @@ impl ListenerSecurity {
             return Ok(None);
         }
         let server = SaslServer::load(settings, Arc::clone(&self.credentials))?;
+        let server = server.with_tokens(self.tokens.clone());
         let client = self
             .peer_mechanism_key
             .map(|key| self.peer_login(settings, key, &server));
@@ -252,7 +259,14 @@ impl ListenerSecurity {
         let enabled = server.mechanisms();
         let mechanism = settings.get(key).and_then(Mechanism::from_name);
         if mechanism.is_some_and(|it| enabled.contains(&it)) {
-            return SaslClient::load(settings, key);
+            let client = SaslClient::load(settings, key)?;
+            if client.has_delegation_token() {
+                return Err(SecurityError(format!(
+                    "a node cannot log in with a delegation token; remove tokenauth from sasl.jaas.config of the listener {}",
+                    self.name
+                )));
+            }
+            return Ok(client);
         }
         let names: Vec<_> = enabled.into_iter().map(Mechanism::name).collect();
         Err(SecurityError(format!(
@@ -317,6 +331,7 @@ mod tests {
             "SASL_SSL",
             None,
             Arc::new(|_, _| None),
+            None,
             &mut problems,
         );
         assert!(problems.is_empty(), "{problems:?}");

@@ -9,6 +9,7 @@ use ringmain_base::log::warn;
 use rustls::CommonState;
 
 use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType};
+use super::delegation::TokenAuthority;
 use super::image::SecurityImage;
 use super::listener::ListenerSecurity;
 use super::peer_denials::PeerDenials;
@@ -34,6 +35,7 @@ pub struct NodeSecurity {
     admin: Option<Arc<ListenerSecurity>>,
     authorizer: Option<Authorizer>,
     initial_users: Arc<[UserCredential]>,
+    tokens: Option<Arc<TokenAuthority>>,
     /// The quorum thread's, which is never older than the shards'.
     image: Arc<RwLock<SecurityImage>>,
     /// Set when the image has caught up with the cluster. Until then it may lack any ACL.
@@ -53,6 +55,7 @@ impl Default for NodeSecurity {
             admin: None,
             authorizer: None,
             initial_users: Arc::default(),
+            tokens: None,
             image: Arc::default(),
             is_current: AtomicBool::new(false),
             peer_denials: Mutex::default(),
@@ -93,6 +96,7 @@ impl NodeSecurity {
         let mut problems = Vec::new();
         let mut this = Self {
             quota_buckets: QuotaBuckets::new(settings),
+            tokens: TokenAuthority::from_settings(settings).map(Arc::new),
             ..Self::default()
         };
         match Authorizer::from_settings(settings) {
@@ -105,13 +109,14 @@ impl NodeSecurity {
             None => {}
         }
         let credentials = this.credential_lookup();
-        let mut load = |name: &str, key| {
+        let mut load = |name: &str, key, tokens| {
             let credentials = Arc::clone(&credentials);
             Arc::new(ListenerSecurity::load(
                 settings,
                 name,
                 key,
                 credentials,
+                tokens,
                 &mut problems,
             ))
         };
@@ -120,6 +125,7 @@ impl NodeSecurity {
             let listener = load(
                 &listener.name,
                 takes_peers.then_some("sasl.mechanism.inter.broker.protocol"),
+                this.tokens.clone(),
             );
             if takes_peers {
                 this.inter_broker = Arc::clone(&listener);
@@ -130,7 +136,7 @@ impl NodeSecurity {
             .controller_listener
             .and(config.controller_listener_name())
         {
-            this.controller = load(&name, Some("sasl.mechanism.controller.protocol"));
+            this.controller = load(&name, Some("sasl.mechanism.controller.protocol"), None);
         }
         if let Some(name) = unprefixed.get(ADMIN_LISTENER) {
             let controller = (!cluster.has_broker_role).then_some(&this.controller);
@@ -282,6 +288,11 @@ impl NodeSecurity {
         self.authorizer.as_ref()
     }
 
+    /// `None` without `delegation.token.secret.key`.
+    pub fn token_authority(&self) -> Option<&TokenAuthority> {
+        self.tokens.as_deref()
+    }
+
     pub fn quota_buckets(&self) -> &QuotaBuckets {
         &self.quota_buckets
     }
@@ -296,6 +307,9 @@ impl NodeSecurity {
 
     pub fn set_image(&self, image: &SecurityImage) {
         *self.image.write().unwrap_or_else(PoisonError::into_inner) = image.clone();
+        if let Some(authority) = &self.tokens {
+            authority.follow(&image.tokens);
+        }
     }
 
     pub fn mark_current(&self) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Answer;
+use crate::controller::delegation_tokens::{self, TokenCommand, TokenResult};
 use crate::controller::draft::Drafts;
 use crate::controller::elect_leaders::{self, ElectionResults, ElectionType};
 use crate::controller::links::{self, LinkCommand, LinkReply};
@@ -53,6 +54,7 @@ pub enum Request {
         reply: flume::Sender<Answer<SecurityRefusals>>,
     },
     Tiers(TierRequest, flume::Sender<Answer<()>>),
+    Tokens(TokenCommand, flume::Sender<Answer<TokenResult>>),
     StoreInitialUsers(Vec<UserCredential>, flume::Sender<Answer<()>>),
     ElectLeaders {
         kind: ElectionType,
@@ -73,6 +75,7 @@ impl Request {
             Self::StopPermit(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterNamedConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
+            Self::Tokens(_, reply) => drop(reply.try_send(Err(error))),
             Self::StoreInitialUsers(_, reply) => drop(reply.try_send(Err(error))),
             Self::ElectLeaders { reply, .. } => drop(reply.try_send(Err(error))),
         }
@@ -171,6 +174,13 @@ impl Batch {
             Request::StopPermit(request, reply) => {
                 let entries = stop_permit::decide(&self.image, request);
                 respond(reply, entries.and_then(|it| self.add(it)))
+            }
+            Request::Tokens(command, reply) => {
+                let answer = match delegation_tokens::decide(&self.image, command) {
+                    Ok((entries, time_ms)) => self.add(entries).map(|()| Ok(time_ms)),
+                    Err(refusal) => Ok(Err(refusal)),
+                };
+                respond(reply, answer)
             }
             Request::StoreInitialUsers(users, reply) => {
                 let entries = security::decide_initial_users(&self.image, users);

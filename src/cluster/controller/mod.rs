@@ -29,6 +29,7 @@ mod partitions;
 mod topics;
 
 pub(crate) mod active;
+pub mod delegation_tokens;
 pub(crate) mod draft;
 pub mod elect_leaders;
 mod failover;

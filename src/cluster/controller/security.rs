@@ -60,6 +60,7 @@ fn check_size(security: &SecurityImage, change: &SecurityChange) -> Result<(), C
         acls,
         credentials,
         quotas,
+        ..
     } = security;
     let (what, bytes, bytes_max) = match change {
         SecurityChange::AclCreated(acl) if !acls.contains(acl) => (

@@ -175,7 +175,8 @@ impl MetadataImage {
     pub fn has_catalog_of(&self, former: &Self) -> bool {
         self.topics.by_id.is_clone_of(&former.topics.by_id)
             && self.group_overrides.is_clone_of(&former.group_overrides)
-            && self.security.is_clone_of(&former.security)
+            && Arc::ptr_eq(&self.security.acls, &former.security.acls)
+            && Arc::ptr_eq(&self.security.quotas, &former.security.quotas)
             && self.next_producer_id == former.next_producer_id
             && self.has_broker_configs_of(former)
     }

@@ -190,8 +190,8 @@ fn errors_name_their_source_and_no_secret() {
             "s.properties:1: unknown setting `super.user`; did",
         ),
         (
-            properties("delegation.token.secret.key=secret"),
-            "s.properties:1: `delegation.token.secret.key` cannot",
+            properties("sasl.login.class=x.Login"),
+            "s.properties:1: `sasl.login.class` cannot",
         ),
         (
             properties("ssl.keystore.key=-BEGIN\nsecret1\nsecret2=="),

@@ -29,7 +29,6 @@ pub(super) const METRICS: &str = "metrics are served by the admin HTTP server, s
                                   `ringmain.admin.listener`";
 pub(super) const MOVE_THROTTLE: &str = "moves between directories are throttled without windows";
 pub(super) const NAME_CHANGES: &str = "a reloaded certificate may always have other names";
-pub(super) const NO_TOKENS: &str = "delegation tokens are not supported";
 pub(super) const OFFSETS_CODEC: &str = "the offsets topic is not compressed";
 pub(super) const OTHER_CLASS: &str =
     "Java classes cannot be loaded, and this one is not built in; remove the key";
@@ -54,7 +53,6 @@ pub(super) const TIER_RATES: &str = "the limit uses a token bucket, not sample w
 pub(super) const TIER_THREADS: &str =
     "requests to the object store are asynchronous, on a few threads";
 pub(super) const TLS_VERSION: &str = "`ssl.enabled.protocols` chooses the TLS versions";
-pub(super) const TOKENS: &str = "delegation tokens are not supported yet; remove the key";
 pub(super) const TWO_PHASE: &str = "two-phase commit (KIP-939) is not supported yet";
 pub(super) const ZOOKEEPER_AUTHORIZER: &str =
     "that authorizer needs ZooKeeper; use org.apache.kafka.metadata.authorizer.StandardAuthorizer";

@@ -25,6 +25,8 @@ pub struct RequestContext {
     pub(super) redirection: Option<SharedRedirection>,
     /// `None` if no quota applies.
     pub(super) meter: Option<Rc<Meter>>,
+    /// Whether the connection has logged in with a delegation token.
+    pub(super) is_token_session: bool,
 }
 
 impl RequestContext {
@@ -36,6 +38,7 @@ impl RequestContext {
             rules: broker.rules(),
             redirection: None,
             meter: None,
+            is_token_session: false,
         }
     }
 

@@ -161,6 +161,7 @@ impl BrokerService {
             Ok(redirection) => redirection,
             Err(reason) => return close(reason),
         };
+        context.is_token_session = charge.is_of_token_session();
         context.meter = Meter::new(&self.0, connection, api.key, &header, charge);
         let (meter, request_bytes) = (context.meter.clone(), frame.bytes.len());
         // Pinned here, so that this future holds it once.

@@ -15,6 +15,7 @@ pub mod configs;
 pub mod consumers;
 pub mod context;
 mod cut_off;
+mod delegation_tokens;
 pub mod dispatch;
 pub mod errors;
 pub mod features;

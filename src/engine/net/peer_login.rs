@@ -151,6 +151,13 @@ async fn authenticate<S: LoginStream>(
         (result, exchange) = run_step::<S, _>(mechanism, step).await?;
         match result {
             Ok(ServerStep::Challenge(challenge)) => send(stream, TOKEN, &challenge).await?,
+            // A node's connection would outlive the token, and can act for any user.
+            Ok(ServerStep::Done(_, login)) if login.delegation_token.is_some() => {
+                let reason = "a node cannot log in with a delegation token";
+                let user = Some(login.principal.as_str());
+                audit::login_failed(address, listener.name(), mechanism.name(), user, reason);
+                return Ok(Err(reason.to_owned()));
+            }
             Ok(ServerStep::Done(last, login)) => {
                 send(stream, TOKEN, &last).await?;
                 return Ok(Ok(login.principal));

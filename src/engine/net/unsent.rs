@@ -234,6 +234,7 @@ impl ConnectionUnsent {
             connection: Rc::clone(self),
             trace: RequestTrace::new(Rc::clone(&self.trace)),
             is_last: Cell::new(false),
+            is_of_token_session: Cell::new(false),
             bounded: Cell::new(None),
             records: RefCell::new(None),
             turn: RefCell::new(None),
@@ -301,6 +302,7 @@ pub struct ReplyCharge {
     connection: Rc<ConnectionUnsent>,
     trace: RequestTrace,
     is_last: Cell<bool>,
+    is_of_token_session: Cell<bool>,
     bounded: Cell<Option<Bounded>>,
     /// The part of `held_bytes` that the core has counted already.
     records: RefCell<Option<Box<RecordMemory>>>,
@@ -436,6 +438,15 @@ impl ReplyCharge {
     /// Closes the connection when this reply has been sent.
     pub(crate) fn mark_last(&self) {
         self.is_last.set(true);
+    }
+
+    /// Tells the service that the request's connection has logged in with a delegation token.
+    pub(crate) fn mark_token_session(&self) {
+        self.is_of_token_session.set(true);
+    }
+
+    pub(crate) fn is_of_token_session(&self) -> bool {
+        self.is_of_token_session.get()
     }
 
     pub(super) fn is_last(&self) -> bool {

@@ -6,10 +6,11 @@ mod moving;
 mod sasl;
 mod session;
 mod stalled;
+mod token_sessions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -106,6 +107,8 @@ pub struct Connections<S> {
     places: Places,
     /// Without those that were told to go.
     open: RefCell<BTreeMap<u64, Connection>>,
+    /// By the ids of `open`. Empty on a node without a secret for delegation tokens.
+    sasl_sessions: RefCell<Vec<(u64, Weak<session::Session<S>>)>>,
     next_id: Cell<u64>,
     open_files_warnings: RateLimit<1, 10>,
 }
@@ -125,6 +128,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Connections<S> {
             may_move: config.moves_connections(),
             places,
             open: RefCell::default(),
+            sasl_sessions: RefCell::default(),
             next_id: Cell::new(0),
             open_files_warnings: RateLimit::new(),
         })

@@ -475,6 +475,10 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.background.push(executor::spawn_local(bound));
         let requests = Rc::clone(&self.connections).free_requests();
         self.background.push(executor::spawn_local(requests));
+        if self.shard.security().token_authority().is_some() {
+            let tokens = Rc::clone(&self.connections).close_ended_token_sessions();
+            self.background.push(executor::spawn_local(tokens));
+        }
         if let Some(idle_ms) = self.config.connections_max_idle_ms {
             let idle = Rc::clone(&self.connections).close_idle(Duration::from_millis(idle_ms));
             self.background.push(executor::spawn_local(idle));

@@ -32,6 +32,7 @@ impl SaslClient {
             Mechanism::Scram(hash) => {
                 let account = Account::load(&settings, mechanism)?;
                 let password = scram::Password::new(hash, &account.password);
+                let password = password.with_token_auth(account.is_token);
                 Credentials::Scram(hash, account, Arc::new(password))
             }
             Mechanism::OAuthBearer => Credentials::OAuth(Arc::new(TokenSource::load(&settings)?)),
@@ -50,6 +51,10 @@ impl SaslClient {
         }
     }
 
+    pub(crate) fn has_delegation_token(&self) -> bool {
+        matches!(&self.0, Credentials::Scram(_, account, _) if account.is_token)
+    }
+
     /// Fails while the endpoint that gives OAuth tokens is down. Blocks.
     pub fn reach_issuer(&self) -> Result<(), FetchFailure> {
         match &self.0 {
@@ -62,7 +67,7 @@ impl SaslClient {
     /// be fetched.
     pub fn start(&self, host: &str) -> Result<(ClientExchange, Vec<u8>), SecurityError> {
         let (state, token) = match &self.0 {
-            Credentials::Plain(Account { user, password }) => {
+            Credentials::Plain(Account { user, password, .. }) => {
                 (State::Plain, format!("\0{user}\0{password}"))
             }
             Credentials::Scram(_, account, password) => {
@@ -84,7 +89,16 @@ impl SaslClient {
     pub fn http_authorization(&self, host: &str) -> Result<String, SecurityError> {
         match &self.0 {
             Credentials::Plain(account) | Credentials::Scram(_, account, _) => {
-                let Account { user, password } = account;
+                let Account {
+                    user,
+                    password,
+                    is_token,
+                } = account;
+                if *is_token {
+                    return Err(SecurityError(
+                        "HTTP does not take a delegation token; log in as a user".into(),
+                    ));
+                }
                 if user.contains(':') {
                     return Err(SecurityError(
                         "HTTP Basic cannot send a user name that contains `:`; use another user"
@@ -108,6 +122,8 @@ impl SaslClient {
 struct Account {
     user: String,
     password: String,
+    /// They are a delegation token's id and HMAC.
+    is_token: bool,
 }
 
 impl Account {
@@ -123,12 +139,12 @@ impl Account {
                 jaas::login_module(mechanism)
             )));
         };
-        if entry
+        let is_token = entry
             .option("tokenauth")
-            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        {
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        if is_token && mechanism == Mechanism::Plain {
             return Err(SecurityError(format!(
-                "{key}: delegation tokens are not supported; remove tokenauth and log in as a user"
+                "{key}: a delegation token needs the mechanism SCRAM-SHA-256 or SCRAM-SHA-512"
             )));
         }
         if user.len() > MAX_NAME_BYTES || user.contains('\0') {
@@ -139,6 +155,7 @@ impl Account {
         Ok(Self {
             user: user.to_owned(),
             password: password.to_owned(),
+            is_token,
         })
     }
 }

@@ -19,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 
 use super::SecurityError;
+use super::delegation::ActiveToken;
 pub use client::{ClientExchange, SaslClient};
 use credential::{ScramCredential, ScramMechanism};
 use ringmain_base::text::printable;
@@ -91,6 +92,8 @@ pub struct Login {
     pub principal: String,
     /// When a token ends, in milliseconds since the Unix epoch.
     pub expires_at_ms: Option<i64>,
+    /// If the client has logged in with one. The principal is its owner.
+    pub delegation_token: Option<ActiveToken>,
 }
 
 impl Login {
@@ -98,6 +101,7 @@ impl Login {
         Self {
             principal: format!("User:{name}"),
             expires_at_ms: None,
+            delegation_token: None,
         }
     }
 }

@@ -10,6 +10,7 @@ use super::{
     CredentialLookup, Login, LoginError, MAX_TOKEN_BYTES, MECHANISM_NAMES, Mechanism, ServerStep,
     kerberos,
 };
+use crate::delegation::TokenAuthority;
 use crate::{FetchFailure, SecurityError};
 use ringmain_config::security::SecuritySettings;
 
@@ -48,6 +49,12 @@ impl SaslServer {
             oauth,
             kerberos,
         })
+    }
+
+    /// Lets SCRAM accept delegation tokens.
+    pub(crate) fn with_tokens(mut self, tokens: Option<Arc<TokenAuthority>>) -> Self {
+        self.scram.tokens = tokens;
+        self
     }
 
     /// Blocks to fetch the first keys of OAUTHBEARER, which a thread then keeps current until this is dropped.

@@ -293,7 +293,7 @@ fn unusable_settings_say_what_to_set() {
         ),
         (
             client(&[
-                ("sasl.mechanism", "SCRAM-SHA-256"),
+                ("sasl.mechanism", "PLAIN"),
                 ("sasl.jaas.config", &delegated),
             ])
             .err(),

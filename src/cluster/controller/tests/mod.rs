@@ -8,6 +8,7 @@ use uuid::Uuid;
 mod brokers;
 mod cluster;
 mod configs;
+mod delegation_tokens;
 mod disks;
 mod elections;
 mod features;

@@ -1,6 +1,8 @@
 use super::*;
+use crate::controller::delegation_tokens::{TokenCommand, TokenError};
 use crate::entries::MetadataEntry;
 use ringmain_base::versions::VersionRange;
+use ringmain_security::delegation::Token;
 
 impl Network {
     fn start_release(&mut self, id: i32, min: u16, max: u16) {
@@ -118,4 +120,36 @@ fn a_subscription_to_client_metrics_waits_for_the_last_upgraded_node() {
         network.pass_ms(500);
         assert_eq!(network.image(3).client_subscriptions().len(), subscriptions);
     }
+}
+
+#[test]
+fn tokens_are_refused_until_every_node_has_their_level() {
+    let create = |network: &mut Network| {
+        network.wait_ready();
+        network.pass_ms(500);
+        let token = Token {
+            id: "id".to_owned(),
+            owner: "User:a".to_owned(),
+            requester: "User:a".to_owned(),
+            renewers: Vec::new(),
+            issued_at_ms: 0,
+            expires_at_ms: 7,
+            expires_at_ms_max: 7,
+            secret_id: 0,
+        };
+        let (reply, answer) = flume::bounded(1);
+        let request = Request::Tokens(TokenCommand::Create(token), reply);
+        network.handle(2, Event::Request(request));
+        network.within_ms(5100, |_| !answer.is_empty());
+        let result = answer.recv().unwrap().unwrap();
+        (result, network.image(2).metadata_level())
+    };
+    let mut network = Network::of_three();
+    network.start_release(4, 1, 2);
+    assert_eq!(create(&mut network), (Err(TokenError::Unsupported), 1));
+    network.nodes.remove(&4);
+    assert_eq!(create(&mut network), (Err(TokenError::Unsupported), 1));
+    network.start_release(4, 1, 3);
+    assert_eq!(create(&mut network), (Ok(7), 3));
+    network.within_ms(1000, |it| it.image(4).security().tokens.get("id").is_some());
 }

@@ -17,6 +17,7 @@ use ringmain_base::TimestampMs;
 use ringmain_protocol::frame::{RequestHeader, encode_response};
 use ringmain_protocol::{decode, versions};
 use ringmain_security::audit;
+use ringmain_security::delegation::ActiveToken;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::sasl::{Login, LoginError, Mechanism, ServerExchange, ServerStep};
 
@@ -73,12 +74,15 @@ struct Identity {
     principal: Rc<str>,
     mechanism: Mechanism,
     expires_at: Option<Instant>,
+    /// The last delegation token that the connection has logged in with. A re-authentication as a user keeps it.
+    token: Option<ActiveToken>,
 }
 
 /// An [`Identity`] without its principal, which can move to another core.
 pub struct SaslLogin {
     mechanism: Mechanism,
     expires_at: Option<Instant>,
+    token: Option<ActiveToken>,
 }
 
 pub struct SaslSession {
@@ -103,12 +107,21 @@ impl SaslSession {
         self.identity.as_ref().map(|it| &it.principal)
     }
 
+    pub(super) fn delegation_token(&self) -> Option<&ActiveToken> {
+        self.identity.as_ref()?.token.as_ref()
+    }
+
+    pub(super) fn is_logged_in(&self) -> bool {
+        matches!(self.state, State::LoggedIn)
+    }
+
     /// `None` unless the client is logged in, and is not re-authenticating.
     pub fn login(&self) -> Option<SaslLogin> {
         let identity = self.identity.as_ref()?;
-        matches!(self.state, State::LoggedIn).then_some(SaslLogin {
+        self.is_logged_in().then(|| SaslLogin {
             mechanism: identity.mechanism,
             expires_at: identity.expires_at,
+            token: identity.token.clone(),
         })
     }
 
@@ -118,6 +131,7 @@ impl SaslSession {
             principal: Rc::clone(principal),
             mechanism: login.mechanism,
             expires_at: login.expires_at,
+            token: login.token,
         });
         self.state = State::LoggedIn;
     }
@@ -163,6 +177,9 @@ impl SaslSession {
         let is = |api: ApiKey| key == Some(api as i16);
         // Only the steps that succeed leave this state.
         let verdict = match std::mem::replace(&mut self.state, State::Failed) {
+            _ if self.delegation_token().is_some_and(ActiveToken::has_ended) => {
+                Err("the session's delegation token has expired or been revoked".to_owned())
+            }
             State::LoggedIn => match self.identity.as_ref().and_then(|it| it.expires_at) {
                 Some(_) if is(ApiKey::SaslHandshake) => self.handshake(frame),
                 Some(end) if Instant::now() > end => {
@@ -282,7 +299,7 @@ impl SaslSession {
                 authenticated(&header, outcome).unwrap_or_else(Verdict::Close)
             }
             // The other mechanisms end with a token, even if it is empty.
-            (None, Ok(_)) if mechanism == Mechanism::Gssapi && self.login().is_some() => {
+            (None, Ok(_)) if mechanism == Mechanism::Gssapi && self.is_logged_in() => {
                 Verdict::Proceed
             }
             (None, Ok((token, _))) => {
@@ -314,7 +331,9 @@ impl SaslSession {
             self.listener.current().session_lifetime_max(mechanism),
         ];
         let lifetime = limits.into_iter().flatten().min();
+        let former_token = self.identity.take().and_then(|it| it.token);
         self.identity = Some(Identity {
+            token: login.delegation_token.or(former_token),
             principal: login.principal.into(),
             mechanism,
             expires_at: lifetime.and_then(|it| Instant::now().checked_add(it)),

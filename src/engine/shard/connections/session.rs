@@ -23,6 +23,7 @@ use ringmain_io::socket::Socket;
 use ringmain_io::workers::{self, Lane};
 use ringmain_observability::ShardMetrics;
 use ringmain_observability::request_trace::now_ns;
+use ringmain_security::delegation::ActiveToken;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::{ANONYMOUS, audit};
 
@@ -135,6 +136,11 @@ impl<S: Service<File>> Session<S> {
         self.sasl.as_ref()?.borrow().login()
     }
 
+    pub fn has_token_ended(&self) -> bool {
+        let sasl = self.sasl.as_ref().map(RefCell::borrow);
+        sasl.is_some_and(|it| it.delegation_token().is_some_and(ActiveToken::has_ended))
+    }
+
     /// As [`SaslSession::resume`].
     pub fn resume(&self, principal: &Rc<str>, login: SaslLogin) {
         if let Some(sasl) = &self.sasl {
@@ -227,7 +233,10 @@ impl<S: Service<File>> Service<File> for Session<S> {
                 .trace()
                 .begin(observer, api, context.peer, &context.principal, client_id);
         }
-        let was_logged_in = sasl.borrow().login().is_some();
+        let was_logged_in = sasl.borrow().is_logged_in();
+        if sasl.borrow().delegation_token().is_some() {
+            charge.mark_token_session();
+        }
         let handled = sasl.borrow_mut().handle(&frame.bytes);
         let verdict = match handled {
             Handled::Decided(verdict) => verdict,

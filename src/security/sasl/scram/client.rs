@@ -14,6 +14,8 @@ use crate::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 pub(crate) struct Password {
     mechanism: ScramMechanism,
     text: String,
+    /// What follows the nonce in the first message.
+    extensions: &'static str,
     derived: Mutex<Option<Arc<Keys>>>,
 }
 
@@ -27,13 +29,20 @@ impl Password {
         Self {
             mechanism,
             text: text.to_owned(),
+            extensions: "",
             derived: Mutex::default(),
         }
     }
 
+    /// With `is_token`, the user is a delegation token's id, and the password its HMAC.
+    pub fn with_token_auth(self, is_token: bool) -> Self {
+        let extensions = if is_token { ",tokenauth=true" } else { "" };
+        Self { extensions, ..self }
+    }
+
     /// Returns the client's first message.
     pub fn start(self: &Arc<Self>, user: &str, nonce: String) -> (Started, String) {
-        let bare = format!("n={},r={nonce}", escape_name(user));
+        let bare = format!("n={},r={nonce}{}", escape_name(user), self.extensions);
         let message = format!("n,,{bare}");
         let password = self.clone();
         (

@@ -1,5 +1,7 @@
 //! The server side of SCRAM.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use subtle::ConstantTimeEq;
@@ -7,14 +9,21 @@ use subtle::ConstantTimeEq;
 use super::{
     MAX_MESSAGE_BYTES, SALT_BYTES, is_nonce, split_extension, split_gs2_header, unescape_name, xor,
 };
+use crate::delegation::{ActiveToken, TokenAuthority};
 use crate::sasl::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 use crate::sasl::{CredentialLookup, Login, LoginError, Mechanism};
+
+const NO_CREDENTIAL: &str = "the user has no credential for this mechanism";
+const NO_TOKENS: &str =
+    "delegation tokens need a client listener of a broker with delegation.token.secret.key";
 
 /// The stored credentials. An unknown user gets a decoy, and so fails at the same step and after the same work as a
 /// wrong password.
 #[derive(Clone)]
 pub struct Credentials {
     lookup: CredentialLookup,
+    /// `None` if the listener takes no delegation tokens.
+    pub(in crate::sasl) tokens: Option<Arc<TokenAuthority>>,
     /// Makes a decoy's salt the same at each attempt, as a real one is.
     decoy_key: [u8; 32],
 }
@@ -23,20 +32,25 @@ impl Credentials {
     pub fn new(lookup: CredentialLookup) -> Self {
         Self {
             lookup,
+            tokens: None,
             decoy_key: rand::random(),
+        }
+    }
+
+    fn decoy(&self, mechanism: ScramMechanism, user: &str) -> ScramCredential {
+        let mut salt = mechanism.hmac(&self.decoy_key, user.as_bytes());
+        salt.truncate(SALT_BYTES);
+        ScramCredential {
+            salt,
+            stored_key: vec![0; mechanism.key_bytes()],
+            server_key: vec![0; mechanism.key_bytes()],
+            iterations: *ITERATIONS.start(),
         }
     }
 
     /// The credential, and whether it is real.
     fn find(&self, mechanism: ScramMechanism, user: &str) -> (ScramCredential, bool) {
-        let mut salt = mechanism.hmac(&self.decoy_key, user.as_bytes());
-        salt.truncate(SALT_BYTES);
-        let decoy = ScramCredential {
-            salt,
-            stored_key: vec![0; mechanism.key_bytes()],
-            server_key: vec![0; mechanism.key_bytes()],
-            iterations: *ITERATIONS.start(),
-        };
+        let decoy = self.decoy(mechanism, user);
         let stored =
             (self.lookup)(user, mechanism).filter(|it| ITERATIONS.contains(&it.iterations));
         stored.map_or((decoy, false), |it| (it, true))
@@ -63,13 +77,20 @@ impl Credentials {
             )
         })?;
         let user = first.user;
-        if first.is_delegation_token {
-            return Err(refuse(mechanism, "delegation tokens are not supported").with_user(&user));
-        }
         if first.authorization_id.is_some_and(|it| it != user) {
             return Err(LoginError::other_authorization_id().with_user(&user));
         }
-        let (credential, is_known) = self.find(mechanism, &user);
+        let (credential, account) = match (first.is_delegation_token, &self.tokens) {
+            (false, _) => match self.find(mechanism, &user) {
+                (credential, true) => (credential, Account::User),
+                (decoy, false) => (decoy, Account::Missing(NO_CREDENTIAL)),
+            },
+            (true, Some(tokens)) => match tokens.find_credential(&user, mechanism) {
+                Ok((token, credential)) => (credential, Account::Token(token)),
+                Err(reason) => (self.decoy(mechanism, &user), Account::Missing(reason)),
+            },
+            (true, None) => return Err(refuse(mechanism, NO_TOKENS).with_user(&user)),
+        };
         let nonce = format!("{}{server_nonce}", first.nonce);
         let salt = STANDARD.encode(&credential.salt);
         let challenge = format!("r={nonce},s={salt},i={}", credential.iterations);
@@ -77,7 +98,7 @@ impl Credentials {
             mechanism,
             user,
             credential,
-            is_known,
+            account,
             client_nonce: first.nonce.to_owned(),
             nonce,
             transcript: format!("{},{challenge}", first.bare),
@@ -86,12 +107,20 @@ impl Credentials {
     }
 }
 
+/// What the client's name stands for.
+enum Account {
+    User,
+    Token(ActiveToken),
+    /// With the reason, for the log.
+    Missing(&'static str),
+}
+
 /// A log-in that waits for the client's proof.
 pub struct Challenged {
     mechanism: ScramMechanism,
     user: String,
     credential: ScramCredential,
-    is_known: bool,
+    account: Account,
     client_nonce: String,
     /// The client's followed by the server's.
     nonce: String,
@@ -115,17 +144,22 @@ impl Challenged {
         let signed = format!("{},{}", self.transcript, last.without_proof);
         let signature = mechanism.hmac(&self.credential.stored_key, signed.as_bytes());
         let is_proved = is_client_key(mechanism, &self.credential, &xor(&last.proof, &signature));
-        match (self.is_known, is_proved) {
-            (true, true) => {
-                let signature = mechanism.hmac(&self.credential.server_key, signed.as_bytes());
-                Ok((
-                    format!("v={}", STANDARD.encode(signature)),
-                    Login::of_user(&self.user),
-                ))
+        let login = match (&self.account, is_proved) {
+            (Account::Missing(reason), _) => return Err(refuse(reason)),
+            (Account::User, false) => return Err(refuse("wrong password")),
+            (Account::User, true) => Login::of_user(&self.user),
+            (Account::Token(token), false) => return Err(refuse(token.mismatch())),
+            (Account::Token(token), true) if token.has_ended() => {
+                return Err(refuse("the delegation token has expired or been revoked"));
             }
-            (true, false) => Err(refuse("wrong password")),
-            (false, _) => Err(refuse("the user has no credential for this mechanism")),
-        }
+            (Account::Token(token), true) => Login {
+                principal: token.owner().to_owned(),
+                expires_at_ms: Some(token.expires_at_ms()),
+                delegation_token: Some(token.clone()),
+            },
+        };
+        let signature = mechanism.hmac(&self.credential.server_key, signed.as_bytes());
+        Ok((format!("v={}", STANDARD.encode(signature)), login))
     }
 }
 

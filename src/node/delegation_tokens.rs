@@ -1,0 +1,87 @@
+//! A node's periodic work on delegation tokens.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringmain_base::log::{info, warn};
+use tokio::time::sleep;
+
+use ringmain_base::TimestampMs;
+use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use ringmain_cluster::ControlHandle;
+use ringmain_cluster::controller::delegation_tokens::TokenCommand;
+use ringmain_security::delegation::{SECRET_KEY, TokenAuthority};
+use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
+
+/// Runs until it is dropped.
+pub(super) async fn maintain(
+    state: &AdminState,
+    security: &NodeSecurity,
+    control: &ControlHandle,
+) -> Infallible {
+    let secret_id = security.token_authority().map(TokenAuthority::secret_id);
+    tokio::select! {
+        never = keep_removing_expired(state, control) => never,
+        never = warn_of_other_secrets(state, secret_id), if state.has_broker_role() => never,
+    }
+}
+
+/// The active controller does it, and needs no secret for that. An expired token is useless before its removal.
+async fn keep_removing_expired(state: &AdminState, control: &ControlHandle) -> Infallible {
+    let settings = state.config().map(|it| it.settings).unwrap_or_default();
+    let interval = settings.value("delegation.token.expiry.check.interval.ms");
+    let interval_ms = interval.and_then(|it| it.as_integer());
+    let interval_ms = interval_ms
+        .expect("the setting has a default")
+        .unsigned_abs();
+    loop {
+        remove_expired(state, control).await;
+        sleep(Duration::from_millis(interval_ms)).await;
+    }
+}
+
+async fn remove_expired(state: &AdminState, control: &ControlHandle) {
+    let now_ms = TimestampMs::now().0;
+    let count_expired = || {
+        let image = state.image();
+        let tokens = image.security().tokens.iter();
+        tokens.filter(|it| it.has_expired(now_ms)).count()
+    };
+    let is_controller = || {
+        let cluster = state.cluster();
+        cluster.is_none_or(|it| it.quorum.controller == Some(state.node_id().0))
+    };
+    let count = count_expired();
+    if count == 0 || !is_controller() {
+        return;
+    }
+    for _ in 0..count.div_ceil(SECURITY_CHANGES_PER_REQUEST_MAX) {
+        let command = TokenCommand::RemoveExpired { now_ms };
+        if let Err(error) = control.change_tokens(command).await {
+            return warn!(%error, "cannot remove expired delegation tokens; the next check tries again");
+        }
+    }
+    info!(target: "audit", count, "removed expired delegation tokens");
+}
+
+/// Warns when the cluster begins to have tokens that cannot log in at this broker.
+async fn warn_of_other_secrets(state: &AdminState, secret_id: Option<u16>) -> Infallible {
+    let (mut seen, mut had_any) = (Arc::default(), false);
+    loop {
+        let changed = state.changed();
+        let tokens = Arc::clone(&state.image().security().tokens);
+        if !Arc::ptr_eq(&tokens, &seen) {
+            let has_any = tokens.iter().any(|it| Some(it.secret_id) != secret_id);
+            if has_any && !had_any {
+                let problem = secret_id.map_or("is not set", |_| "differs from their issuer's");
+                warn!(
+                    "some delegation tokens cannot log in at this broker, because its `{SECRET_KEY}` {problem}; give all brokers the same"
+                );
+            }
+            (seen, had_any) = (tokens, has_any);
+        }
+        changed.await;
+    }
+}
