@@ -24,6 +24,7 @@ mod coordinators;
 mod cross_core;
 mod cut_off;
 mod dedicated;
+mod delegation_tokens;
 mod dir_moves;
 mod disk_failures;
 mod divergence;

@@ -10,12 +10,14 @@ use rustls::version::TLS13;
 
 use crate::client_metrics::introduce;
 use crate::clients::{self, Deliveries};
+use crate::delegation_tokens::{self, NOT_ALLOWED, as_alice};
 use crate::quotas;
 use crate::sasl::{is_served, log_in};
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, fetch_request, produce_ok, produce_request};
 use crate::support::certificates::Authority;
 use crate::support::client_metrics::{alter, subscribe};
+use crate::support::tokens::Token;
 use crate::support::wire::{Wire, encode_request};
 use crate::support::{Broker, Settings, poll, wait_for, wait_until};
 
@@ -390,4 +392,19 @@ fn a_moved_connection_keeps_the_software_that_subscriptions_match() {
     });
     assert_eq!(subscribe(&mut wire).requested_metrics.len(), 1);
     assert_eq!(subscribe(&mut broker.wire()).requested_metrics.len(), 0);
+}
+
+#[test]
+fn a_delegation_token_moves_along() {
+    let broker = start(delegation_tokens::CONFIG);
+    let token = Token::create(&mut as_alice(&broker));
+    wait_until("it is closed", || broker.metric("connections") == 0);
+    let mut wire = token.session(broker.wire());
+    let remote = remote_partition(&broker, &mut wire);
+    until_moved(&broker, || {
+        produce_ok(&mut wire, "t", remote, Batch::of(&["x"]).build());
+    });
+    assert_eq!(token.try_managing(&mut wire), [NOT_ALLOWED; 4]);
+    assert_eq!(as_alice(&broker).call(2, &token.expiry(-1)).error_code, 0);
+    assert!(wire.is_closed_within(Duration::from_secs(20)));
 }

@@ -18,6 +18,7 @@ mod compaction;
 mod connection_moves;
 mod consumer_groups;
 mod coordinator_stop;
+mod delegation_tokens;
 mod deprecated_calls;
 mod empty_groups;
 mod fetch_costs;

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! asks Kafka itself, whose answers must be those of the file. `RINGMAIN_RECORD_ANSWERS=1` before it
-//! writes the file anew. [`authorization`] is a second table, for a broker with SASL and ACLs.
+//! writes the file anew. [`authorization`] is a second table, for a broker with SASL and ACLs, and [`tokens`] a
+//! third, for one that also issues delegation tokens.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -38,6 +39,7 @@ mod sasl;
 mod security;
 mod shares;
 mod table;
+mod tokens;
 mod topics;
 mod transactions;
 mod tree;
@@ -94,13 +96,20 @@ fn requests_are_authorized_as_by_kafka() {
     }
 }
 
+#[test]
+fn tokens_are_served_as_by_kafka() {
+    let mut table = Table::start(&file("tokens/broker.properties"));
+    tokens::ask(&mut table);
+    compare(&table, "tokens/");
+}
+
 fn compare(table: &Table, folder: &str) {
     let recorded = file(&format!("{folder}kafka.json"));
     if std::env::var_os("RINGMAIN_RECORD_ANSWERS").is_some() {
         assert!(table.is_foreign(), "only Kafka's answers are recorded");
         table.answers.write(&recorded);
     }
-    table.assert_complete();
+    table.assert_complete(folder == "tokens/");
     let found = differences::between(&Answers::read(&recorded), &table.answers);
     let known = if table.is_foreign() {
         Vec::new() // the file is Kafka's own word

@@ -214,7 +214,7 @@ impl Table {
 
     /// A range that is not fully there is worse than a small one: in each version of each API that we
     /// advertise something must have succeeded.
-    pub fn assert_complete(&self) {
+    pub fn assert_complete(&self, has_token_secret: bool) {
         let mut poor = Vec::new();
         for api in versions::APIS {
             let (name, served) = served(api.key as i16);
@@ -222,12 +222,13 @@ impl Table {
             if name.ends_with("RaftVoter") || name == "UnregisterBroker" {
                 continue;
             }
-            // Neither broker has a secret for them.
-            if name.ends_with("DelegationToken") {
+            // These succeed only in the table with a secret for them, which has nothing else.
+            if name.ends_with("DelegationToken") != has_token_secret {
                 continue;
             }
             // Each table answers for its own: these succeed only with SASL and an authorizer.
-            if (name.starts_with("Sasl") || name.ends_with("Acls")) != self.user.is_some() {
+            let needs_user = name.starts_with("Sasl") || name.ends_with("Acls") || has_token_secret;
+            if needs_user != self.user.is_some() {
                 continue;
             }
             for version in served {

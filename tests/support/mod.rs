@@ -16,6 +16,7 @@ pub mod groups;
 pub mod log_dirs;
 pub mod share;
 pub mod skip;
+pub mod tokens;
 pub mod transactions;
 pub mod waiting;
 pub mod wire;

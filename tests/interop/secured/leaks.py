@@ -8,7 +8,7 @@ from secured.stores import SECRET
 def assert_no_secret(servers: Servers, text: str, where: str) -> None:
     # Apache Kafka logs a token whose signature is wrong.
     tokens = [] if servers.is_kafka else servers.issuer.tokens.values()
-    secrets = [SECRET, *(token.rsplit(".", 1)[1] for token in tokens)]
+    secrets = [SECRET, *servers.token_hmacs, *(token.rsplit(".", 1)[1] for token in tokens)]
     lines = [line for line in text.splitlines() if any(secret in line for secret in secrets)]
     assert not lines, f"secrets in {where}: {lines[:5]}"
 

@@ -27,6 +27,7 @@ PROGRAMS = {
 TOOLS = {
     "kafka-acls": "org.apache.kafka.tools.AclCommand",
     "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
+    "kafka-delegation-tokens": "org.apache.kafka.tools.DelegationTokenCommand",
 }
 
 
@@ -39,6 +40,7 @@ class Login:
     user: str = "app"
     password: str = ""  # by default the right one
     tls: str = "TLSv1.3"
+    is_token: bool = False  # `user` and `password` are a delegation token's; only for Java
 
     def __str__(self) -> str:
         return f"{self.user} on {self.listener} by {self.mechanism or self.tls}"
@@ -114,6 +116,8 @@ class JavaSession(Session):
         if not login.mechanism:
             return properties | {"ssl.keystore.type": "PEM", "ssl.keystore.location": plain["keystore"]}
         options = {"username": login.user, "password": plain["password"]}
+        if login.is_token:
+            options["tokenauth"] = "true"
         if login.mechanism == "OAUTHBEARER":
             options = {"clientId": login.user, "clientSecret": "unused"}
             properties["sasl.oauthbearer.token.endpoint.url"] = f"{servers.issuer.url}/token"
@@ -135,15 +139,19 @@ class JavaSession(Session):
 
         wait_for(is_expected, missing, patience_s=2)
 
-    def tool(self, name: str, line: str) -> str:
-        """What the tool prints when a super user runs it at the last node; `line` is split at spaces."""
+    def try_tool(self, name: str, line: str, login: Login) -> Answer:
+        """Runs the tool at the last node; `line` is split at spaces."""
         config = self.servers.home / "admin.properties"
-        properties: dict[str, object] = dict(self.describe(ADMIN))
+        properties: dict[str, object] = dict(self.describe(login))
         del properties["bootstrap.servers"]
         write_properties(config, properties)
-        bootstrap = self.servers.endpoint(ADMIN.listener, self.servers.ids[-1])
+        bootstrap = self.servers.endpoint(login.listener, self.servers.ids[-1])
         words = ["--bootstrap-server", bootstrap, "--command-config", str(config), *line.split()]
-        answer = self.ask("tool", ADMIN, name=TOOLS[name], words=words)
+        return self.ask("tool", login, name=TOOLS[name], words=words)
+
+    def tool(self, name: str, line: str, login: Login = ADMIN) -> str:
+        """What the tool prints. It must succeed."""
+        answer = self.try_tool(name, line, login)
         assert answer["code"] == 0, f"{name} {line}: exit code {answer['code']}\n{answer['output']}"
         return answer["output"]
 

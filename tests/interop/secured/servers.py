@@ -55,6 +55,7 @@ class Servers:
         self.hosts = [f"{self.subnet}.{node}" for node in self.ids]
         self.processes: list[subprocess.Popen[bytes]] = []
         self.environment = dict(os.environ)  # of nodes and clients
+        self.token_hmacs: list[str] = []
         self.authority = Authority(home / "stores")
         with ThreadPoolExecutor() as pool:
             truststore = pool.submit(self.authority.truststore)
@@ -95,6 +96,7 @@ class Servers:
             "group.initial.rebalance.delay.ms": 0,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:admin;User:node",
+            "delegation.token.secret.key": password("tokens"),
             "quota.window.num": QUOTA_BURST_SECONDS,
             "quota.window.size.seconds": 1,
             "ssl.keystore.type": "PEM",

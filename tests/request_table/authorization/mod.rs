@@ -5,7 +5,7 @@
 //!     cargo test --test request_table requests_are_authorized
 //! ```
 
-mod acls;
+pub mod acls;
 mod cluster;
 mod groups;
 mod records;
