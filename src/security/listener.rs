@@ -131,6 +131,12 @@ impl ListenerSecurity {
         sasl.is_some_and(|it| it.mechanisms() == [Mechanism::Gssapi])
     }
 
+    /// Whether no connection can prove who it is.
+    pub(super) fn has_only_anonymous_callers(&self) -> bool {
+        let tls = self.current().tls.clone();
+        !self.protocol.has_sasl() && tls.is_none_or(|it| !it.asks_for_certificate())
+    }
+
     /// Who the other side of a finished handshake is. With SASL, only the log-in says that.
     pub fn principal_of(
         &self,

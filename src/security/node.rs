@@ -8,7 +8,7 @@ use std::time::Instant;
 use ringmain_base::log::warn;
 use rustls::CommonState;
 
-use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType};
+use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType, Rules};
 use super::delegation::TokenAuthority;
 use super::image::SecurityImage;
 use super::listener::ListenerSecurity;
@@ -19,7 +19,7 @@ use super::sasl::credential::{
     ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
 };
 use super::trial::{ListenerAddresses, Trial};
-use super::{FetchFailure, SecurityError, audit};
+use super::{ANONYMOUS, FetchFailure, SecurityError, audit};
 use ringmain_base::sync::lock;
 use ringmain_config::listeners::security_protocol;
 use ringmain_config::security::{SecurityProtocol, SecuritySettings};
@@ -34,6 +34,7 @@ pub struct NodeSecurity {
     controller: Arc<ListenerSecurity>,
     admin: Option<Arc<ListenerSecurity>>,
     authorizer: Option<Authorizer>,
+    is_dial_only: bool,
     initial_users: Arc<[UserCredential]>,
     tokens: Option<Arc<TokenAuthority>>,
     /// The quorum thread's, which is never older than the shards'.
@@ -54,6 +55,7 @@ impl Default for NodeSecurity {
             controller: plaintext,
             admin: None,
             authorizer: None,
+            is_dial_only: false,
             initial_users: Arc::default(),
             tokens: None,
             image: Arc::default(),
@@ -137,6 +139,9 @@ impl NodeSecurity {
             .and(config.controller_listener_name())
         {
             this.controller = load(&name, Some("sasl.mechanism.controller.protocol"), None);
+            this.is_dial_only = !config.has_controller_role()
+                && this.controller.has_only_anonymous_callers()
+                && (this.authorizer.as_ref()).is_some_and(|it| !it.is_super_user(ANONYMOUS));
         }
         if let Some(name) = unprefixed.get(ADMIN_LISTENER) {
             let controller = (!cluster.has_broker_role).then_some(&this.controller);
@@ -163,6 +168,15 @@ impl NodeSecurity {
         Self {
             authorizer: Authorizer::new("", false).ok(),
             ..Self::default()
+        }
+    }
+
+    /// Like [`Self::without_super_users`], on a node without the controller role.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn dial_only() -> Self {
+        Self {
+            is_dial_only: true,
+            ..Self::without_super_users()
         }
     }
 
@@ -210,7 +224,10 @@ impl NodeSecurity {
                 &self.inter_broker,
                 cluster.is_clustered() && cluster.has_broker_role,
             ),
-            (&self.controller, cluster.controller_listener.is_some()),
+            (
+                &self.controller,
+                cluster.controller_listener.is_some() && !self.is_dial_only,
+            ),
         ];
         for (listener, is_open) in for_peers {
             if is_open && !listener.authenticates() {
@@ -273,6 +290,12 @@ impl NodeSecurity {
 
     pub fn controller(&self) -> &ListenerSecurity {
         &self.controller
+    }
+
+    /// Whether this is a broker that cannot tell a controller from a stranger on its controller listener. It admits nobody
+    /// there, whatever the ACLs say, and like a Kafka broker trusts only the controllers that it has dialed. Fixed at startup.
+    pub fn is_dial_only(&self) -> bool {
+        self.is_dial_only
     }
 
     pub fn shared_controller(&self) -> Arc<ListenerSecurity> {
@@ -349,6 +372,16 @@ impl NodeSecurity {
             false => it.is_super_user(caller.principal),
         };
         self.authorizer.as_ref().is_none_or(allows)
+    }
+
+    /// For one request on the controller listener; `None` without an authorizer. Until the ACLs are current, only super
+    /// users pass.
+    pub fn rules(&self) -> Option<Rules> {
+        let authorizer = self.authorizer.as_ref()?;
+        Some(match self.is_current() {
+            true => Rules::new(Arc::new(authorizer.clone()), self.image().acls),
+            false => Rules::new(Arc::new(authorizer.for_super_users()), Arc::default()),
+        })
     }
 
     /// Whether the caller may act as a replica, a coordinator or a voter. The error is for both nodes' logs.
@@ -435,7 +468,17 @@ impl NodeSecurity {
 }
 
 fn lacks_cluster_action(principal: &str) -> String {
-    format!(
-        "{principal} lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`"
-    )
+    let advice = advice_on_node_rights(principal);
+    format!("{principal} lacks ClusterAction on the cluster; {advice}")
+}
+
+/// What to do about a node with this principal that lacks a right.
+pub fn advice_on_node_rights(principal: &str) -> &'static str {
+    match principal {
+        ANONYMOUS => {
+            "use SASL or client certificates between nodes. Only a dedicated controller should have it in `super.users`: \
+             on a broker, that gives every right to clients that do not authenticate"
+        }
+        _ => "add the principals of all nodes to `super.users`",
+    }
 }

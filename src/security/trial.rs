@@ -134,8 +134,12 @@ impl Trial<'_> {
         } else {
             return Ok(());
         };
+        let alternative = match new {
+            ANONYMOUS => "",
+            _ => ", or first add the new one to `super.users` on all nodes",
+        };
         Err(format!(
-            "the principal is {new}, which {lacks}; keep {old}, or first add the new one to `super.users` on all nodes"
+            "the principal is {new}, which {lacks}; keep {old}{alternative}"
         ))
     }
 }

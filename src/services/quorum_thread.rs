@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::transport::{self, KafkaClient, Outbound, PeerEvent};
+use super::transport::{self, Controllers, KafkaClient, Outbound, PeerEvent};
 use crate::admin::AdminState;
 use crate::admin::cluster::QuorumSummary;
 use ringmain_base::compact::CollectCompact;
@@ -162,6 +162,9 @@ impl QuorumThread {
                 move || state.count_failed_authentication(),
             ));
         }
+        let mut controllers = (self.security.is_dial_only()).then(|| {
+            Controllers::new(peer_sender.clone(), own.clone(), Arc::clone(&self.security))
+        });
         let mut outbound = Outbound::new(peer_sender, own, Arc::clone(&self.security));
         let mut ticks = tokio::time::interval(if self.is_clustered {
             TICK_INTERVAL
@@ -178,11 +181,16 @@ impl QuorumThread {
                 self.security.set_image(newest);
                 shared = newest.clone();
             }
+            if let Some(controllers) = &mut controllers {
+                controllers.follow(self.plane.controller_addresses());
+            }
             for action in actions {
-                self.perform(action, &mut outbound, &progress);
+                self.perform(action, &mut outbound, controllers.as_ref(), &progress);
             }
             if is_tick {
                 greeting.send_replace(self.plane.greeting());
+                self.plane
+                    .set_dial_only_brokers(outbound.dial_only_brokers());
                 self.share_contact(&inputs.contact);
                 self.report_status();
             }
@@ -194,6 +202,10 @@ impl QuorumThread {
                     PeerEvent::Message(message) => Event::Message(message),
                     PeerEvent::Refused(address) => Event::ConnectionRefused(address),
                     PeerEvent::Reachability(to, failure) => Event::Reachability(to, failure),
+                    PeerEvent::Reverse(connection) => {
+                        outbound.adopt(connection);
+                        Event::Tick
+                    }
                 },
                 Ok(changes) = inputs.isr_changes.recv_async() => Event::IsrChanges(changes),
                 Ok(request) = inputs.requests.requests().recv_async(), if self.plane.accepts_requests() => {
@@ -240,10 +252,19 @@ impl QuorumThread {
         &mut self,
         action: Action,
         outbound: &mut Outbound<Message>,
+        controllers: Option<&Controllers<Message>>,
         progress: &watch::Sender<Progress>,
     ) {
         match action {
-            Action::Send { to, message } => outbound.send(&to, &message),
+            Action::Send { to, message } => {
+                let message = match controllers {
+                    Some(controllers) => controllers.route(&to, message),
+                    None => Some(message),
+                };
+                if let Some(message) = message {
+                    outbound.send(&to, &message);
+                }
+            }
             Action::ClusterIdAdopted => progress.send_modify(|it| it.joined = self.joined()),
             Action::Publish(image) => progress.send_modify(|it| {
                 it.publish = Some((

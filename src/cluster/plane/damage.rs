@@ -1,6 +1,7 @@
 //! Which replicas are damaged. Any node decides requested elections and may become the controller, so all must know.
 //!
 //! A broker with damaged replicas sends its heartbeats to every node. Releases that do not use them drop them.
+//! The controller passes them on where one of two brokers accepts no connections.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,16 +45,32 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     /// Sends this broker's heartbeat to those that are not the controller, if it reports damage or ends such reports.
     pub(super) fn share_damage(&mut self, heartbeat: &Heartbeat) {
-        if heartbeat.report.damaged.is_empty() && !self.damage.contains_key(&heartbeat.node) {
-            return;
+        if self.concerns_damage(heartbeat) {
+            self.record_damage(heartbeat);
+            self.send_to_others(heartbeat, |_| true);
         }
-        self.record_damage(heartbeat);
+    }
+
+    /// On the controller, before the heartbeat is recorded.
+    pub(super) fn relay_damage(&mut self, heartbeat: &Heartbeat) {
+        if self.controller.is_some() && self.concerns_damage(heartbeat) {
+            let dial_only = self.quorum.dial_only_brokers().clone();
+            let is_from_one = dial_only.contains(&heartbeat.node);
+            self.send_to_others(heartbeat, |node| is_from_one || dial_only.contains(&node));
+        }
+    }
+
+    fn concerns_damage(&self, heartbeat: &Heartbeat) -> bool {
+        !heartbeat.report.damaged.is_empty() || self.damage.contains_key(&heartbeat.node)
+    }
+
+    fn send_to_others(&mut self, heartbeat: &Heartbeat, is_wanted: impl Fn(NodeId) -> bool) {
         let (image, controller) = (self.quorum.image(), self.quorum.leader_node());
         let brokers = image.brokers().filter(|it| !it.fenced).map(|it| it.id);
         let controllers = image.dedicated_controllers().map(|(node, _)| node);
         let others = brokers
             .chain(controllers.filter(|it| image.is_in_service(*it)))
-            .filter(|it| *it != heartbeat.node && Some(*it) != controller);
+            .filter(|it| *it != heartbeat.node && Some(*it) != controller && is_wanted(*it));
         let destination = |node| {
             let address = image.registration(node)?.controller.clone()?;
             Some(Destination::of(node, address))

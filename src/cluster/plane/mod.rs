@@ -198,6 +198,16 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.quorum.greeting()
     }
 
+    /// The controller listeners that a broker may take messages from, if it accepts no connections.
+    pub fn controller_addresses(&self) -> BTreeSet<Endpoint> {
+        self.quorum.controller_addresses()
+    }
+
+    /// The brokers that accept no connections, and have opened one for this node's messages.
+    pub fn set_dial_only_brokers(&mut self, nodes: BTreeSet<NodeId>) {
+        self.quorum.set_dial_only_brokers(nodes);
+    }
+
     /// Like [`Event::Request`], but decided with the next event, so that several requests can share one flush.
     pub fn queue_request(&mut self, request: Request) {
         match request {
@@ -321,6 +331,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn handle_broker_message(&mut self, message: BrokerMessage) -> Result<(), String> {
         if let BrokerMessage::Heartbeat(heartbeat) = &message {
+            self.relay_damage(heartbeat);
             self.record_damage(heartbeat);
         }
         let Some(ActiveController { state, .. }) = &mut self.controller else {

@@ -227,7 +227,7 @@ impl<F: MetadataFiles> Quorum<F> {
         since.is_some_and(|since| self.now > since + time)
     }
 
-    fn nodes_to_ask(&self) -> BTreeSet<(NodeId, Endpoint)> {
+    pub(super) fn nodes_to_ask(&self) -> BTreeSet<(NodeId, Endpoint)> {
         let voters = self.voters();
         let registered: Vec<_> = voters
             .iter()

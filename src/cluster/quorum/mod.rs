@@ -2,13 +2,14 @@
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
 //! (first start and migration), this file, [`peers`], [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
-//! [`discovery`] (bootstrap servers), [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`],
+//! [`discovery`] (bootstrap servers), [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`], [`dial_only`],
 //! [`history`] and [`divergence`] (after a restore), [`recovery`] (after the loss of a majority).
 //!
 //! Deliberately absent: clocks, sockets and threads. Calls block on the files.
 
 mod damage;
 mod deletions;
+mod dial_only;
 pub(super) mod directory;
 mod discovery;
 mod divergence;
@@ -32,7 +33,7 @@ mod state;
 mod tests;
 mod voters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,6 +161,7 @@ pub struct Quorum<F: MetadataFiles> {
     /// The leader and term that were logged last, and when.
     announced: (RaftId, u64, Duration),
     peers: BTreeMap<RaftId, peers::Peer>,
+    dial_only_brokers: BTreeSet<NodeId>,
     reports: divergence::Reports,
     snapshots_sent: BTreeMap<RaftId, Duration>,
     joining: joining::Joining,
@@ -208,6 +210,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             outdated_leader: None,
             announced: (0, 0, now),
             peers: BTreeMap::new(),
+            dial_only_brokers: BTreeSet::new(),
             reports: Default::default(),
             snapshots_sent: BTreeMap::new(),
             joining: Default::default(),

@@ -145,6 +145,11 @@ impl<F: MetadataFiles> Quorum<F> {
                 "node {node} has not joined the cluster; start it with this cluster's controller.quorum.voters or controller.quorum.bootstrap.servers"
             ));
         };
+        if self.dial_only_brokers.contains(&node) {
+            return Err(format!(
+                "node {node} accepts no connections from other nodes, so it cannot vote; give it the role `controller` first"
+            ));
+        }
         let problem = self.unavailability(id, change).or_else(|| {
             (!self.image().is_in_service(node))
                 .then(|| format!("node {node} is not an active broker or controller"))

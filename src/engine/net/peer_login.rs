@@ -24,7 +24,8 @@ const TOKEN: u8 = b'T';
 const ACCEPTED: u8 = b'A';
 pub const REFUSED: u8 = b'R';
 /// For a refusal on a PLAINTEXT listener whose reason cannot be read. Nothing else is refused there.
-pub const PLAINTEXT_REFUSAL: &str = "this node lacks ClusterAction on the cluster; add the principals of all nodes to `super.users`";
+pub const PLAINTEXT_REFUSAL: &str = "this node lacks ClusterAction on the cluster, as User:ANONYMOUS; use SASL or client \
+    certificates on the inter-broker listener, or allow that one operation with an ACL";
 
 /// A connection of a shard or of tokio.
 pub trait LoginStream {

@@ -58,6 +58,14 @@ impl Authorizer {
         })
     }
 
+    /// Without ACLs, it allows nobody else.
+    pub(crate) fn for_super_users(&self) -> Self {
+        Self {
+            super_users: self.super_users.clone(),
+            allows_without_acls: false,
+        }
+    }
+
     pub fn is_super_user(&self, principal: &str) -> bool {
         self.super_users.contains(principal)
     }

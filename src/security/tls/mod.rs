@@ -55,6 +55,7 @@ const TRUST_STORE: &str = "ssl.truststore.location";
 pub struct ServerTls {
     config: Arc<ServerConfig>,
     requires_certificate: bool,
+    asks_for_certificate: bool,
     rules: MappingRules,
 }
 
@@ -100,6 +101,7 @@ impl ServerTls {
         Ok(Self {
             config: Arc::new(config),
             requires_certificate,
+            asks_for_certificate: client_auth != ClientAuth::None,
             rules: rules.map_err(|it| error(RULES, &it))?,
         })
     }
@@ -111,6 +113,10 @@ impl ServerTls {
     /// Whether a client without a certificate is refused.
     pub fn requires_certificate(&self) -> bool {
         self.requires_certificate
+    }
+
+    pub(crate) fn asks_for_certificate(&self) -> bool {
+        self.asks_for_certificate
     }
 
     /// The principal of a finished handshake, such as `User:CN=app`; [`ANONYMOUS`] without a

@@ -29,6 +29,7 @@ pub(super) struct Dialer {
 pub(super) struct Connection {
     pub stream: Stream,
     pub address: SocketAddr,
+    pub version: u16,
 }
 
 impl Dialer {
@@ -80,14 +81,18 @@ impl Dialer {
         }
         configure(&socket)?;
         let opened = secure::open(socket, &self.to.address.host, &self.security);
-        let (stream, greeting) = timeout(HANDSHAKE_TIMEOUT, opened)
+        let (stream, version, greeting) = timeout(HANDSHAKE_TIMEOUT, opened)
             .await
             .map_err(io::Error::from)??;
         if let Some(greeting) = greeting {
             let checked = self.to.check(&self.own.borrow(), &greeting);
             checked.map_err(FrameError::WrongNode)?;
         }
-        Ok(Connection { stream, address })
+        Ok(Connection {
+            stream,
+            address,
+            version,
+        })
     }
 }
 

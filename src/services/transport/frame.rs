@@ -5,6 +5,7 @@
 //!   log-in, on a secured listener:      see `net::peer_login`
 //!   greeting, from version 3:           a log-in message of kind `G` from the side that was dialed (postcard)
 //!   frames, from the side that dialed:  length: u32 | CRC-32C of the body: u32 | body (postcard)
+//!   or, from version 5:                 0: u32 | a frame with the dialer's greeting; then frames from the other side
 //! ```
 
 use std::io;
@@ -13,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use super::reverse;
 use ringmain_base::versions::{NoCommonVersion, PEER_PROTOCOL, VersionRange};
 use ringmain_engine::net::peer_login::PeerLoginError;
 
@@ -45,6 +47,9 @@ pub(super) enum FrameError {
     Tls(io::Error),
     #[error("{0}")]
     WrongNode(String),
+    /// On either side of a connection to a broker that takes only reverse connections.
+    #[error("the broker accepts no connections here, and has not connected to this node")]
+    DialOnly,
     #[error(transparent)]
     Login(PeerLoginError),
     #[error(transparent)]
@@ -55,6 +60,7 @@ impl From<PeerLoginError> for FrameError {
     fn from(error: PeerLoginError) -> Self {
         match error {
             PeerLoginError::Io(error) => Self::Io(error),
+            PeerLoginError::Refused(reason) if reason == reverse::REFUSAL => Self::DialOnly,
             other => Self::Login(other),
         }
     }

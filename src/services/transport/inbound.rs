@@ -1,7 +1,6 @@
 //! The controller listener.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io;
 use std::mem::discriminant;
 use std::net::SocketAddr;
@@ -17,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
+use super::reverse::{self, ReverseConnection};
 use super::secure::{self, Dialer, Stream};
 use super::{HANDSHAKE_TIMEOUT, IDLE_MAX, LogLimit, PeerEvent, configure};
 use ringmain_cluster::addressing::Greeting;
@@ -92,14 +92,17 @@ pub async fn accept<M: DeserializeOwned + Send + 'static>(
                 }
                 Ok((peer, Ok(((stream, Dialer::Node { version }), ticket)))) => {
                     debug!(version, "accepted a controller connection");
-                    let received = receive(stream, ticket, Arc::clone(&slots), Arc::clone(&budget), events.clone());
+                    let received = receive(stream, version, ticket, Arc::clone(&slots), Arc::clone(&budget), events.clone());
                     connections.spawn(async move { (peer, received.await) });
                     continue;
                 }
                 Ok((peer, Err(error))) => (peer, error),
                 Err(_aborted) => continue,
             },
-            Some(Ok((peer, Err(error)))) = connections.join_next() => (peer, error),
+            Some(ended) = connections.join_next() => match ended {
+                Ok((peer, Err(error))) => (peer, error),
+                _ => continue,
+            },
         };
         if matches!(error, FrameError::Tls(_) | FrameError::Login(_)) {
             count_failed_login();
@@ -109,7 +112,8 @@ pub async fn accept<M: DeserializeOwned + Send + 'static>(
         {
             warn!(%peer, "the controller listener is at its limit of {CONNECTIONS_MAX} connections");
         }
-        let is_ordinary = matches!(error, FrameError::Io(_));
+        // A controller dials a broker whose reverse connection is missing, to learn whether its process has ended.
+        let is_ordinary = matches!(error, FrameError::Io(_) | FrameError::DialOnly);
         if !is_ordinary && close_logs.entry(discriminant(&error)).or_default().allows() {
             warn!(%peer, "closed a connection to the controller listener: {error}");
         } else {
@@ -149,12 +153,20 @@ async fn admit(
 /// The connection keeps its ticket until its first message: without authentication, the preamble proves nothing.
 async fn receive<M: DeserializeOwned>(
     mut stream: Stream,
+    version: u16,
     ticket: Ticket,
     slots: Arc<Semaphore>,
     budget: Arc<Semaphore>,
     events: mpsc::Sender<PeerEvent<M>>,
-) -> Result<Infallible, FrameError> {
-    unless_evicted(&ticket, forward(&mut stream, &budget, &events)).await?;
+) -> Result<(), FrameError> {
+    let length = unless_evicted(&ticket, unless_idle(frame::read_length(&mut stream))).await?;
+    if length == reverse::MARKER && version >= reverse::VERSION {
+        let connection =
+            unless_evicted(&ticket, unless_idle(ReverseConnection::read(stream))).await?;
+        return pass_on(&events, PeerEvent::Reverse(connection)).await;
+    }
+    let first = forward_body(&mut stream, length, &budget, &events);
+    unless_evicted(&ticket, unless_idle(first)).await?;
     drop(ticket);
     let _slot = slots
         .try_acquire()
@@ -165,20 +177,42 @@ async fn receive<M: DeserializeOwned>(
 }
 
 /// Passes on the next message.
-async fn forward<M: DeserializeOwned>(
+pub(super) async fn forward<M: DeserializeOwned>(
     stream: &mut Stream,
     budget: &Semaphore,
     events: &mpsc::Sender<PeerEvent<M>>,
 ) -> Result<(), FrameError> {
-    let next = async {
+    unless_idle(async {
         let length = frame::read_length(stream).await?;
-        let _permit = match length > SMALL_FRAME_BYTES_MAX {
-            true => budget.acquire_many(length).await.ok(),
-            false => None,
-        };
-        let message = frame::read_message(stream, length).await?;
-        let sent = events.send(PeerEvent::Message(message)).await;
-        sent.map_err(|_| FrameError::Io(io::Error::other("the node is stopping")))
+        forward_body(stream, length, budget, events).await
+    })
+    .await
+}
+
+async fn forward_body<M: DeserializeOwned>(
+    stream: &mut Stream,
+    length: u32,
+    budget: &Semaphore,
+    events: &mpsc::Sender<PeerEvent<M>>,
+) -> Result<(), FrameError> {
+    let _permit = match length > SMALL_FRAME_BYTES_MAX {
+        true => budget.acquire_many(length).await.ok(),
+        false => None,
     };
-    timeout(2 * IDLE_MAX, next).await.map_err(io::Error::from)?
+    let message = frame::read_message(stream, length).await?;
+    pass_on(events, PeerEvent::Message(message)).await
+}
+
+async fn pass_on<M>(
+    events: &mpsc::Sender<PeerEvent<M>>,
+    event: PeerEvent<M>,
+) -> Result<(), FrameError> {
+    let sent = events.send(event).await;
+    sent.map_err(|_| FrameError::Io(io::Error::other("the node is stopping")))
+}
+
+async fn unless_idle<T>(
+    work: impl Future<Output = Result<T, FrameError>>,
+) -> Result<T, FrameError> {
+    timeout(2 * IDLE_MAX, work).await.map_err(io::Error::from)?
 }

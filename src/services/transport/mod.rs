@@ -1,13 +1,14 @@
 //! Carries the control plane's messages between nodes: [`frame`], [`secure`], [`inbound`], [`dialer`],
-//! [`outbound`].
+//! [`outbound`], [`reverse`].
 //!
-//! A connection carries messages one way, from the node that dialed. Delivery is best effort: the control plane
-//! repeats what matters, so messages for a slow or unreachable peer are dropped.
+//! A connection carries messages one way, from the node that dialed unless it is [`reverse`]. Delivery is best effort: the
+//! control plane repeats what matters, so messages for a slow or unreachable peer are dropped.
 
 mod dialer;
 mod frame;
 mod inbound;
 mod outbound;
+mod reverse;
 mod secure;
 
 #[cfg(test)]
@@ -21,6 +22,8 @@ use tokio::net::TcpStream;
 
 pub use inbound::{KafkaClient, accept};
 pub(super) use outbound::Outbound;
+pub(super) use reverse::Controllers;
+pub use reverse::ReverseConnection;
 use ringmain_cluster::addressing::Destination;
 use ringmain_config::Endpoint;
 use ringmain_observability::rate_limit::RateLimit;
@@ -42,6 +45,8 @@ pub enum PeerEvent<M> {
     Refused(Endpoint),
     /// Why connections to a node now fail, or `None` when they no longer do.
     Reachability(Destination, Option<String>),
+    /// For [`Outbound::adopt`].
+    Reverse(ReverseConnection),
 }
 
 fn configure(stream: &TcpStream) -> io::Result<()> {

@@ -1,6 +1,6 @@
-//! Connections to the controller listeners of other nodes, opened on demand.
+//! Connections to the controller listeners of other nodes, opened on demand, and the reverse connections that brokers have opened.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::dialer::{Connection, Dialer};
 use super::frame::{self, BODY_BYTES_MAX, FrameError};
 use super::secure::Stream;
-use super::{IDLE_MAX, LogLimit, PeerEvent};
+use super::{IDLE_MAX, LogLimit, PeerEvent, ReverseConnection};
+use ringmain_base::NodeId;
 use ringmain_base::text::printable;
 use ringmain_cluster::addressing::{Destination, Greeting};
 use ringmain_security::node::NodeSecurity;
@@ -35,8 +36,16 @@ const LOGGED_CAUSES_MAX: usize = 16;
 
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
+struct Peer {
+    queue: mpsc::Sender<Queued>,
+    budget: Arc<Semaphore>,
+    /// Holds one reverse connection while another connection is in use.
+    offers: mpsc::Sender<Stream>,
+    has_offered: bool,
+}
+
 pub(crate) struct Outbound<M> {
-    peers: HashMap<Destination, (mpsc::Sender<Queued>, Arc<Semaphore>)>,
+    peers: HashMap<Destination, Peer>,
     events: mpsc::Sender<PeerEvent<M>>,
     own: watch::Receiver<Greeting>,
     security: Arc<NodeSecurity>,
@@ -70,30 +79,23 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
         }
     }
 
+    /// Sends on it unless a connection to that node works, so a duplicate process cannot displace the first.
+    pub fn adopt(&mut self, ReverseConnection { to, stream }: ReverseConnection) {
+        if let Ok(peer) = self.peer(&to) {
+            peer.has_offered = true;
+            let _ = peer.offers.try_send(stream);
+        }
+    }
+
+    pub fn dial_only_brokers(&self) -> BTreeSet<NodeId> {
+        let peers = self.peers.iter();
+        let peers = peers.filter(|(_, it)| it.has_offered && !it.queue.is_closed());
+        peers.filter_map(|(to, _)| to.node).collect()
+    }
+
     fn try_send(&mut self, to: &Destination, message: &M) -> Result<(), String> {
         let frame = frame::encode(message).map_err(|error| error.to_string())?;
-        if self
-            .peers
-            .get(to)
-            .is_none_or(|(queue, _)| queue.is_closed())
-        {
-            self.peers.retain(|_, (queue, _)| !queue.is_closed());
-            if self.peers.len() >= PEERS_MAX {
-                return Err(format!("this node is at its limit of {PEERS_MAX} peers"));
-            }
-            let (queue, queued) = mpsc::channel(QUEUED_FRAMES_MAX);
-            let dialer = Dialer {
-                to: to.clone(),
-                own: self.own.clone(),
-                security: Arc::clone(&self.security),
-            };
-            spawn(deliver(dialer, queued, self.events.clone()));
-            self.peers.insert(
-                to.clone(),
-                (queue, Arc::new(Semaphore::new(QUEUED_BYTES_MAX))),
-            );
-        }
-        let (queue, budget) = &self.peers[to];
+        let Peer { queue, budget, .. } = self.peer(to)?;
         let permit = Arc::clone(budget)
             .try_acquire_many_owned(frame.len() as u32)
             .ok();
@@ -101,12 +103,44 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
             .and_then(|permit| queue.try_send((frame, permit)).ok())
             .ok_or_else(|| "it does not read fast enough".to_owned())
     }
+
+    /// Starts its task if none runs.
+    fn peer(&mut self, to: &Destination) -> Result<&mut Peer, String> {
+        if self.peers.get(to).is_none_or(|it| it.queue.is_closed()) {
+            self.peers.retain(|_, it| !it.queue.is_closed());
+            if self.peers.len() >= PEERS_MAX {
+                return Err(format!("this node is at its limit of {PEERS_MAX} peers"));
+            }
+            let (queue, queued) = mpsc::channel(QUEUED_FRAMES_MAX);
+            let (offers, offered) = mpsc::channel(1);
+            let dialer = Dialer {
+                to: to.clone(),
+                own: self.own.clone(),
+                security: Arc::clone(&self.security),
+            };
+            spawn(deliver(dialer, queued, offered, self.events.clone()));
+            let peer = Peer {
+                queue,
+                budget: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
+                offers,
+                has_offered: false,
+            };
+            self.peers.insert(to.clone(), peer);
+        }
+        Ok(self.peers.get_mut(to).expect("it was inserted"))
+    }
+}
+
+enum Route {
+    Dialed(Connection),
+    Reverse(Stream),
 }
 
 /// Ends when there has been nothing to send for a while.
 async fn deliver<M>(
     dialer: Dialer,
     mut queue: mpsc::Receiver<Queued>,
+    mut offers: mpsc::Receiver<Stream>,
     events: mpsc::Sender<PeerEvent<M>>,
 ) {
     let mut reporter = Reporter {
@@ -119,14 +153,39 @@ async fn deliver<M>(
     let mut first = None;
     let mut has_failed = false;
     let mut interval = CONNECT_INTERVAL_MIN;
+    let (mut started, mut next_attempt) = (Instant::now(), None);
     loop {
-        let started = Instant::now();
-        match dialer.connect().await {
-            Ok(connection) => {
+        let dial = async {
+            // After a repeated failure, the next attempt waits for a message.
+            if has_failed && next_attempt.is_some() {
+                first = Some(timeout(IDLE_MAX, queue.recv()).await.ok()??);
+            }
+            if let Some(time) = next_attempt {
+                sleep_until(time).await;
+            }
+            started = Instant::now();
+            Some(dialer.connect().await)
+        };
+        let route = tokio::select! {
+            biased;
+            Some(stream) = offers.recv() => Ok(Route::Reverse(stream)),
+            dialed = dial => match dialed {
+                Some(dialed) => dialed.map(Route::Dialed),
+                None => return reporter.set_cause(None).await,
+            },
+        };
+        match route {
+            Ok(route) => {
                 (has_failed, interval) = (false, CONNECT_INTERVAL_MIN);
                 reporter.reached().await;
+                let ended = match route {
+                    Route::Dialed(connection) => {
+                        write_following_name(&dialer, connection, first.take(), &mut queue).await
+                    }
+                    Route::Reverse(stream) => write_queue(stream, first.take(), &mut queue).await,
+                };
                 // Reconnects even with an empty queue: a refusal is the fastest sign that the process has died.
-                match write_following_name(&dialer, connection, first.take(), &mut queue).await {
+                match ended {
                     Ok(()) => return,
                     Err(error) => {
                         debug!(address = dialer.to.address.to_string(), %error, "a controller connection broke")
@@ -142,6 +201,7 @@ async fn deliver<M>(
                 // A process that is just ending resets one attempt. Only the next one tells that it is gone.
                 if !std::mem::replace(&mut has_failed, true) {
                     sleep(FIRST_RETRY_DELAY).await;
+                    next_attempt = None;
                     continue;
                 }
                 interval = match error {
@@ -150,13 +210,10 @@ async fn deliver<M>(
                 };
                 reporter.failed(&error).await;
                 while queue.try_recv().is_ok() {}
-                first = timeout(IDLE_MAX, queue.recv()).await.ok().flatten();
-                if first.is_none() {
-                    return reporter.set_cause(None).await;
-                }
+                first = None;
             }
         }
-        sleep_until(started + interval).await;
+        next_attempt = Some(started + interval);
     }
 }
 
@@ -167,7 +224,9 @@ async fn write_following_name(
     queue: &mut mpsc::Receiver<Queued>,
 ) -> io::Result<()> {
     loop {
-        let Connection { stream, address } = connection;
+        let Connection {
+            stream, address, ..
+        } = connection;
         connection = tokio::select! {
             ended = write_queue(stream, first.take(), queue) => return ended,
             moved = dialer.follow_name(address) => moved,
@@ -228,7 +287,9 @@ impl<M> Reporter<M> {
         let cause = printable(&cause);
         let is_tracked = self.logs.len() < LOGGED_CAUSES_MAX || self.logs.contains_key(&cause);
         let key = if is_tracked { cause.as_str() } else { "" };
-        if self.logs.entry(key.to_owned()).or_default().allows() {
+        // That broker connects by itself, and says so if it cannot.
+        let is_expected = matches!(error, FrameError::DialOnly);
+        if !is_expected && self.logs.entry(key.to_owned()).or_default().allows() {
             self.has_warned = true;
             let advice = advice.map(|it| {
                 format!(

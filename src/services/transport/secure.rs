@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::frame::{self, FrameError};
+use super::reverse;
 use ringmain_cluster::addressing::Greeting;
 use ringmain_config::security::SecurityProtocol;
 use ringmain_engine::net::duplex::{self, Duplex};
@@ -23,12 +24,13 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(300);
 /// What is written must be flushed.
 pub(super) type Stream = Box<dyn Duplex>;
 
-/// The side that has dialed `host`; also returns who has answered, if its release says so. The caller bounds the time.
+/// The side that has dialed `host`; also returns the version, and who has answered if its release says so.
+/// The caller bounds the time.
 pub(super) async fn open(
     socket: TcpStream,
     host: &str,
     security: &NodeSecurity,
-) -> Result<(Stream, Option<Greeting>), FrameError> {
+) -> Result<(Stream, u16, Option<Greeting>), FrameError> {
     let listener = security.controller();
     let dialed = duplex::dial(socket, host, security, listener).await;
     let mut stream = dialed.map_err(tls_failure)?;
@@ -49,7 +51,7 @@ pub(super) async fn open(
     peer_login::log_in(&mut stream, listener.protocol(), sasl).await?;
     if version >= GREETING_VERSION {
         let greeting = peer_login::receive(&mut stream, GREETING).await?;
-        return Ok((stream, Some(postcard::from_bytes(&greeting)?)));
+        return Ok((stream, version, Some(postcard::from_bytes(&greeting)?)));
     }
     // Without a greeting, a PLAINTEXT listener accepts by saying nothing.
     if listener.protocol() == SecurityProtocol::Plaintext && security.authorizer().is_some() {
@@ -61,7 +63,7 @@ pub(super) async fn open(
                 .into());
         }
     }
-    Ok((stream, None))
+    Ok((stream, version, None))
 }
 
 /// Who has dialed.
@@ -87,13 +89,20 @@ pub(super) async fn admit(
     let accepted = duplex::accept(socket, address, listener, listener.name()).await;
     let (mut stream, principal) = accepted.map_err(tls_failure)?;
     let preamble = frame::read_preamble(&mut stream).await;
-    if let Err(FrameError::KafkaClient(start)) = preamble {
+    if let Err(FrameError::KafkaClient(start)) = preamble
+        && !security.is_dial_only()
+    {
         return Ok((stream, Dialer::KafkaClient { start, principal }));
     }
     if matches!(preamble, Ok(_) | Err(FrameError::Version(_))) {
         frame::write_preamble(&mut stream).await?;
     }
     let (version, principal) = (preamble?, &principal);
+    if security.is_dial_only() {
+        let reason = reverse::REFUSAL.as_bytes();
+        peer_login::send(&mut stream, peer_login::REFUSED, reason).await?;
+        return Err(FrameError::DialOnly);
+    }
     peer_login::admit(
         &mut stream,
         security,

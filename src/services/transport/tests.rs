@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -62,7 +64,7 @@ async fn a_node_without_cluster_action_is_refused_and_counted() {
     let bound = listener.local_addr().unwrap();
     let (sender, _events) = mpsc::channel::<PeerEvent<String>>(1);
     let (counter, mut failures) = mpsc::unbounded_channel();
-    let security = std::sync::Arc::new(NodeSecurity::without_super_users());
+    let security = Arc::new(NodeSecurity::without_super_users());
     tokio::spawn(accept(
         listener,
         sender,
@@ -144,4 +146,63 @@ async fn a_message_for_another_node_is_not_delivered_and_the_cause_is_reported()
             other => panic!("{other:?}"),
         }
     }
+}
+
+/// Listens as node `node`, and returns its greeting with the address.
+async fn listen(
+    node: i32,
+    security: &Arc<NodeSecurity>,
+    events: &mpsc::Sender<PeerEvent<String>>,
+) -> (watch::Receiver<Greeting>, Destination) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address: Endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
+    let mut own = greeting(node).borrow().clone();
+    own.address = Some(address.clone());
+    let own = watch::channel(own).1;
+    let (security, clients) = (Arc::clone(security), mpsc::channel(1).0);
+    let server = accept(
+        listener,
+        events.clone(),
+        own.clone(),
+        security,
+        None,
+        clients,
+        || (),
+    );
+    tokio::spawn(server);
+    (own, Destination::of(NodeId(node), address))
+}
+
+#[tokio::test]
+async fn a_dial_only_broker_hears_a_controller_only_on_the_connection_that_it_has_opened() {
+    let (open, dial_only) = (Arc::default(), Arc::new(NodeSecurity::dial_only()));
+    let (to_controller, mut at_controller) = mpsc::channel(1);
+    let (to_broker, mut at_broker) = mpsc::channel(1);
+    let (controller_greeting, controller) = listen(1, &open, &to_controller).await;
+    let (broker_greeting, broker) = listen(2, &dial_only, &to_broker).await;
+
+    let mut outbound = Outbound::new(to_controller, controller_greeting, open);
+    outbound.send(&broker, &"unasked".to_owned());
+    let refused = Some(FrameError::DialOnly.to_string());
+    let expected = PeerEvent::Reachability(broker.clone(), refused);
+    assert_eq!(at_controller.recv().await, Some(expected));
+
+    let mut controllers = Controllers::new(to_broker, broker_greeting, dial_only);
+    controllers.follow([controller.address.clone()].into());
+    let Some(PeerEvent::Reverse(connection)) = at_controller.recv().await else {
+        panic!("no reverse connection");
+    };
+    outbound.adopt(connection);
+    assert_eq!(outbound.dial_only_brokers(), [NodeId(2)].into());
+    for message in ["a".to_owned(), "b".repeat(1 << 20)] {
+        outbound.send(&broker, &message);
+        assert!(at_broker.recv().await == Some(PeerEvent::Message(message)));
+    }
+
+    let other_broker = Destination::of(NodeId(3), "other:1".parse().unwrap());
+    for (to, is_sent) in [(controller, true), (other_broker, false), (broker, false)] {
+        assert_eq!(controllers.route(&to, "echo".to_owned()).is_some(), is_sent);
+    }
+    let echo = PeerEvent::Message("echo".to_owned());
+    assert_eq!(at_broker.recv().await, Some(echo));
 }

@@ -27,6 +27,7 @@ use ringmain_io::executor;
 use ringmain_io::ring::across_threads;
 use ringmain_io::socket::Socket;
 use ringmain_security::acl::{Caller, Operation};
+use ringmain_security::node::advice_on_node_rights;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -190,8 +191,9 @@ fn check(shard: &Shard, hello: &Hello, caller: Caller<'_>) -> Result<(), String>
             .authorize_on_cluster(caller, "console", Operation::Alter)
     {
         return Err(format!(
-            "{} lacks Alter on the cluster, which a node needs to act for a user; add the principals of all nodes to `super.users`",
-            caller.principal
+            "{} lacks Alter on the cluster, which a node needs to act for a user; {}",
+            caller.principal,
+            advice_on_node_rights(caller.principal)
         ));
     }
     if matches!(hello.purpose, Purpose::Registry) && shard.registry().is_none() {

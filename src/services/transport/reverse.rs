@@ -1,0 +1,184 @@
+//! Reverse connections, from peer protocol version 5: a broker dials a controller, which then sends on that connection.
+//!
+//! They are for a broker that [cannot tell a controller from a stranger](NodeSecurity::is_dial_only). It keeps one open to
+//! every voter, so a new leader reaches it at once. The controller admits it like any node, with ClusterAction.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringmain_base::log::{debug, warn};
+use serde::de::DeserializeOwned;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep_until};
+
+use super::dialer::{Connection, Dialer};
+use super::frame::{self, BODY_BYTES_MAX, FrameError};
+use super::secure::Stream;
+use super::{LogLimit, PeerEvent, inbound};
+use crate::tasks::spawn;
+use ringmain_cluster::addressing::{Destination, Greeting};
+use ringmain_config::Endpoint;
+use ringmain_security::node::NodeSecurity;
+
+pub(super) const VERSION: u16 = 5;
+/// In place of the length of the first frame. No message is empty.
+pub(super) const MARKER: u32 = 0;
+const GREETING_BYTES_MAX: u32 = 4096;
+/// Controllers recognise this text. Those of earlier releases show it.
+pub(super) const REFUSAL: &str = "this broker takes metadata only on connections that it opens, because the controller \
+    listener does not authenticate; the controllers need Ringmain 0.4.0 or later";
+
+const CONNECT_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The interval doubles up to this while a server answers, and connections do not last.
+const CONNECT_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// On the controller.
+pub struct ReverseConnection {
+    pub(super) to: Destination,
+    pub(super) stream: Stream,
+}
+
+impl ReverseConnection {
+    /// After the marker.
+    pub(super) async fn read(mut stream: Stream) -> Result<Self, FrameError> {
+        let length = frame::read_length(&mut stream).await?;
+        if length > GREETING_BYTES_MAX {
+            return Err(FrameError::OtherProtocol);
+        }
+        let broker: Greeting = frame::read_message(&mut stream, length).await?;
+        let address = broker.address.ok_or(FrameError::OtherProtocol)?;
+        let to = Destination::of(broker.node, address);
+        Ok(Self { to, stream })
+    }
+}
+
+impl fmt::Debug for ReverseConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ReverseConnection").field(&self.to).finish()
+    }
+}
+
+impl PartialEq for ReverseConnection {
+    fn eq(&self, other: &Self) -> bool {
+        self.to == other.to
+    }
+}
+
+/// On the broker: its reverse connections.
+pub(crate) struct Controllers<M> {
+    /// A task ends when its sender is dropped.
+    tasks: BTreeMap<Endpoint, oneshot::Sender<Infallible>>,
+    events: mpsc::Sender<PeerEvent<M>>,
+    own: watch::Receiver<Greeting>,
+    security: Arc<NodeSecurity>,
+    budget: Arc<Semaphore>,
+}
+
+impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
+    pub fn new(
+        events: mpsc::Sender<PeerEvent<M>>,
+        own: watch::Receiver<Greeting>,
+        security: Arc<NodeSecurity>,
+    ) -> Self {
+        Self {
+            tasks: BTreeMap::new(),
+            events,
+            own,
+            security,
+            budget: Arc::new(Semaphore::new(BODY_BYTES_MAX)),
+        }
+    }
+
+    /// Keeps a connection open to each of these, and to no others. Whatever answers there is trusted.
+    pub fn follow(&mut self, addresses: BTreeSet<Endpoint>) {
+        self.tasks.retain(|address, _| addresses.contains(address));
+        for address in addresses {
+            self.tasks.entry(address).or_insert_with_key(|address| {
+                let dialer = Dialer {
+                    to: address.clone().into(),
+                    own: self.own.clone(),
+                    security: Arc::clone(&self.security),
+                };
+                let (budget, events) = (Arc::clone(&self.budget), self.events.clone());
+                let (running, dropped) = oneshot::channel();
+                spawn(async move {
+                    tokio::select! {
+                        _ = dropped => {}
+                        never = keep_receiving(&dialer, &budget, &events) => match never {},
+                    }
+                });
+                running
+            });
+        }
+    }
+
+    /// Other brokers would refuse this one's messages, so the controller passes on what they need. The node's messages
+    /// to itself take no connection. Returns a message that is to be sent.
+    pub fn route(&self, to: &Destination, message: M) -> Option<M> {
+        if self.own.borrow().address.as_ref() == Some(&to.address) {
+            let _ = self.events.try_send(PeerEvent::Message(message));
+            return None;
+        }
+        self.tasks.contains_key(&to.address).then_some(message)
+    }
+}
+
+/// Leaves it to the connection in the other direction to report that the controller cannot be reached.
+async fn keep_receiving<M: DeserializeOwned>(
+    dialer: &Dialer,
+    budget: &Semaphore,
+    events: &mpsc::Sender<PeerEvent<M>>,
+) -> Infallible {
+    let (address, warnings) = (dialer.to.address.to_string(), LogLimit::default());
+    let mut interval = CONNECT_INTERVAL_MIN;
+    loop {
+        let started = Instant::now();
+        let is_quick = match dialer.connect().await {
+            Ok(connection) if connection.version < VERSION => {
+                if warnings.allows() {
+                    warn!(
+                        address,
+                        "this controller cannot send metadata on a connection that the broker has opened; upgrade it to Ringmain 0.4.0 or later"
+                    );
+                }
+                false
+            }
+            Ok(connection) => {
+                let current = connection.address;
+                tokio::select! {
+                    Err(error) = receive(dialer, connection, budget, events) => {
+                        debug!(address, %error, "a reverse connection ended");
+                    }
+                    _ = dialer.follow_name(current) => {}
+                }
+                started.elapsed() > CONNECT_INTERVAL_MAX
+            }
+            Err(error) => matches!(error, FrameError::Io(_)),
+        };
+        interval = match is_quick {
+            true => CONNECT_INTERVAL_MIN,
+            false => (2 * interval).min(CONNECT_INTERVAL_MAX),
+        };
+        sleep_until(started + interval).await;
+    }
+}
+
+async fn receive<M: DeserializeOwned>(
+    dialer: &Dialer,
+    connection: Connection,
+    budget: &Semaphore,
+    events: &mpsc::Sender<PeerEvent<M>>,
+) -> Result<Infallible, FrameError> {
+    let mut stream = connection.stream;
+    let greeting = frame::encode(&*dialer.own.borrow())?;
+    let request = [&MARKER.to_be_bytes()[..], &greeting].concat();
+    stream.write_all(&request).await?;
+    stream.flush().await?;
+    loop {
+        inbound::forward(&mut stream, budget, events).await?;
+    }
+}
