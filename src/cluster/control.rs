@@ -164,6 +164,13 @@ impl ControlHandle {
         self.call(|reply| Request::Unregister(node, reply)).await
     }
 
+    /// A node that is no registered controller gets `BrokerIdNotRegistered`.
+    #[doc(hidden)]
+    pub async fn unregister_controller(&self, node: NodeId) -> Answer<()> {
+        self.call(|reply| Request::UnregisterController(node, reply))
+            .await
+    }
+
     /// Resolves as [`ControlHandle::submit`] does.
     #[doc(hidden)]
     pub async fn take_stop_permit(&self, request: PermitRequest) -> Answer<()> {

@@ -7,7 +7,7 @@ pub mod committed {
 }
 
 pub mod configs {
-    pub use ringmain_engine::broker::configs::{
+    pub use crate::compat::adapters::broker::{
         alter_configs, describe_configs, incremental_alter_configs, list_config_resources,
     };
 }
@@ -30,7 +30,8 @@ pub mod errors {
 }
 
 pub mod features {
-    pub use ringmain_engine::broker::features::{handshake, update_features};
+    pub use crate::compat::adapters::broker::update_features;
+    pub use ringmain_engine::broker::features::handshake;
 }
 
 pub mod fetch {

@@ -241,6 +241,7 @@ impl Node {
         state.set_control(quorum.control.clone());
         let local = LocalSet::new();
         let clients = QuorumClients {
+            config: Arc::clone(&config),
             state: state.clone(),
             security: Arc::clone(&self.security),
             control: quorum.control.clone(),

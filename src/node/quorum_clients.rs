@@ -1,5 +1,5 @@
-//! Kafka's protocol on the controller listener (KIP-919), as far as `kafka-metadata-quorum --bootstrap-controller`
-//! needs it. It runs on the main thread, so no client delays the quorum.
+//! The connections of Kafka's admin clients to the controller listener (KIP-919). They are read on the main thread, and each
+//! request is served on a blocking thread, so no client delays the quorum or this node's heartbeats.
 
 use std::io;
 use std::rc::Rc;
@@ -7,53 +7,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, ApiKey, DescribeClusterResponse,
-    DescribeQuorumResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
-};
-use kafka_protocol::protocol::Decodable;
+use kafka_protocol::messages::ApiKey;
 use ringmain_base::log::{debug, warn};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use ringmain_cluster::ControlHandle;
-use ringmain_engine::broker::features;
-use ringmain_engine::broker::quorum::{self, QuorumAccess};
+use ringmain_config::BrokerConfig;
+use ringmain_engine::broker::admin::ControllerNode;
+use ringmain_engine::broker::controller_listener::{ADVICE, ControllerRequest};
 use ringmain_engine::shard::connections::{Handled, SaslSession, Verdict};
 use ringmain_observability::rate_limit::RateLimit;
-use ringmain_protocol::frame::{RequestHeader, encode_response};
-use ringmain_protocol::versions::{APIS, ApiRange};
-use ringmain_security::acl::{Caller, Operation};
-use ringmain_security::audit;
+use ringmain_protocol::frame::RequestHeader;
 use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
+use ringmain_services::tasks::spawn_blocking;
 use ringmain_services::transport::KafkaClient;
 
-const SERVED: [ApiKey; 7] = [
-    ApiKey::SaslHandshake,
-    ApiKey::ApiVersions,
-    ApiKey::SaslAuthenticate,
-    ApiKey::DescribeQuorum,
-    ApiKey::DescribeCluster,
-    ApiKey::AddRaftVoter,
-    ApiKey::RemoveRaftVoter,
-];
 /// Connections on their way from the quorum thread. Further ones are closed.
 const QUEUED_CLIENTS_MAX: usize = 64;
 /// A larger request closes its connection.
-const REQUEST_BYTES_MAX: u32 = 64 << 10;
+const REQUEST_BYTES_MAX: u32 = 4 << 20;
+/// The limit before a SASL log-in. Larger requests wait for their share of [`LARGE_REQUESTS`].
+const SMALL_REQUEST_BYTES_MAX: u32 = 64 << 10;
+/// In bytes.
+static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4 * REQUEST_BYTES_MAX as usize);
+/// Requests that are being served. Further ones wait.
+static THREADS: Semaphore = Semaphore::const_new(8);
 /// For a request to arrive, and for its response to be read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-const ADVICE: &str = "it looks like a Kafka client; point it at a client listener, because the controller listener serves only the requests of kafka-metadata-quorum";
 
 pub(super) fn channel() -> (mpsc::Sender<KafkaClient>, mpsc::Receiver<KafkaClient>) {
     mpsc::channel(QUEUED_CLIENTS_MAX)
 }
 
 pub(super) struct QuorumClients {
+    /// Without the dynamic settings.
+    pub config: Arc<BrokerConfig>,
     pub state: AdminState,
     pub security: Arc<NodeSecurity>,
     pub control: ControlHandle,
@@ -95,7 +87,12 @@ impl QuorumClients {
         let mut reader = AsyncReadExt::chain(&start[..], reader);
         let mut has_asked = false;
         loop {
-            let frame = match timeout(IDLE_MAX, read_frame(&mut reader)).await {
+            let bytes_max = match sasl.as_ref().is_none_or(|it| it.principal().is_some()) {
+                true => REQUEST_BYTES_MAX,
+                false => SMALL_REQUEST_BYTES_MAX,
+            };
+            let (frame, _memory) = match timeout(IDLE_MAX, read_frame(&mut reader, bytes_max)).await
+            {
                 Ok(Ok(frame)) => frame,
                 Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                     return Err(error.to_string());
@@ -112,9 +109,15 @@ impl QuorumClients {
                     let header = RequestHeader::parse(&frame).map_err(|_| ADVICE)?;
                     has_asked |= header.api_key != ApiKey::ApiVersions as i16;
                     let user = sasl.as_ref().and_then(|it| it.principal().cloned());
-                    let principal = user.as_deref().unwrap_or(&principal);
-                    let caller = Caller { principal, address };
-                    (self.respond(caller, &header, frame).await?, false)
+                    let request = ControllerRequest {
+                        header,
+                        frame,
+                        principal: user.as_deref().unwrap_or(&principal).to_owned(),
+                        address,
+                        is_for_controller: self.config.has_controller_role()
+                            || self.state.is_voter(),
+                    };
+                    (self.respond(request).await?, false)
                 }
                 Verdict::Respond(response) => (response, false),
                 Verdict::Proceed => continue,
@@ -135,77 +138,25 @@ impl QuorumClients {
         }
     }
 
-    async fn respond(
-        &self,
-        caller: Caller<'_>,
-        header: &RequestHeader,
-        frame: Bytes,
-    ) -> Result<Bytes, String> {
-        let image = self.state.image();
-        let apis = APIS.iter().filter(|it| SERVED.contains(&it.key));
-        let apis: Vec<ApiRange> = apis.copied().collect();
-        if header.api_key == ApiKey::ApiVersions as i16 {
-            return features::handshake_for(&image, None, &apis, header, &frame);
-        }
-        let mut served = apis.iter().filter(|it| it.serves(header.api_version));
-        let key = served
-            .find(|it| it.key as i16 == header.api_key)
-            .ok_or(ADVICE)?
-            .key;
-        let via = format!("{key:?}");
-        let may = |operation| self.security.authorize_on_cluster(caller, &via, operation);
-        let denied = ResponseError::ClusterAuthorizationFailed.code();
-        let access = QuorumAccess {
-            control: self.control.clone(),
-            cluster_id: Arc::clone(image.cluster_id()),
-            listener_name: self.security.controller().name().to_owned(),
+    async fn respond(&self, request: ControllerRequest) -> Result<Bytes, String> {
+        let thread = THREADS.acquire().await;
+        let (state, control) = (self.state.clone(), self.control.clone());
+        let (own, security) = (Arc::clone(&self.config), Arc::clone(&self.security));
+        let serve = move || {
+            // Held to the end, even if the client is evicted.
+            let _thread = thread;
+            let node = ControllerNode {
+                // Dynamic settings that do not fit this node's file must not keep anybody from removing them.
+                config: state.config().map_or(own, Arc::new),
+                security,
+                has_registry: state.schema_registry().is_some(),
+                image: Box::new(move || state.image()),
+            };
+            request.respond(control, node)
         };
-        match key {
-            ApiKey::DescribeCluster => {
-                let request = decode(header, &frame)?;
-                let response = match may(Operation::Describe) {
-                    true => quorum::describe_controllers(&access, request).await,
-                    false => DescribeClusterResponse::default().with_error_code(denied),
-                };
-                encode_response(header, &response)
-            }
-            ApiKey::DescribeQuorum => {
-                let request = decode(header, &frame)?;
-                let response = match may(Operation::Describe) {
-                    true => quorum::describe_quorum(&access, header.api_version, request).await,
-                    false => DescribeQuorumResponse::default().with_error_code(denied),
-                };
-                encode_response(header, &response)
-            }
-            ApiKey::AddRaftVoter => {
-                let request: AddRaftVoterRequest = decode(header, &frame)?;
-                let node = request.voter_id;
-                let response = match may(Operation::Alter) {
-                    true => quorum::add_voter(&access, request).await,
-                    false => AddRaftVoterResponse::default().with_error_code(denied),
-                };
-                if response.error_code == 0 {
-                    audit::changed(caller, &via, format_args!("added voter {node}"));
-                }
-                encode_response(header, &response)
-            }
-            ApiKey::RemoveRaftVoter => {
-                let request: RemoveRaftVoterRequest = decode(header, &frame)?;
-                let node = request.voter_id;
-                let response = match may(Operation::Alter) {
-                    true => quorum::remove_voter(&access, request).await,
-                    false => RemoveRaftVoterResponse::default().with_error_code(denied),
-                };
-                if response.error_code == 0 {
-                    audit::changed(caller, &via, format_args!("removed voter {node}"));
-                }
-                encode_response(header, &response)
-            }
-            _ => Err(format!(
-                "a client tries SASL, but the listener's protocol is {}",
-                self.security.controller().protocol()
-            )),
-        }
+        spawn_blocking(serve)
+            .await
+            .map_err(|error| error.to_string())?
     }
 }
 
@@ -219,20 +170,20 @@ async fn verdict_of(sasl: &mut SaslSession, frame: &[u8]) -> Verdict {
     }
 }
 
-async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
+async fn read_frame(
+    reader: &mut (impl AsyncRead + Unpin),
+    bytes_max: u32,
+) -> io::Result<(Bytes, Option<SemaphorePermit<'static>>)> {
     let length = reader.read_u32().await?;
-    if length > REQUEST_BYTES_MAX {
-        let reason =
-            format!("a request of {length} bytes exceeds the limit of {REQUEST_BYTES_MAX}");
+    if length > bytes_max {
+        let reason = format!("a request of {length} bytes exceeds the limit of {bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
+    let permit = match length > SMALL_REQUEST_BYTES_MAX {
+        true => LARGE_REQUESTS.acquire_many(length).await.ok(),
+        false => None,
+    };
     let mut frame = vec![0; length as usize];
     reader.read_exact(&mut frame).await?;
-    Ok(frame.into())
-}
-
-fn decode<T: Decodable>(header: &RequestHeader, frame: &Bytes) -> Result<T, String> {
-    let body = frame.slice(header.body_start.min(frame.len())..);
-    ringmain_protocol::decode(header.api_key, header.api_version, body)
-        .map_err(|_| "a request is malformed".to_owned())
+    Ok((frame.into(), permit))
 }

@@ -87,6 +87,17 @@ pub fn encode_response(
     apis: &[ApiRange],
     features: Option<&Features>,
 ) -> Bytes {
+    encode_response_with(request, error_code, apis, &[], features)
+}
+
+/// Likewise, with rows of [`NEWER_APIS`](super::versions::NEWER_APIS).
+pub fn encode_response_with(
+    request: &RequestHeader,
+    error_code: i16,
+    apis: &[ApiRange],
+    newer_apis: &[(i16, i16)],
+    features: Option<&Features>,
+) -> Bytes {
     let version = if (0..=VERSION_MAX).contains(&request.api_version) {
         request.api_version
     } else {
@@ -96,11 +107,14 @@ pub fn encode_response(
     let mut frame = ResponseFrame::start(request);
     let buffer = &mut frame.buffer;
     buffer.put_i16(error_code);
-    buffer.put_count(apis.len(), flexible);
-    for api in apis {
-        buffer.put_i16(api.key as i16);
-        buffer.put_i16(api.advertised_min);
-        buffer.put_i16(api.max);
+    buffer.put_count(apis.len() + newer_apis.len(), flexible);
+    let known = apis
+        .iter()
+        .map(|it| (it.key as i16, it.advertised_min, it.max));
+    for (key, min, max) in known.chain(newer_apis.iter().map(|&(key, max)| (key, 0, max))) {
+        buffer.put_i16(key);
+        buffer.put_i16(min);
+        buffer.put_i16(max);
         buffer.put_no_tags(flexible);
     }
     if version >= 1 {

@@ -35,6 +35,7 @@ pub mod records;
 pub mod share;
 pub mod throttle;
 pub mod transcode;
+pub mod unregister_controller;
 pub mod utf8;
 pub mod versions;
 pub mod wire;

@@ -6,6 +6,8 @@
 
 use kafka_protocol::messages::ApiKey;
 
+use super::unregister_controller;
+
 /// One row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApiRange {
@@ -107,6 +109,13 @@ pub const APIS: &[ApiRange] = &[
     range(ApiKey::DeleteShareGroupOffsets, 0, 0),
 ];
 
+/// The served APIs that `kafka-protocol` has no key for: the key, and the highest version. All their versions from 0 are
+/// served, and flexible. They follow [`APIS`] in ApiVersions.
+pub const NEWER_APIS: &[(i16, i16)] = &[(
+    unregister_controller::API_KEY,
+    unregister_controller::VERSION,
+)];
+
 /// A feature of the whole cluster (KIP-584): levels from 0, which is "off", to `max`. A cluster begins
 /// with the highest level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -177,13 +186,23 @@ impl ApiRange {
 /// Whether the request header carries tagged fields (header version 2). ControlledShutdown version
 /// 0, the one request with header version 0, is no API of a broker any more.
 pub fn request_header_is_flexible(api_key: i16, version: i16) -> bool {
-    ApiKey::try_from(api_key).is_ok_and(|key| key.request_header_version(version) >= 2)
+    ApiKey::try_from(api_key).map_or_else(
+        |_| is_newer(api_key),
+        |key| key.request_header_version(version) >= 2,
+    )
 }
 
 /// Whether the response header carries tagged fields (header version 1). Never for ApiVersions,
 /// whose client cannot know yet what the broker speaks (KIP-511).
 pub fn response_header_is_flexible(api_key: i16, version: i16) -> bool {
-    ApiKey::try_from(api_key).is_ok_and(|key| key.response_header_version(version) >= 1)
+    ApiKey::try_from(api_key).map_or_else(
+        |_| is_newer(api_key),
+        |key| key.response_header_version(version) >= 1,
+    )
+}
+
+fn is_newer(api_key: i16) -> bool {
+    NEWER_APIS.iter().any(|(key, _)| *key == api_key)
 }
 
 #[cfg(test)]

@@ -132,6 +132,7 @@ class ApacheKafka:
         self.java = kafka.java
         self.config = os.path.join(self.home, "server.properties")
         self.bootstrap, controller = free_address(), free_address()
+        self.controller = controller
         lines = {
             "process.roles": "broker,controller",
             "node.id": 1,

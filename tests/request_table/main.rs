@@ -10,8 +10,8 @@
 //! ```
 //!
 //! asks Kafka itself, whose answers must be those of the file. `RINGMAIN_RECORD_ANSWERS=1` before it
-//! writes the file anew. [`authorization`] is a second table, for a broker with SASL and ACLs, and [`tokens`] a
-//! third, for one that also issues delegation tokens.
+//! writes the file anew. There are three more tables: [`authorization`] for a broker with SASL and ACLs, [`tokens`] for
+//! one that also issues delegation tokens, and [`controller`] for the controller listener.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -23,6 +23,7 @@ mod client_metrics;
 mod cluster;
 mod configs;
 mod consumers;
+mod controller;
 mod delegation_tokens;
 mod differences;
 mod empty_groups;
@@ -43,6 +44,7 @@ mod tokens;
 mod topics;
 mod transactions;
 mod tree;
+mod unregister_controller;
 
 use std::path::PathBuf;
 
@@ -62,6 +64,7 @@ fn requests_are_answered_as_by_kafka() {
     records::ask(&mut table);
     cluster::ask(&mut table);
     quorum::ask(&mut table);
+    unregister_controller::ask(&mut table, "");
     groups::ask(&mut table);
     consumers::ask(&mut table);
     shares::ask(&mut table);
@@ -101,6 +104,13 @@ fn tokens_are_served_as_by_kafka() {
     let mut table = Table::start(&file("tokens/broker.properties"));
     tokens::ask(&mut table);
     compare(&table, "tokens/");
+}
+
+#[test]
+fn the_controller_listener_answers_as_kafkas() {
+    let mut table = Table::start_with_controller(&file("controller/broker.properties"));
+    controller::ask(&mut table);
+    compare(&table, "controller/");
 }
 
 fn compare(table: &Table, folder: &str) {

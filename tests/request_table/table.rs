@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::fs;
+use std::net::SocketAddr;
 use std::ops::RangeBounds;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use uuid::Uuid;
 use super::answers::Answers;
 use super::support::calls::create_topic_with;
 use super::support::wire::{Outcome, Wire};
-use super::support::{Broker, Settings, foreign_bootstrap};
+use super::support::{Broker, Settings, foreign_bootstrap, reserve_port};
 use super::tree::{Names, prune};
 use super::{newer, sasl};
 
@@ -26,6 +27,8 @@ const SLOW: Duration = Duration::from_secs(2);
 pub struct Table {
     broker: Broker,
     pub wire: Wire,
+    /// In the table that asks the controller listener.
+    controller: Option<SocketAddr>,
     /// Who has logged in on `wire`; the name comes before that of each row.
     user: Option<String>,
     names: Names,
@@ -42,10 +45,38 @@ type Decoder = fn(i16, Bytes, &Names) -> Value;
 
 impl Table {
     pub fn start(config: &Path) -> Self {
+        Self::start_with(&as_toml(config))
+    }
+
+    /// Until [`Table::use_controller_listener`], requests go to the client listener.
+    pub fn start_with_controller(config: &Path) -> Self {
+        let (_reserved, own) = reserve_port();
+        let quorum = format!(
+            "listeners = 'PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}'
+            controller.listener.names = 'CONTROLLER'
+            controller.quorum.bootstrap.servers = '{own}'"
+        );
+        let mut table = Self::start_with(&(as_toml(config) + &quorum));
+        let foreign = std::env::var("RINGMAIN_TEST_CONTROLLER");
+        table.controller = Some(match table.is_foreign() {
+            true => foreign
+                .expect("Kafka's controller")
+                .parse()
+                .expect("an address"),
+            false => own,
+        });
+        table
+    }
+
+    pub fn use_controller_listener(&mut self) {
+        self.wire = Wire::connect(self.controller.expect("a controller listener"));
+    }
+
+    fn start_with(toml: &str) -> Self {
         let broker = if foreign_bootstrap().is_some() {
             Broker::start()
         } else {
-            Settings::default().config(&as_toml(config)).start()
+            Settings::default().config(toml).start()
         };
         let names = Names {
             // Another run may have used the broker before.
@@ -54,6 +85,7 @@ impl Table {
         };
         Self {
             wire: broker.wire(),
+            controller: None,
             user: None,
             broker,
             names,
@@ -202,7 +234,7 @@ impl Table {
         if !matches!(outcome, Outcome::Answered(_)) {
             self.wire = match &self.user {
                 Some(user) => self.wire_of(user),
-                None => self.broker.wire(),
+                None => Wire::connect(self.controller.unwrap_or(self.broker.address())),
             };
         }
         match outcome {
@@ -215,6 +247,10 @@ impl Table {
     /// A range that is not fully there is worse than a small one: in each version of each API that we
     /// advertise something must have succeeded.
     pub fn assert_complete(&self, has_token_secret: bool) {
+        if self.controller.is_some() {
+            // It has the same handlers, and only some of them.
+            return;
+        }
         let mut poor = Vec::new();
         for api in versions::APIS {
             let (name, served) = served(api.key as i16);

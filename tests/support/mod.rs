@@ -11,6 +11,7 @@ pub mod batch;
 pub mod calls;
 pub mod certificates;
 pub mod client_metrics;
+pub mod controllers;
 pub mod floods;
 pub mod groups;
 pub mod log_dirs;

@@ -39,6 +39,7 @@ pub enum Request {
     Link(String, LinkCommand, flume::Sender<Answer<LinkReply>>),
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
     Unregister(NodeId, flume::Sender<Answer<()>>),
+    UnregisterController(NodeId, flume::Sender<Answer<()>>),
     StopPermit(PermitRequest, flume::Sender<Answer<()>>),
     /// The control plane passes it to the quorum's leader.
     Quorum(QuorumRequest, flume::Sender<Answer<QuorumDescription>>),
@@ -72,6 +73,7 @@ impl Request {
             Self::Reassign(_, reply) => drop(reply.try_send(Err(error))),
             Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
+            Self::UnregisterController(_, reply) => drop(reply.try_send(Err(error))),
             Self::StopPermit(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterNamedConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
@@ -204,7 +206,9 @@ impl Batch {
                 let (drafts, errors) = reassign::decide(&self.image, request);
                 respond(reply, self.add_drafts(drafts).map(|()| errors))
             }
-            Request::Unregister(node, reply) if self.voters.contains(node) => {
+            Request::Unregister(node, reply) | Request::UnregisterController(node, reply)
+                if self.voters.contains(node) =>
+            {
                 let message = format!(
                     "Node {node} is a voter. Run `ringmain cluster remove-voter {node}` first."
                 );
@@ -215,6 +219,10 @@ impl Batch {
             }
             Request::Unregister(node, reply) => {
                 let entries = unregister::decide(&self.image, *node);
+                respond(reply, entries.and_then(|it| self.add(it)))
+            }
+            Request::UnregisterController(node, reply) => {
+                let entries = unregister::decide_controller(&self.image, *node);
                 respond(reply, entries.and_then(|it| self.add(it)))
             }
         };

@@ -124,7 +124,7 @@ fn alter(
             }))
         }
         ConfigResource::Broker(id) => {
-            if image.broker(*id).is_none() {
+            if image.broker(*id).is_none() && image.dedicated_controller(*id).is_none() {
                 return Err(ControllerErrorKind::BrokerIdNotRegistered
                     .with(format!("No broker with id {id} found.")));
             }

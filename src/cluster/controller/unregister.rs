@@ -1,4 +1,4 @@
-//! UnregisterBroker: the cluster forgets a stopped broker or dedicated controller.
+//! UnregisterBroker and UnregisterController: the cluster forgets a node that is no voter.
 
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::{ControllerError, ControllerErrorKind};
@@ -6,6 +6,26 @@ use crate::entries::MetadataEntry;
 use crate::image::MetadataImage;
 use ringmain_base::NodeId;
 
+/// A dedicated controller that supports this metadata level registers again if it is unregistered while it runs. Those of
+/// earlier releases would exit.
+const REGISTERS_AGAIN_LEVEL: u16 = 3;
+
+/// As in Kafka, the controller may be running.
+pub fn decide_controller(
+    image: &MetadataImage,
+    node: NodeId,
+) -> Result<Vec<MetadataEntry>, ControllerError> {
+    match image.dedicated_controller(node) {
+        None => Err(ControllerErrorKind::BrokerIdNotRegistered
+            .with(format!("Controller ID {node} is not currently registered."))),
+        Some(it) if it.metadata_levels.max >= REGISTERS_AGAIN_LEVEL => {
+            Ok(vec![MetadataEntry::BrokerUnregistered(node)])
+        }
+        Some(_) => decide(image, node),
+    }
+}
+
+/// For a stopped broker or dedicated controller.
 pub fn decide(image: &MetadataImage, node: NodeId) -> Result<Vec<MetadataEntry>, ControllerError> {
     let refuse = |message| Err(ControllerErrorKind::InvalidRequest.with(message));
     if image.dedicated_controller(node).is_some() {

@@ -125,6 +125,10 @@ impl Lifecycle {
                     it.controller.as_ref().unwrap_or(&it.inter_broker),
                 ));
             }
+            // As in Kafka, a controller that was unregistered while it ran registers again. It has no replicas to lose.
+            None if self.epoch.is_some() && !self.has_broker_role => {
+                (self.epoch, self.request.replaces) = (None, None);
+            }
             None if self.epoch.is_some() => {
                 return Err(format!(
                     "node {} was unregistered while this process was unreachable; start it again to rejoin the cluster",

@@ -5,17 +5,19 @@ use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiKey,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, ElectLeadersRequest, ElectLeadersResponse,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, MetadataRequest,
-    MetadataResponse,
+    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse, ApiKey, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ElectLeadersRequest,
+    ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use ringmain_base::limits::FETCH_BYTES_OVER_LIMIT;
 use ringmain_cluster::ControllerErrorKind;
 use ringmain_cluster::controller::elect_leaders::{ElectionResult, decide};
 use ringmain_cluster::controller::reassign;
-use ringmain_engine::broker::Broker;
 use ringmain_engine::broker::context::RequestContext;
 use ringmain_engine::broker::dispatch::{BrokerOutcome, BrokerStarted};
 use ringmain_engine::broker::errors::ResponseError;
@@ -24,10 +26,46 @@ use ringmain_engine::broker::quotas::{check_filter, refuse_describe};
 use ringmain_engine::broker::reassignments::{alter_response, wanted};
 use ringmain_engine::broker::replicas::{election_response, wanted_elections};
 use ringmain_engine::broker::security_changes::Refusal;
+use ringmain_engine::broker::{Broker, configs, features};
 use ringmain_engine::net::{ConnectionContext, ConnectionUnsent, Frame};
 use ringmain_protocol::fetch::FetchRequest;
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_security::ANONYMOUS;
+
+pub async fn describe_configs(
+    broker: &Broker,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    configs::describe_configs(&broker.admin(), request).await
+}
+
+pub async fn alter_configs(broker: &Broker, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    configs::alter_configs(&broker.admin(), request).await
+}
+
+pub async fn incremental_alter_configs(
+    broker: &Broker,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    configs::incremental_alter_configs(&broker.admin(), request).await
+}
+
+/// The resources that have settings.
+pub fn list_config_resources(
+    broker: &Broker,
+    version: i16,
+    request: ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
+    configs::list_config_resources(&broker.admin(), version, request)
+}
+
+pub async fn update_features(
+    broker: &Broker,
+    version: i16,
+    request: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
+    features::update_features(&broker.admin(), version, request).await
+}
 
 /// Starts a Produce request: when this resolves, every batch is in its owner's log or mailbox.
 #[deprecated(note = "use `dispatch`, which passes the caller's principal")]

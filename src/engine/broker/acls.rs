@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeAclsResponse,
 };
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
@@ -81,7 +81,7 @@ async fn find<'a>(acls: &'a AclSet, filter: AclFilter<'a>) -> Vec<&'a Acl> {
 }
 
 pub(crate) async fn handle_describe(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
@@ -129,7 +129,7 @@ pub(crate) async fn handle_describe(
 }
 
 pub(crate) async fn handle_create(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
@@ -217,7 +217,7 @@ fn parse_creation(creation: &AclCreation) -> Result<Acl, Refusal> {
 
 /// Filters are matched here, where a long search can yield. The quorum's thread gets only the ACLs to remove.
 pub(crate) async fn handle_delete(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
@@ -228,7 +228,7 @@ pub(crate) async fn handle_delete(
 }
 
 async fn delete(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     filters: &[DeleteAclsFilter],
 ) -> Result<Vec<DeleteAclsFilterResult>, Refusal> {

@@ -20,8 +20,10 @@ use kafka_protocol::messages::{
 };
 use ringmain_base::log::warn;
 
+use super::admin::AdminAccess;
 use super::errors::{ResponseError, alter_code, controller_code, text};
-use super::{Broker, repeated};
+use super::repeated;
+use ringmain_base::NodeId;
 use ringmain_cluster::controller::named_configs::{Named, NamedEdits};
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
 use ringmain_cluster::image::ELECTION_SETTINGS;
@@ -64,7 +66,7 @@ fn unknown_topic(name: &str) -> Refusal {
 }
 
 pub async fn describe_configs(
-    broker: &Broker,
+    broker: &AdminAccess,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let mut results = Vec::with_capacity(request.resources.len());
@@ -117,7 +119,7 @@ pub async fn describe_configs(
 }
 
 fn describe_resource(
-    broker: &Broker,
+    broker: &AdminAccess,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedSetting>, Refusal> {
     if let Some(described) = cordon::describe(broker, resource) {
@@ -224,7 +226,7 @@ enum Wish {
 }
 
 impl Alteration {
-    async fn new(broker: &Broker, kind: i8, name: &str, wish: Wish) -> Self {
+    async fn new(broker: &AdminAccess, kind: i8, name: &str, wish: Wish) -> Self {
         let proposed = security::proposed_settings(broker, kind, name, &wish);
         let change = match kind {
             GROUP => group::check_id(name)
@@ -255,11 +257,18 @@ impl Alteration {
 }
 
 /// Whose settings a resource's name means.
-fn resource_of(broker: &Broker, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
+fn resource_of(broker: &AdminAccess, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
     match kind {
         TOPIC if name.is_empty() => invalid_request("A topic needs a name.".to_owned()),
         TOPIC if broker.image().topic(name).is_some() => Ok(ConfigResource::Topic(name.to_owned())),
         TOPIC => Err(unknown_topic(name)),
+        // Admin clients send the changes for every node to the active controller.
+        BROKER
+            if broker.is_on_controller_listener()
+                && let Ok(id) = name.parse() =>
+        {
+            Ok(ConfigResource::Broker(NodeId(id)))
+        }
         BROKER => match BrokerScope::of_resource(name, broker.node_id().0) {
             Ok(BrokerScope::ClusterDefault) => Ok(ConfigResource::BrokerDefault),
             Ok(BrokerScope::ThisBroker) => Ok(ConfigResource::Broker(broker.node_id())),
@@ -270,11 +279,11 @@ fn resource_of(broker: &Broker, kind: i8, name: &str) -> Result<ConfigResource, 
 }
 
 /// The edit that the quorum thread makes, from what the settings are by then.
-fn edit(broker: &Broker, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
+fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
     let config = broker.config();
     let scope = match resource {
         ConfigResource::Topic(_) => {
-            let has_registry = broker.shard.registry().is_some();
+            let has_registry = broker.has_registry();
             return ConfigEdit::from_fn(move |present| {
                 let defaults = &config.topic_defaults;
                 let altered = match &wish {
@@ -294,10 +303,18 @@ fn edit(broker: &Broker, resource: &ConfigResource, wish: Wish) -> ConfigEdit {
         ConfigResource::BrokerDefault => BrokerScope::ClusterDefault,
     };
     let image = broker.image();
+    let is_other_node = matches!(resource, ConfigResource::Broker(id) if *id != config.node_id);
     ConfigEdit::from_fn(move |present| {
         let altered = alter_broker(&config, scope, present, &wish).map_err(refused)?;
         match scope {
             BrokerScope::ClusterDefault => check_other_brokers(&config, &image, &altered.entries)?,
+            BrokerScope::ThisBroker
+                if is_other_node && !security::are_same(present, &altered.entries) =>
+            {
+                return Err(ControllerErrorKind::InvalidRequest.with(
+                    "A node must try out its TLS and SASL settings itself; send the change to that node.",
+                ));
+            }
             // Two changes that pass their trials may fail together.
             BrokerScope::ThisBroker
                 if !security::are_same(present, image.broker_overrides(config.node_id))
@@ -394,7 +411,10 @@ fn refuse_repeated(alterations: &mut [Alteration]) {
     }
 }
 
-pub async fn alter_configs(broker: &Broker, request: AlterConfigsRequest) -> AlterConfigsResponse {
+pub async fn alter_configs(
+    broker: &AdminAccess,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
     use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
     let mut alterations = Vec::new();
     for resource in request.resources {
@@ -427,7 +447,7 @@ pub async fn alter_configs(broker: &Broker, request: AlterConfigsRequest) -> Alt
 }
 
 pub async fn incremental_alter_configs(
-    broker: &Broker,
+    broker: &AdminAccess,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
@@ -462,7 +482,7 @@ pub async fn incremental_alter_configs(
 
 /// Has the controller make the changes that are sound; answers in the order of the request.
 async fn alter_all(
-    broker: &Broker,
+    broker: &AdminAccess,
     mut alterations: Vec<Alteration>,
     validate_only: bool,
 ) -> Vec<(i8, String, Option<Refusal>)> {
@@ -531,7 +551,7 @@ async fn alter_all(
 
 /// The resources that have settings.
 pub fn list_config_resources(
-    broker: &Broker,
+    broker: &AdminAccess,
     version: i16,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {

@@ -42,6 +42,18 @@ impl RequestContext {
         }
     }
 
+    /// For a request that no shard serves.
+    pub(super) fn of(principal: &str, address: IpAddr, api: ApiKey, rules: Option<Rules>) -> Self {
+        Self {
+            principal: principal.into(),
+            address,
+            api,
+            rules: rules.map(Rc::new),
+            redirection: None,
+            meter: None,
+        }
+    }
+
     pub fn caller(&self) -> Caller<'_> {
         Caller {
             principal: &self.principal,

@@ -18,7 +18,7 @@ use super::authorization::members::{refuse_join, refuse_sync};
 use super::authorization::{Call, Rule};
 use super::context::RequestContext;
 use super::throttling::Meter;
-use super::{Broker, features, fetch, members, produce, share, telemetry};
+use super::{Broker, features, fetch, members, produce, share, telemetry, unregister_controller};
 use crate::net::connection::ServiceState;
 use crate::net::{
     ConnectionContext, ConnectionUnsent, Frame, Outcome, Reply, ReplyCharge, SentBytes, Service,
@@ -123,6 +123,9 @@ impl BrokerService {
                     Box::pin(super::links::handle(&self.0, connection, &header, frame)).await,
                 );
             }
+            if header.api_key == unregister_controller::API_KEY {
+                return Box::pin(self.unregister_controller(connection, &header, frame)).await;
+            }
             return close(format!(
                 "API key {} (version {}) is not served: see the answer to ApiVersions",
                 header.api_key, header.api_version
@@ -170,6 +173,18 @@ impl BrokerService {
             None => start.await,
             Some(meter) => meter.run(request_bytes, start).await,
         }
+    }
+
+    async fn unregister_controller(
+        &self,
+        connection: &ConnectionContext,
+        header: &RequestHeader,
+        frame: Frame,
+    ) -> BrokerStarted {
+        let context = RequestContext::new(&self.0, connection, unregister_controller::SIMILAR_API);
+        let admin = self.0.admin();
+        let response = unregister_controller::handle(&admin, &context, header, &frame.bytes).await;
+        response.map_or_else(close, done)
     }
 
     async fn start_served(
@@ -517,7 +532,7 @@ fn alone<R: Encodable + ErrorCodes>(
 }
 
 /// See [`NAMED_TIMES_MAX`].
-fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
+pub(super) fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
     let mut times: BTreeMap<T, usize> = BTreeMap::new();
     for name in names {
         let times = times.entry(name).or_default();

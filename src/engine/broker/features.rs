@@ -8,6 +8,7 @@ use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ringmain_base::log::debug;
 
 use super::Broker;
+use super::admin::AdminAccess;
 use super::errors::{ResponseError, controller_code, text};
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
@@ -15,7 +16,7 @@ use ringmain_cluster::{ControllerErrorKind, FeatureChange, FeatureUpdate, Metada
 use ringmain_protocol::api_versions::{self, ApiVersionsRequest, Features};
 use ringmain_protocol::frame::RequestHeader;
 use ringmain_protocol::versions::{
-    APIS, ApiRange, ELR_VERSION, FEATURES, FIXED_FEATURES, FeatureRange,
+    APIS, ApiRange, ELR_VERSION, FEATURES, FIXED_FEATURES, FeatureRange, NEWER_APIS,
 };
 
 /// ApiVersions, which has rules of its own (KIP-511).
@@ -25,20 +26,22 @@ pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Resul
         .iter()
         .filter(|it| super::telemetry::is_advertised(&image, it.key));
     let apis: Vec<ApiRange> = apis.copied().collect();
-    handshake_for(&image, Some(broker.node_id()), &apis, header, frame)
+    handshake_for(&image, Some(broker.node_id()), (&apis, NEWER_APIS), header, frame)
 }
 
 /// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.
-pub fn handshake_for(
+pub(super) fn handshake_for(
     image: &MetadataImage,
     node: Option<NodeId>,
-    apis: &[ApiRange],
+    (apis, newer_apis): (&[ApiRange], &[(i16, i16)]),
     header: &RequestHeader,
     frame: &[u8],
 ) -> Result<Bytes, String> {
     if !(0..=api_versions::VERSION_MAX).contains(&header.api_version) {
         let code = ResponseError::UnsupportedVersion.code();
-        return Ok(api_versions::encode_response(header, code, apis, None));
+        return Ok(api_versions::encode_response_with(
+            header, code, apis, newer_apis, None,
+        ));
     }
     let body = frame.get(header.body_start..).unwrap_or_default();
     let request = ApiVersionsRequest::decode(body, header.api_version)
@@ -70,16 +73,17 @@ pub fn handshake_for(
         finalized: levels.collect(),
         epoch: image.version(),
     };
-    Ok(api_versions::encode_response(
+    Ok(api_versions::encode_response_with(
         header,
         0,
         apis,
+        newer_apis,
         Some(&features),
     ))
 }
 
 pub async fn update_features(
-    broker: &Broker,
+    broker: &AdminAccess,
     version: i16,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {

@@ -4,16 +4,18 @@
 //! ([`produce`], [`fetch`] with its [`fetch_session`]s, [`offsets`], [`producer_ids`], [`markers`]; [`metadata`],
 //! [`topics`], [`replicas`], [`log_dirs`], [`configs`], [`quotas`], [`features`]; for groups [`groups`], [`members`],
 //! [`consumers`], [`committed`], [`transactional_offsets`], `share`; [`transactions`]; `telemetry`), and [`errors`] (the one table of
-//! error codes).
+//! error codes). The handlers that need only [`admin`] also serve the [`controller_listener`].
 //!
 //! Deliberately absent: sockets, files, and state beyond what a connection's shard needs.
 
 mod acls;
+pub mod admin;
 mod authorization;
 pub mod committed;
 pub mod configs;
 pub mod consumers;
 pub mod context;
+pub mod controller_listener;
 mod cut_off;
 mod delegation_tokens;
 pub mod dispatch;
@@ -32,7 +34,7 @@ mod mutation_quota;
 pub mod offsets;
 pub mod produce;
 pub mod producer_ids;
-pub mod quorum;
+mod quorum;
 pub mod quotas;
 pub mod reassignments;
 mod redirects;
@@ -46,6 +48,7 @@ mod topic_ids;
 pub mod topics;
 pub mod transactional_offsets;
 pub mod transactions;
+mod unregister_controller;
 mod users;
 mod view;
 

@@ -103,7 +103,7 @@ pub(super) async fn delete_topics(
         return topics::delete_topics(broker, version, request).await;
     };
     // A deletion has no dry run, so the image must be current. Without a quorum the deletion fails too.
-    let _ = reassignments::catch_up(broker).await;
+    let _ = reassignments::catch_up(&broker.admin()).await;
     let image = broker.image();
     let find = |name: Option<&TopicName>, id: Uuid| match (name, id.is_nil()) {
         (Some(name), true) => image.topic(name),

@@ -1,7 +1,6 @@
 //! DescribeQuorum, AddRaftVoter and RemoveRaftVoter. Any node passes them to the quorum's leader, from a client listener
 //! or from its controller listener.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -17,41 +16,20 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::errors::controller_code;
 use ringmain_base::{NodeId, TimestampMs, TopicId};
+use ringmain_cluster::ControllerErrorKind;
 use ringmain_cluster::quorum::{MemberDescription, QuorumDescription, QuorumRequest};
-use ringmain_cluster::{ControlHandle, ControllerErrorKind};
 use ringmain_protocol::METADATA_TOPIC;
 
 const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 type Refusal = (ResponseError, String);
 
-/// What the handlers need of their node.
-pub struct QuorumAccess {
-    pub control: ControlHandle,
-    pub cluster_id: Arc<str>,
-    /// Of the controller listener.
-    pub listener_name: String,
-}
-
-impl QuorumAccess {
-    pub(super) fn of(broker: &Broker) -> Self {
-        Self {
-            control: broker.control.clone(),
-            cluster_id: Arc::clone(broker.image().cluster_id()),
-            listener_name: broker
-                .config()
-                .controller_listener_name()
-                .unwrap_or_default(),
-        }
-    }
-}
-
 /// DescribeCluster on the controller listener (KIP-919): the voters, and which of them leads.
-pub async fn describe_controllers(
-    access: &QuorumAccess,
+pub(super) async fn describe_controllers(
+    access: &AdminAccess,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let quorum = match request.endpoint_type {
@@ -82,13 +60,13 @@ pub async fn describe_controllers(
     });
     response
         .with_endpoint_type(CONTROLLER_ENDPOINT_TYPE)
-        .with_cluster_id(access.cluster_id.to_string().into())
+        .with_cluster_id(access.image().cluster_id().to_string().into())
         .with_controller_id(BrokerId(quorum.leader.0))
         .with_brokers(voters.collect())
 }
 
-pub async fn describe_quorum(
-    access: &QuorumAccess,
+pub(super) async fn describe_quorum(
+    access: &AdminAccess,
     version: i16,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
@@ -127,8 +105,8 @@ pub async fn describe_quorum(
 }
 
 /// The request's listeners are not used: the node has given its address when it joined.
-pub async fn add_voter(
-    access: &QuorumAccess,
+pub(super) async fn add_voter(
+    access: &AdminAccess,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
     let response = AddRaftVoterResponse::default();
@@ -148,8 +126,8 @@ pub async fn add_voter(
     }
 }
 
-pub async fn remove_voter(
-    access: &QuorumAccess,
+pub(super) async fn remove_voter(
+    access: &AdminAccess,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
     let response = RemoveRaftVoterResponse::default();
@@ -171,13 +149,14 @@ pub async fn remove_voter(
 
 /// A directory id of zero stands for whichever the node has.
 async fn set_voter(
-    access: &QuorumAccess,
+    access: &AdminAccess,
     cluster_id: Option<StrBytes>,
     node: NodeId,
     directory: Uuid,
     is_voter: bool,
 ) -> Result<(), Refusal> {
-    let own_id = &*access.cluster_id;
+    let image = access.image();
+    let own_id = &**image.cluster_id();
     if cluster_id.is_some_and(|it| it.as_str() != own_id) {
         return Err((
             ResponseError::InconsistentClusterId,
@@ -226,7 +205,7 @@ async fn set_voter(
         .map(drop)
 }
 
-async fn ask(access: &QuorumAccess, request: QuorumRequest) -> Result<QuorumDescription, Refusal> {
+async fn ask(access: &AdminAccess, request: QuorumRequest) -> Result<QuorumDescription, Refusal> {
     access
         .control
         .ask_quorum(request)
@@ -270,8 +249,13 @@ fn metadata_partition(quorum: &QuorumDescription, version: i16) -> PartitionData
         .with_observers(states(false))
 }
 
-fn voter_addresses(access: &QuorumAccess, quorum: &QuorumDescription) -> Vec<Node> {
-    let name = StrBytes::from(access.listener_name.clone());
+fn voter_addresses(access: &AdminAccess, quorum: &QuorumDescription) -> Vec<Node> {
+    let name = StrBytes::from(
+        access
+            .config()
+            .controller_listener_name()
+            .unwrap_or_default(),
+    );
     let voters = quorum.members.iter().filter(|it| it.is_voter);
     voters
         .map(|voter| {

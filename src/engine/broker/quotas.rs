@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     alter_client_quotas_response as altered, describe_client_quotas_response as described,
 };
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
@@ -36,7 +36,7 @@ pub fn refuse_describe(refusal: Refusal) -> DescribeClientQuotasResponse {
 }
 
 pub(crate) async fn handle_describe(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
@@ -123,7 +123,7 @@ pub fn check_filter(components: &[ComponentData]) -> Result<(), (ResponseError, 
 
 /// One result for each distinct entity. An entity that is named twice is not changed.
 pub(crate) async fn handle_alter(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 use ringmain_base::log::info;
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::errors::{ResponseError, controller_code, text};
 use super::replicas::{Refusal, find};
 use ringmain_base::NodeId;
@@ -24,7 +24,7 @@ use ringmain_cluster::controller::reassign::{ReassignError, ReassignErrors, Reas
 use ringmain_cluster::{ControllerError, MetadataImage};
 
 /// Resolves when this node has all metadata that was committed before.
-pub(super) async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {
+pub(super) async fn catch_up(broker: &AdminAccess) -> Result<(), ControllerError> {
     broker
         .control
         .reassign(Reassignments::default())
@@ -33,7 +33,7 @@ pub(super) async fn catch_up(broker: &Broker) -> Result<(), ControllerError> {
 }
 
 pub(super) async fn alter(
-    broker: &Broker,
+    broker: &AdminAccess,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     if let Err(error) = catch_up(broker).await {
@@ -108,7 +108,7 @@ fn refusal_of(error: &ReassignError) -> Refusal {
 }
 
 pub(super) async fn list(
-    broker: &Broker,
+    broker: &AdminAccess,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     // A reassignment that another node has just started would otherwise seem complete. Named partitions are answered
@@ -126,7 +126,7 @@ pub(super) async fn list(
             topic
                 .partition_indexes
                 .iter()
-                .filter_map(|index| broker.key_by_name(&topic.name, *index))
+                .filter_map(|index| Some(find(&image, &topic.name, *index).ok()?.0))
         });
         keys.collect_compact()
     });
@@ -163,7 +163,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn unregister_broker(
-    broker: &Broker,
+    broker: &AdminAccess,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let node = NodeId(request.broker_id.0);

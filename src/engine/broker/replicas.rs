@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::errors::{ResponseError, controller_code, text};
 use ringmain_base::PartitionIndex;
 use ringmain_base::compact::CollectCompact;
@@ -34,7 +34,7 @@ fn unknown(topic: &str, partition: PartitionIndex) -> Refusal {
 
 /// Holds the elections, and answers when this node's shards know the new leaders.
 pub(super) async fn hold_elections(
-    broker: &Broker,
+    broker: &AdminAccess,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let image = broker.image();

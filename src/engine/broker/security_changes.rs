@@ -2,7 +2,7 @@
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::context::RequestContext;
 use super::errors::{ResponseError, controller_code, text};
 use ringmain_cluster::ControllerError;
@@ -59,7 +59,7 @@ pub(super) fn authorize_cluster(
 
 /// Commits the valid changes in one batch and audits them. One result for each item, in order.
 pub(super) async fn commit(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     items: Vec<Result<SecurityChange, Refusal>>,
     validate_only: bool,

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 
-use super::Broker;
+use super::admin::AdminAccess;
 use super::context::RequestContext;
 use super::errors::{ResponseError, text};
 use super::security_changes::{Refusal, authorize_cluster, commit, error_fields};
@@ -29,7 +29,7 @@ const SALT_BYTES_MAX: usize = 1024;
 type Changes<'a> = BTreeMap<&'a str, Result<SecurityChange, Refusal>>;
 
 pub(crate) async fn handle_describe(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
@@ -96,7 +96,7 @@ fn user_result(user: &str, result: Result<(), Refusal>) -> DescribeUserScramCred
 
 /// One result for each distinct user. As in Kafka, a request can change only one credential of a user.
 pub(crate) async fn handle_alter(
-    broker: &Broker,
+    broker: &AdminAccess,
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {

@@ -251,6 +251,14 @@ impl AdminState {
         lock(&self.0.quorum).clone()
     }
 
+    #[doc(hidden)]
+    pub fn is_voter(&self) -> bool {
+        let quorum = lock(&self.0.quorum);
+        quorum
+            .as_ref()
+            .is_some_and(|it| it.voters.contains(&self.node_id().0))
+    }
+
     /// Resolves when the result and [`AdminState::image`] have every change that was committed before the call.
     pub(super) async fn confirmed_quorum(&self) -> Option<QuorumSummary> {
         // A command without changes still goes through the quorum.

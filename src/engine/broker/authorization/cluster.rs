@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
     UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 
-use super::{CLUSTER_DENIED, Call, Rule, message};
+use super::{AdminCall, AdminRule, CLUSTER_DENIED, Call, Rule, message};
 use crate::broker::{features, log_dirs, quorum, reassignments, replicas};
 use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{Alter, Describe};
@@ -64,8 +64,8 @@ impl Rule for AlterReplicaLogDirsRequest {
     }
 }
 
-impl Rule for ElectLeadersRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for ElectLeadersRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let kind = if self.election_type == 0 {
             "preferred"
         } else {
@@ -109,8 +109,8 @@ fn refuse_elections(request: ElectLeadersRequest) -> ElectLeadersResponse {
         .with_replica_election_results(topics.collect())
 }
 
-impl Rule for AlterPartitionReassignmentsRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for AlterPartitionReassignmentsRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let context = call.context;
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return refuse_reassignments(self);
@@ -147,8 +147,8 @@ fn refuse_reassignments(
     denied!(AlterPartitionReassignmentsResponse).with_responses(topics.collect())
 }
 
-impl Rule for ListPartitionReassignmentsRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for ListPartitionReassignmentsRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         if call.context.authorize(Describe, Cluster, CLUSTER) {
             return reassignments::list(call.broker, self).await;
         }
@@ -164,8 +164,8 @@ impl Rule for ListPartitionReassignmentsRequest {
     }
 }
 
-impl Rule for UnregisterBrokerRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for UnregisterBrokerRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let (context, node) = (call.context, self.broker_id.0);
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
@@ -178,8 +178,8 @@ impl Rule for UnregisterBrokerRequest {
     }
 }
 
-impl Rule for UpdateFeaturesRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for UpdateFeaturesRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let context = call.context;
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
@@ -196,22 +196,22 @@ impl Rule for UpdateFeaturesRequest {
     }
 }
 
-impl Rule for DescribeQuorumRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for DescribeQuorumRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         if !call.context.authorize(Describe, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        quorum::describe_quorum(&quorum::QuorumAccess::of(call.broker), call.version(), self).await
+        quorum::describe_quorum(call.broker, call.version(), self).await
     }
 }
 
-impl Rule for AddRaftVoterRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for AddRaftVoterRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let (context, node) = (call.context, self.voter_id);
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        let response = quorum::add_voter(&quorum::QuorumAccess::of(call.broker), self).await;
+        let response = quorum::add_voter(call.broker, self).await;
         if response.error_code == 0 {
             context.audit_change(format_args!("added voter {node}"));
         }
@@ -219,13 +219,13 @@ impl Rule for AddRaftVoterRequest {
     }
 }
 
-impl Rule for RemoveRaftVoterRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for RemoveRaftVoterRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let (context, node) = (call.context, self.voter_id);
         if !context.authorize(Alter, Cluster, CLUSTER) {
             return denied!(Self::Response);
         }
-        let response = quorum::remove_voter(&quorum::QuorumAccess::of(call.broker), self).await;
+        let response = quorum::remove_voter(call.broker, self).await;
         if response.error_code == 0 {
             context.audit_change(format_args!("removed voter {node}"));
         }

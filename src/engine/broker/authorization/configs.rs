@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{CLUSTER_DENIED, Call, Rule, message};
+use super::{AdminCall, AdminRule, CLUSTER_DENIED, message};
 use crate::broker::configs::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
@@ -46,8 +46,8 @@ fn take_denied<T>(
     denied
 }
 
-impl Rule for DescribeConfigsRequest {
-    async fn serve(mut self, call: Call<'_>) -> Self::Response {
+impl AdminRule for DescribeConfigsRequest {
+    async fn serve(mut self, call: AdminCall<'_>) -> Self::Response {
         let denied = take_denied(call.context, DescribeConfigs, &mut self.resources, |it| {
             (it.resource_type, it.resource_name.clone())
         });
@@ -69,8 +69,8 @@ impl Rule for DescribeConfigsRequest {
 /// The two APIs differ in their types only. The handlers respond in the order of the request.
 macro_rules! alter_rule {
     ($request:ty, $handler:path, $result:ty, $verb:literal) => {
-        impl Rule for $request {
-            async fn serve(mut self, call: Call<'_>) -> Self::Response {
+        impl AdminRule for $request {
+            async fn serve(mut self, call: AdminCall<'_>) -> Self::Response {
                 let denied = take_denied(call.context, AlterConfigs, &mut self.resources, |it| {
                     (it.resource_type, it.resource_name.clone())
                 });
@@ -139,8 +139,8 @@ fn audit(context: &RequestContext, verb: &str, kind: i8, name: &str, keys: &[Str
     }
 }
 
-impl Rule for ListConfigResourcesRequest {
-    async fn serve(self, call: Call<'_>) -> Self::Response {
+impl AdminRule for ListConfigResourcesRequest {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         if !call.context.authorize(DescribeConfigs, Cluster, CLUSTER) {
             return Self::Response::default().with_error_code(CLUSTER_DENIED.code());
         }

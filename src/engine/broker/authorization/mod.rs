@@ -25,6 +25,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::protocol::{Request, StrBytes};
 
+use super::admin::AdminAccess;
 use super::context::RequestContext;
 use super::errors::ResponseError;
 use super::{Broker, repeated};
@@ -55,6 +56,36 @@ impl Call<'_> {
 pub(super) trait Rule: Request {
     /// Serves as much of the request as the caller is allowed.
     async fn serve(self, call: Call<'_>) -> Self::Response;
+}
+
+/// A [`Call`] that needs no shard.
+#[derive(Clone, Copy)]
+pub(super) struct AdminCall<'a> {
+    pub broker: &'a AdminAccess,
+    pub context: &'a RequestContext,
+    pub header: &'a RequestHeader,
+}
+
+impl AdminCall<'_> {
+    fn version(&self) -> i16 {
+        self.header.api_version
+    }
+}
+
+/// The [`Rule`] of a request that the controller listener can serve too.
+pub(super) trait AdminRule: Request {
+    async fn serve(self, call: AdminCall<'_>) -> Self::Response;
+}
+
+impl<R: AdminRule> Rule for R {
+    async fn serve(self, call: Call<'_>) -> Self::Response {
+        let call = AdminCall {
+            broker: &call.broker.admin(),
+            context: call.context,
+            header: call.header,
+        };
+        AdminRule::serve(self, call).await
+    }
 }
 
 /// Kafka's text for a refusal.

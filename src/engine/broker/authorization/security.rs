@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::{self as api, SaslAuthenticateRequest, SaslHandshakeRequest};
 
-use super::{Call, Rule};
+use super::{AdminCall, AdminRule, Call, Rule};
 use crate::broker::errors::ResponseError;
 use crate::broker::{acls, quotas, users};
 
@@ -26,8 +26,8 @@ impl Rule for SaslAuthenticateRequest {
 /// For handlers that authorize and audit by themselves.
 macro_rules! checked_by {
     ($request:ty, $handler:path) => {
-        impl Rule for $request {
-            async fn serve(self, call: Call<'_>) -> Self::Response {
+        impl AdminRule for $request {
+            async fn serve(self, call: AdminCall<'_>) -> Self::Response {
                 $handler(call.broker, call.context, self).await
             }
         }

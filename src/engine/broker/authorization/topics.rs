@@ -124,7 +124,7 @@ impl Rule for DeleteTopicsRequest {
             let mut by_id = self.topics.iter().filter(|it| it.name.is_none());
             if by_id.any(|it| is_unknown(it.topic_id)) {
                 // Another node may just have created it. Without a quorum it stays unknown.
-                let _ = reassignments::catch_up(broker).await;
+                let _ = reassignments::catch_up(&broker.admin()).await;
             }
             let image = broker.image();
             let mut is_allowed = |name: Option<&TopicName>, id| {

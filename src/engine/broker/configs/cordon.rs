@@ -4,7 +4,7 @@
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 use super::{BROKER, Wish, alter_broker, refused};
-use crate::broker::Broker;
+use crate::broker::admin::AdminAccess;
 use ringmain_base::NodeId;
 use ringmain_cluster::ConfigResource;
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit};
@@ -15,7 +15,7 @@ use ringmain_config::describe::{DescribedSetting, describe_broker};
 
 /// `None` unless only this setting of a registered broker is asked for.
 pub(super) fn describe(
-    broker: &Broker,
+    broker: &AdminAccess,
     resource: &DescribeConfigsResource,
 ) -> Option<Vec<DescribedSetting>> {
     let is_cordon =
@@ -35,7 +35,7 @@ pub(super) fn describe(
 }
 
 /// `None` unless only this setting of one broker changes.
-pub(super) fn alter(broker: &Broker, name: &str, wish: &Wish) -> Option<ConfigChange> {
+pub(super) fn alter(broker: &AdminAccess, name: &str, wish: &Wish) -> Option<ConfigChange> {
     if !matches!(wish, Wish::Change(changes) if matches!(&changes[..], [it] if it.name == CORDONED))
     {
         return None;

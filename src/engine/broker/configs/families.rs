@@ -4,14 +4,14 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::{BROKER, described_setting};
-use crate::broker::Broker;
+use crate::broker::admin::AdminAccess;
 use crate::broker::errors::text;
 use ringmain_config::alter::BrokerScope;
 use ringmain_config::describe::describe_families;
 
 /// Empty unless the resource is this broker or the cluster's default.
 pub(super) fn describe(
-    broker: &Broker,
+    broker: &AdminAccess,
     resource: &DescribeConfigsResource,
     with_synonyms: bool,
     with_documentation: bool,

@@ -3,23 +3,22 @@
 use std::sync::Arc;
 
 use super::{BROKER, Refusal, Wish, alter_broker};
-use crate::broker::Broker;
+use crate::broker::admin::AdminAccess;
 use crate::broker::errors::ResponseError;
 use ringmain_base::NodeId;
 use ringmain_cluster::image::{MetadataImage, Registration};
 use ringmain_config::alter::BrokerScope;
 use ringmain_config::{BrokerSettings, Endpoint, Entries};
-use ringmain_io::workers::{self, Lane};
 use ringmain_security::trial::ListenerAddresses;
 
 /// This broker's settings after the change, if that concerns TLS or SASL and is otherwise valid.
 pub(super) fn proposed_settings(
-    broker: &Broker,
+    broker: &AdminAccess,
     kind: i8,
     name: &str,
     wish: &Wish,
 ) -> Option<BrokerSettings> {
-    if kind != BROKER || !broker.shard().security().has_secured_listener() {
+    if kind != BROKER || !broker.security().has_secured_listener() {
         return None;
     }
     let scope = BrokerScope::of_resource(name, broker.node_id().0).ok()?;
@@ -44,16 +43,16 @@ pub(super) fn proposed_settings(
     })
 }
 
-pub(super) async fn check(broker: &Broker, settings: BrokerSettings) -> Result<(), Refusal> {
-    let security = Arc::clone(broker.shard().security());
+pub(super) async fn check(broker: &AdminAccess, settings: BrokerSettings) -> Result<(), Refusal> {
+    let security = Arc::clone(broker.security());
     let (present, peers) = (broker.config(), peer_addresses(broker));
     let check = move || security.check(&present.settings, &settings, peers.as_ref());
-    let checked = workers::run(Lane::Long, check).await;
+    let checked = broker.run(check).await;
     checked.map_err(|error| (ResponseError::InvalidRequest, error.0))
 }
 
 /// Of the controller listener and of the inter-broker listener; `None` on a single node.
-fn peer_addresses(broker: &Broker) -> Option<[ListenerAddresses; 2]> {
+fn peer_addresses(broker: &AdminAccess) -> Option<[ListenerAddresses; 2]> {
     let (image, own) = (broker.image(), broker.node_id());
     let addresses = |select: fn(&Registration) -> Option<Endpoint>,
                      is_peer: fn(&MetadataImage, NodeId) -> bool| {

@@ -1,0 +1,106 @@
+//! What the handlers of configs, ACLs, users, quotas, features, reassignments and the quorum need of their node. They
+//! use no replica, so they serve the [controller listener](super::controller_listener) as well as a shard.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::Broker;
+use crate::shard::Shard;
+use ringmain_base::NodeId;
+use ringmain_cluster::{ControlHandle, MetadataImage};
+use ringmain_config::BrokerConfig;
+use ringmain_io::local::Semaphore;
+use ringmain_io::workers::{self, Lane};
+use ringmain_security::node::NodeSecurity;
+
+pub struct AdminAccess {
+    pub(super) control: ControlHandle,
+    /// Large descriptions are made one at a time on a shard.
+    pub(super) describing: Semaphore,
+    origin: Origin,
+}
+
+enum Origin {
+    Shard(Rc<Shard>),
+    ControllerListener(ControllerNode),
+}
+
+/// A node as its controller listener sees it during one request.
+pub struct ControllerNode {
+    /// The newest image, which has the changes that the control plane has confirmed.
+    pub image: Box<dyn Fn() -> Arc<MetadataImage> + Send>,
+    /// The settings in force.
+    pub config: Arc<BrokerConfig>,
+    pub security: Arc<NodeSecurity>,
+    pub has_registry: bool,
+}
+
+impl Broker {
+    #[doc(hidden)]
+    pub fn admin(&self) -> AdminAccess {
+        AdminAccess {
+            control: self.control.clone(),
+            describing: self.describing.clone(),
+            origin: Origin::Shard(Rc::clone(&self.shard)),
+        }
+    }
+}
+
+impl AdminAccess {
+    pub(super) fn on_controller_listener(control: ControlHandle, node: ControllerNode) -> Self {
+        Self {
+            control,
+            describing: Semaphore::new(1),
+            origin: Origin::ControllerListener(node),
+        }
+    }
+
+    pub(super) fn is_on_controller_listener(&self) -> bool {
+        matches!(self.origin, Origin::ControllerListener(_))
+    }
+
+    pub(super) fn image(&self) -> Arc<MetadataImage> {
+        match &self.origin {
+            Origin::Shard(shard) => shard.image(),
+            Origin::ControllerListener(node) => (node.image)(),
+        }
+    }
+
+    /// The settings in force.
+    pub(super) fn config(&self) -> Arc<BrokerConfig> {
+        match &self.origin {
+            Origin::Shard(shard) => shard.replicas().config(),
+            Origin::ControllerListener(node) => Arc::clone(&node.config),
+        }
+    }
+
+    pub(super) fn node_id(&self) -> NodeId {
+        self.config().node_id
+    }
+
+    pub(super) fn security(&self) -> &Arc<NodeSecurity> {
+        match &self.origin {
+            Origin::Shard(shard) => shard.security(),
+            Origin::ControllerListener(node) => &node.security,
+        }
+    }
+
+    pub(super) fn has_registry(&self) -> bool {
+        match &self.origin {
+            Origin::Shard(shard) => shard.registry().is_some(),
+            Origin::ControllerListener(node) => node.has_registry,
+        }
+    }
+
+    /// For work that blocks.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        match self.origin {
+            Origin::Shard(_) => workers::run(Lane::Long, work).await,
+            // The request has a thread of its own.
+            Origin::ControllerListener(_) => work(),
+        }
+    }
+}
