@@ -91,7 +91,10 @@ def quorum_tool(cluster, kafka):
         f"{TOOLS}.MetadataQuorumCommand", "--bootstrap-controller", address, "describe", "--status"
     )
     assert f"CurrentVoters:{fields['CurrentVoters']}" in text, text
-    print("  kafka-metadata-quorum")
+    words = ["--bootstrap-controller", address, "--describe", "--broker", str(follower), "--all"]
+    text = kafka.tool(f"{TOOLS}.ConfigCommand", *words)
+    assert f"node.id={follower} " in text, text
+    print("  kafka-metadata-quorum, kafka-configs --bootstrap-controller")
 
 
 class Client:

@@ -1,0 +1,211 @@
+//! Admin requests on the controller listener. The request table has their responses on a node with both roles.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, ApiKey, ApiVersionsRequest, DescribeAclsRequest,
+    DescribeConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    UnregisterBrokerRequest, UpdateFeaturesRequest,
+};
+use serde_json::json;
+
+use crate::harness::node::{CONTROLLER_PORT, Node};
+use crate::harness::security::{ADMIN, APP, Peers};
+use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
+use crate::support::calls::{self, name, text};
+use crate::support::controllers::unregister;
+use crate::support::wire::Wire;
+
+const BYTES_MAX: &str = "message.max.bytes";
+const CONTROLLER_ID_NOT_REGISTERED: i16 = 136;
+
+fn connect(node: &Node) -> Wire {
+    Wire::connect(node.address(CONTROLLER_PORT))
+}
+
+fn bytes_max_of(wire: &mut Wire, node: &str) -> String {
+    const BROKER: i8 = 4;
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_resource_name(text(node))
+        .with_configuration_keys(Some(vec![text(BYTES_MAX)]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let result = wire.call(4, &request).results.remove(0);
+    result.configs[0].value.as_ref().unwrap().to_string()
+}
+
+#[test]
+fn a_dedicated_controller_changes_configs_and_reassignments_while_all_brokers_are_down() {
+    let mut cluster = Cluster::configure(3, None, &[("min.insync.replicas", "1")]);
+    cluster.dedicate_controllers(2);
+    cluster.revive();
+    cluster.create("t", &[1], &[]);
+    (1..=2).for_each(|id| cluster[id].stop());
+    let wire = &mut connect(&cluster[3]);
+
+    let unknown = ResponseError::BrokerIdNotRegistered.code();
+    assert_eq!(
+        calls::alter_brokers(wire, &["1", "3", "9"], BYTES_MAX, "5000"),
+        [0, 0, unknown]
+    );
+    assert_eq!(bytes_max_of(wire, "3"), "5000");
+    let invalid = ResponseError::InvalidRequest.code();
+    for (key, value) in [
+        (BYTES_MAX, "many"),
+        ("listener.name.internal.ssl.keystore.location", "/none"),
+    ] {
+        assert_eq!(
+            calls::alter_brokers(wire, &["1"], key, value),
+            [invalid],
+            "{key}"
+        );
+    }
+    assert_eq!(calls::alter_topic(wire, "t", "retention.ms", "1234567"), 0);
+    // Larger than a request may be before a log-in.
+    let names: Vec<String> = (0..3000).map(|it| (100 + it).to_string()).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    assert_eq!(
+        calls::alter_brokers(wire, &names, BYTES_MAX, "5000"),
+        [unknown; 3000]
+    );
+
+    // The cancellation turns the move back, which ends when the partition has a leader again.
+    for (replicas, removing) in [(Some(vec![1.into(), 2.into()]), 0), (None, 1)] {
+        let partition = ReassignablePartition::default().with_replicas(replicas);
+        let topic = ReassignableTopic::default()
+            .with_name(name("t"))
+            .with_partitions(vec![partition]);
+        let response = wire.call(
+            0,
+            &AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]),
+        );
+        assert_eq!(
+            response.responses[0].partitions[0].error_code, 0,
+            "{response:?}"
+        );
+        let listed = wire.call(0, &ListPartitionReassignmentsRequest::default());
+        let listed = &listed.topics[0].partitions[0];
+        assert_eq!(listed.removing_replicas.len(), removing);
+    }
+
+    cluster[1].start();
+    cluster.wait_reassigned();
+    cluster.wait_state("t", 1, &[1]);
+    let request = UnregisterBrokerRequest::default().with_broker_id(2.into());
+    wait_equal("the result of UnregisterBroker", 0, || {
+        wire.call(0, &request).error_code
+    });
+
+    assert_eq!(bytes_max_of(&mut cluster[1].wire(), "1"), "5000");
+    assert!(cluster.run("topic describe t").contains("1234567"));
+}
+
+#[test]
+fn requests_are_authorized_and_audited_and_a_broker_does_not_serve_them() {
+    let mut cluster = Cluster::configure(2, None, &[]);
+    cluster.secure(Peers::PlainAndTls);
+    for node in &mut cluster.nodes {
+        let protocols = "CLIENT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,INTERNAL:SSL";
+        node.set("listener.security.protocol.map", protocols);
+    }
+    let listeners = cluster[1].setting("listeners").to_owned();
+    cluster.dedicate_controllers(1);
+    cluster[1].set("listeners", &listeners);
+    cluster.revive();
+
+    let denied = ResponseError::ClusterAuthorizationFailed.code();
+    let app = &mut Node::log_in(connect(&cluster[2]), APP);
+    let codes = [
+        calls::alter_brokers(app, &["1"], BYTES_MAX, "5000")[0],
+        app.call(3, &DescribeAclsRequest::default()).error_code,
+        app.call(1, &UpdateFeaturesRequest::default()).error_code,
+        app.call(0, &ListPartitionReassignmentsRequest::default())
+            .error_code,
+        unregister(app, 2).0,
+    ];
+    assert_eq!(codes, [denied; 5]);
+    for api in ["IncrementalAlterConfigs", "UnregisterController"] {
+        cluster[2].wait_log(&["audit", "denied", "User:app", api]);
+    }
+    let admin = &mut Node::log_in(connect(&cluster[2]), ADMIN);
+    assert_eq!(calls::alter_brokers(admin, &["1"], BYTES_MAX, "5000"), [0]);
+    cluster[2].wait_log(&["audit", "changed", "User:admin", "broker 1", BYTES_MAX]);
+
+    let mut stranger = connect(&cluster[2]);
+    stranger
+        .send_bytes(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0])
+        .unwrap();
+    stranger.read_frame().unwrap();
+    stranger.send_bytes(&(1_u32 << 20).to_be_bytes()).unwrap();
+    assert!(stranger.is_closed_within(PATIENCE));
+    cluster[2].wait_log(&["exceeds the limit of 65536"]);
+
+    let mut at_broker = Node::log_in(connect(&cluster[1]), ADMIN);
+    let apis = at_broker.call(0, &ApiVersionsRequest::default()).api_keys;
+    assert!(
+        apis.iter()
+            .all(|it| it.api_key != ApiKey::DescribeAcls as i16)
+    );
+    at_broker.send(3, &DescribeAclsRequest::default());
+    assert!(at_broker.is_closed_within(PATIENCE));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_controller_is_unregistered_once_it_is_no_voter() {
+    let mut cluster = Cluster::configure(3, None, &[]);
+    cluster.dedicate_controllers(1);
+    cluster.revive();
+    cluster.wait_healthy();
+    let leader = cluster.controller();
+    let other = 5 - leader;
+    let mut wires = [cluster[1].wire(), connect(&cluster[leader])];
+    let invalid = ResponseError::InvalidRequest.code();
+    for wire in &mut wires {
+        for (id, expected, words) in [
+            (leader, invalid, "while it is active"),
+            (other, invalid, "remove-voter"),
+            (1, CONTROLLER_ID_NOT_REGISTERED, "not currently registered"),
+        ] {
+            let (code, message) = unregister(wire, id);
+            assert!(
+                code == expected && message.contains(words),
+                "{id}: {code} {message}"
+            );
+        }
+    }
+    let [at_broker, at_controller] = &mut wires;
+    let remove = RemoveRaftVoterRequest::default()
+        .with_cluster_id(None)
+        .with_voter_id(other);
+    assert_eq!(at_controller.call(0, &remove).error_code, 0);
+
+    // While it runs, it registers again.
+    assert_eq!(unregister(at_controller, other).0, 0);
+    let states = |cluster: &Cluster| {
+        let controllers = cluster[leader].status()["dedicated_controllers"].take();
+        json!(Vec::from_iter(
+            controllers
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| &it["state"])
+        ))
+    };
+    wait_equal("the controllers", json!(["active", "active"]), || {
+        states(&cluster)
+    });
+    wait_until("readiness", || cluster[other].get("/readyz").0 == 200);
+
+    cluster[other].stop();
+    assert_eq!(unregister(at_broker, other).0, 0);
+    cluster[1].wait_log(&["audit", &format!("unregistered controller {other}")]);
+    wait_equal("the controllers", json!(["active"]), || states(&cluster));
+    assert_eq!(
+        unregister(at_controller, other).0,
+        CONTROLLER_ID_NOT_REGISTERED
+    );
+}
