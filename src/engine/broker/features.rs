@@ -26,7 +26,13 @@ pub fn handshake(broker: &Broker, header: &RequestHeader, frame: &[u8]) -> Resul
         .iter()
         .filter(|it| super::telemetry::is_advertised(&image, it.key));
     let apis: Vec<ApiRange> = apis.copied().collect();
-    handshake_for(&image, Some(broker.node_id()), (&apis, NEWER_APIS), header, frame)
+    handshake_for(
+        &image,
+        Some(broker.node_id()),
+        (&apis, NEWER_APIS),
+        header,
+        frame,
+    )
 }
 
 /// For a listener that serves `apis`. With `node`, a client that means another node or cluster is refused.

@@ -1,13 +1,12 @@
 //! What is particular to subscriptions to client metrics in the config requests.
 
 use super::{Refusal, Wish, invalid_request, refused};
-use crate::broker::Broker;
+use crate::broker::admin::AdminAccess;
 use crate::broker::errors::alter_code;
 use ringmain_cluster::controller::ConfigEdit;
 use ringmain_cluster::controller::named_configs::Named;
 use ringmain_config::client_metrics::{self, Subscription};
 use ringmain_config::{AlterError, Entries};
-use ringmain_io::workers::{self, Lane};
 
 /// The config source of a subscription's own value.
 pub(super) const SOURCE: i8 = 7;
@@ -24,13 +23,17 @@ pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// Tries the change on a worker thread first, so that neither a shard nor the quorum's thread compiles its patterns.
-pub(super) async fn edit(broker: &Broker, name: &str, wish: Wish) -> Result<ConfigEdit, Refusal> {
+pub(super) async fn edit(
+    broker: &AdminAccess,
+    name: &str,
+    wish: Wish,
+) -> Result<ConfigEdit, Refusal> {
     check_name(name)?;
     let present = Named::ClientMetrics
         .overrides(&broker.image(), name)
         .clone();
     let trial = move || Subscription::compile(&altered(&present, &wish)?).map(|_| wish);
-    let wish = workers::run(Lane::ClientMetrics, trial).await;
+    let wish = broker.run(trial).await;
     let wish = wish.map_err(|error| (alter_code(&error), error.to_string()))?;
     Ok(ConfigEdit::from_fn(move |present| {
         altered(present, &wish).map_err(refused)
