@@ -45,6 +45,7 @@ impl RequestContext {
     /// For a request that no shard serves.
     pub(super) fn of(principal: &str, address: IpAddr, api: ApiKey, rules: Option<Rules>) -> Self {
         Self {
+            is_token_session: false,
             principal: principal.into(),
             address,
             api,

@@ -154,6 +154,7 @@ mod tests {
         let login = Login {
             principal: user.to_owned(),
             expires_at_ms,
+            delegation_token: None,
         };
         let basis = Basis {
             server: Weak::new(),
