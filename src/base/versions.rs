@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// A link commits and lists offsets at their coordinator.
 /// Leaders store the state of share groups, and append dead letters.
 /// In version 4, a follower whose disk fills asks for an upload.
-/// In version 5, the controller takes commands for delegation tokens and for client metrics, and sends on reverse connections.
+/// In version 5, a controller also sends on connections that a broker has opened.
 pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 5 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
 /// Level 2 adds links, tiered storage and share groups. Level 3 adds delegation tokens and subscriptions to client metrics.

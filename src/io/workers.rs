@@ -25,7 +25,7 @@ pub enum Lane {
     Long,
     /// Stored batches: compaction, and searches by timestamp.
     Storage,
-    /// TLS handshakes and Kerberos log-ins with clients.
+    /// Clients' TLS handshakes, and their log-ins with Kerberos or a delegation token.
     Handshake,
     /// Those that may be with other nodes.
     PeerHandshake,

@@ -152,6 +152,9 @@ fn tokens_are_refused_until_the_last_node_is_upgraded() {
         node.wire_as(APP).call(3, &request).error_code
     };
     assert_eq!(create(&cluster[1]), UnsupportedVersion.code());
+    let describe = kafka_protocol::messages::DescribeDelegationTokenRequest::default();
+    let described = cluster[1].wire_as(APP).call(3, &describe);
+    assert_eq!(described.error_code, UnsupportedVersion.code());
     cluster[1].wait_log(&["metadata level 3", "upgrade all nodes"]);
     cluster[3].stop();
     cluster[3].binary = broker_binary();

@@ -5,7 +5,7 @@ use crate::entries::MetadataEntry;
 use crate::image::MetadataImage;
 use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use ringmain_security::delegation::{
-    PRINCIPAL_BYTES_MAX, RENEWERS_MAX, REQUESTER_BYTES_MAX, TOKENS_BYTES_MAX, Token, TokenSet,
+    PRINCIPALS_BYTES_MAX, RENEWERS_MAX, REQUESTER_BYTES_MAX, TOKENS_BYTES_MAX, Token, TokenSet,
 };
 use ringmain_security::image::SecurityChange;
 
@@ -31,6 +31,8 @@ pub struct ExpiryChange {
     pub now_ms: i64,
     /// From `now_ms` on.
     pub period_ms: i64,
+    /// The token's expiry time as the node knew it at `now_ms`.
+    pub known_expiry_ms: i64,
 }
 
 /// The token's expiry time, or for [`TokenCommand::RemoveExpired`] the time that it was given.
@@ -46,10 +48,13 @@ pub enum TokenError {
     NotFound,
     #[error("the token has expired")]
     Expired,
+    /// The token may have expired after the command's time, which must not bring it back.
+    #[error("the token's life was shortened meanwhile")]
+    Shortened,
     #[error("the caller is neither the token's owner nor a renewer")]
     OwnerMismatch,
     #[error(
-        "a token may have {RENEWERS_MAX} renewers, and a principal {PRINCIPAL_BYTES_MAX} bytes"
+        "a token may have {RENEWERS_MAX} renewers, and its principals {PRINCIPALS_BYTES_MAX} bytes in all and no control characters"
     )]
     TooLarge,
     #[error(
@@ -105,8 +110,10 @@ fn create(tokens: &TokenSet, token: &Token) -> Result<Vec<SecurityChange>, Token
     if tokens.get(&token.id).is_some() {
         return Ok(Vec::new());
     }
+    // A control character would take six bytes in the log.
     if token.renewers.len() > RENEWERS_MAX
-        || token.principals().any(|it| it.len() > PRINCIPAL_BYTES_MAX)
+        || token.principals().map(str::len).sum::<usize>() > PRINCIPALS_BYTES_MAX
+        || token.principals().any(|it| it.contains(char::is_control))
     {
         return Err(TokenError::TooLarge);
     }
@@ -120,9 +127,12 @@ fn create(tokens: &TokenSet, token: &Token) -> Result<Vec<SecurityChange>, Token
 }
 
 fn check_expiry(token: &Token, change: &ExpiryChange) -> Result<(), TokenError> {
-    match token.has_expired(change.now_ms) {
-        true => Err(TokenError::Expired),
-        false => Ok(()),
+    if token.has_expired(change.now_ms) {
+        Err(TokenError::Expired)
+    } else if token.expires_at_ms < change.known_expiry_ms {
+        Err(TokenError::Shortened)
+    } else {
+        Ok(())
     }
 }
 

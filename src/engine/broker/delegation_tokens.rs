@@ -28,7 +28,10 @@ pub(super) async fn create(
 ) -> Result<Token, ResponseError> {
     let (requester, now) = (context.caller().principal.to_owned(), TimestampMs::now());
     let token = authority(broker)?.issue(owner, requester, renewers, lifetime_ms, now.0);
-    commit(broker, context, TokenCommand::Create(token.clone())).await?;
+    let command = TokenCommand::Create(token.clone());
+    let answer = broker.control.change_tokens(command).await;
+    let result = answer.map_err(|error| controller_code(&error))?;
+    result.map_err(|error| refuse(context, error))?;
     context.audit_change(format_args!(
         "created the delegation token {} for {}",
         token.id,
@@ -69,13 +72,26 @@ async fn change_expiry(
         Some(id) => id,
         None => find_in_current_image(broker, context, hmac).await?,
     };
-    let command = command(ExpiryChange {
-        id: id.clone(),
-        caller: context.caller().principal.to_owned(),
-        now_ms: TimestampMs::now().0,
-        period_ms,
-    });
-    let expiry_ms = commit(broker, context, command).await?;
+    let attempt = async || {
+        let image = broker.image();
+        let known = image.security().tokens.get(&id);
+        let command = command(ExpiryChange {
+            id: id.clone(),
+            caller: context.caller().principal.to_owned(),
+            now_ms: TimestampMs::now().0,
+            period_ms,
+            known_expiry_ms: known.map_or(i64::MAX, |it| it.expires_at_ms),
+        });
+        let answer = broker.control.change_tokens(command).await;
+        answer.map_err(|error| controller_code(&error))
+    };
+    let mut result = attempt().await?;
+    if result == Err(TokenError::Shortened) {
+        let current = broker.control.await_current_image().await;
+        current.map_err(|error| controller_code(&error))?;
+        result = attempt().await?;
+    }
+    let expiry_ms = result.map_err(|error| refuse(context, error))?;
     match period_ms {
         ..0 => context.audit_change(format_args!("revoked the delegation token {id}")),
         _ => context.audit_change(format_args!(
@@ -93,11 +109,16 @@ async fn find_in_current_image(
 ) -> Result<String, ResponseError> {
     let current = broker.control.await_current_image().await;
     current.map_err(|error| controller_code(&error))?;
-    if !are_supported(&broker.image()) {
-        return Err(refuse(context, TokenError::Unsupported));
-    }
+    check_level(broker, context)?;
     let id = find(broker, authority(broker)?, hmac).await;
     id.ok_or_else(|| refuse(context, TokenError::NotFound))
+}
+
+pub(super) fn check_level(broker: &Broker, context: &RequestContext) -> Result<(), ResponseError> {
+    match are_supported(&broker.image()) {
+        true => Ok(()),
+        false => Err(refuse(context, TokenError::Unsupported)),
+    }
 }
 
 /// The id of the token with this HMAC. No HMAC is kept, so each is derived, in about a microsecond.
@@ -112,16 +133,6 @@ async fn find(broker: &Broker, authority: &TokenAuthority, hmac: &[u8]) -> Optio
     None
 }
 
-async fn commit(
-    broker: &Broker,
-    context: &RequestContext,
-    command: TokenCommand,
-) -> Result<i64, ResponseError> {
-    let answer = broker.control.change_tokens(command).await;
-    let result = answer.map_err(|error| controller_code(&error))?;
-    result.map_err(|error| refuse(context, error))
-}
-
 /// These responses have no message, so the log explains the codes that do not explain themselves.
 fn refuse(context: &RequestContext, error: TokenError) -> ResponseError {
     static WARNINGS: RateLimit<1, 10> = RateLimit::new();
@@ -129,6 +140,7 @@ fn refuse(context: &RequestContext, error: TokenError) -> ResponseError {
         TokenError::NotFound => return ResponseError::DelegationTokenNotFound,
         TokenError::Expired => return ResponseError::DelegationTokenExpired,
         TokenError::OwnerMismatch => return ResponseError::DelegationTokenOwnerMismatch,
+        TokenError::Shortened => ResponseError::RequestTimedOut,
         TokenError::Unsupported => ResponseError::UnsupportedVersion,
         TokenError::TooLarge | TokenError::TooMany => ResponseError::PolicyViolation,
     };

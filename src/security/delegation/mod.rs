@@ -25,8 +25,8 @@ pub const REQUESTER_BYTES_MAX: usize = TOKENS_BYTES_MAX / 4;
 /// The renewers of one token.
 pub const RENEWERS_MAX: usize = 100;
 
-/// An owner, requester or renewer, in bytes. It leaves room for a certificate's subject.
-pub const PRINCIPAL_BYTES_MAX: usize = 4096;
+/// All principals of one token, in bytes. Each renewal stores them again.
+pub const PRINCIPALS_BYTES_MAX: usize = 8 << 10;
 
 /// Principals have their type, as in `User:alice`. Times are milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -157,7 +157,15 @@ enum State {
 }
 
 impl ServerExchange {
-    /// Blocks only if its [mechanism does](Mechanism::blocks). After `Done` or an error, every further token is an error.
+    /// Whether the step for `token` may read files, or derive the keys of a delegation token, which takes milliseconds.
+    pub fn blocks(&self, token: &[u8]) -> bool {
+        match &self.state {
+            Some(State::ScramFirst(_, credentials)) => credentials.may_derive_keys(token),
+            _ => self.mechanism.blocks(),
+        }
+    }
+
+    /// Blocks only as [`Self::blocks`] says. After `Done` or an error, every further token is an error.
     pub fn step(&mut self, token: &[u8]) -> Result<ServerStep, LoginError> {
         let mechanism = self.mechanism;
         let refuse = |reason: &str| LoginError::invalid_credentials(mechanism, reason);

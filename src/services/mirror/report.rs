@@ -30,7 +30,7 @@ const ALWAYS: [(&str, &str); 3] = [
     ),
     (
         "other log-ins",
-        "PLAIN users, certificates and OAuth issuers are in the brokers' own files; Kerberos is not supported; create delegation tokens anew",
+        "PLAIN users, certificates, keytabs and OAuth issuers are in the brokers' own files; create delegation tokens anew",
     ),
 ];
 

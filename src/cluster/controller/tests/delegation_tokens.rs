@@ -4,7 +4,7 @@ use crate::controller::delegation_tokens::{
 use crate::entries::decode_entries;
 use crate::image::MetadataImage;
 use ringmain_security::delegation::{
-    PRINCIPAL_BYTES_MAX, RENEWERS_MAX, REQUESTER_BYTES_MAX, TOKENS_BYTES_MAX, Token,
+    PRINCIPALS_BYTES_MAX, RENEWERS_MAX, REQUESTER_BYTES_MAX, TOKENS_BYTES_MAX, Token,
 };
 
 const FIXTURE: &str = include_str!("../../../../tests/fixtures/token-entries.json");
@@ -62,6 +62,7 @@ fn the_owner_and_the_renewers_change_the_expiry_of_a_live_token() {
             caller: format!("User:{user}"),
             now_ms,
             period_ms,
+            known_expiry_ms: 2000,
         });
         let mut image = fixture();
         assert_eq!(run(&mut image, &command), result, "{command:?}");
@@ -70,6 +71,31 @@ fn the_owner_and_the_renewers_change_the_expiry_of_a_live_token() {
         if expiry.is_none() {
             assert_eq!(run(&mut image, &command), Err(TokenError::NotFound));
         }
+    }
+}
+
+#[test]
+fn a_renewal_that_was_overtaken_does_not_revive_a_token() {
+    let change = |now_ms, period_ms, known_expiry_ms| ExpiryChange {
+        id: ID.to_owned(),
+        caller: "User:alice".to_owned(),
+        now_ms,
+        period_ms,
+        known_expiry_ms,
+    };
+    let mut image = fixture();
+    for (command, result) in [
+        (TokenCommand::Expire(change(1505, 0, 2000)), Ok(1505)),
+        (
+            TokenCommand::Renew(change(1500, 900, 2000)),
+            Err(TokenError::Shortened),
+        ),
+        (
+            TokenCommand::Renew(change(1510, 900, 1505)),
+            Err(TokenError::Expired),
+        ),
+    ] {
+        assert_eq!(run(&mut image, &command), result, "{command:?}");
     }
 }
 
@@ -86,13 +112,17 @@ fn only_expired_tokens_are_removed() {
 fn tokens_are_bounded_and_one_requester_leaves_room_for_others() {
     let mut image = fixture();
     let largest = Token {
-        renewers: vec!["r".repeat(PRINCIPAL_BYTES_MAX); RENEWERS_MAX],
+        renewers: vec!["r".repeat(PRINCIPALS_BYTES_MAX / RENEWERS_MAX); RENEWERS_MAX],
         ..stored(&image).unwrap().clone()
     };
-    for (count, bytes) in [(RENEWERS_MAX + 1, 1), (1, PRINCIPAL_BYTES_MAX + 1)] {
+    for (count, name) in [
+        (RENEWERS_MAX + 1, "r"),
+        (2, &"r".repeat(PRINCIPALS_BYTES_MAX / 2)),
+        (1, "\x01"),
+    ] {
         let command = TokenCommand::Create(Token {
             id: "large".to_owned(),
-            renewers: vec!["r".repeat(bytes); count],
+            renewers: vec![name.to_owned(); count],
             ..largest.clone()
         });
         assert_eq!(run(&mut image, &command), Err(TokenError::TooLarge));

@@ -144,7 +144,10 @@ impl Rule for ExpireDelegationTokenRequest {
 
 impl Rule for DescribeDelegationTokenRequest {
     async fn serve(self, call: Call<'_>) -> Self::Response {
-        let authority = match check_session(call).and_then(|()| authority(call.broker)) {
+        let checked = check_session(call).and_then(|()| authority(call.broker));
+        let checked =
+            checked.and_then(|it| tokens::check_level(call.broker, call.context).map(|()| it));
+        let authority = match checked {
             Ok(authority) => authority,
             Err(error) => return Self::Response::default().with_error_code(error.code()),
         };

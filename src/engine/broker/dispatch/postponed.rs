@@ -30,6 +30,7 @@ pub(super) fn is_repeatable(api: ApiKey) -> bool {
             | ApiKey::DescribeAcls
             | ApiKey::DescribeClientQuotas
             | ApiKey::DescribeConfigs
+            | ApiKey::DescribeDelegationToken
             | ApiKey::DescribeGroups
             | ApiKey::DescribeLogDirs
             | ApiKey::DescribeProducers

@@ -111,6 +111,11 @@ impl SaslSession {
         self.identity.as_ref()?.token.as_ref()
     }
 
+    /// Only SCRAM takes delegation tokens, and re-authentication keeps the mechanism.
+    pub(super) fn can_have_token(&self) -> bool {
+        (self.identity.as_ref()).is_some_and(|it| matches!(it.mechanism, Mechanism::Scram(_)))
+    }
+
     pub(super) fn is_logged_in(&self) -> bool {
         matches!(self.state, State::LoggedIn)
     }
@@ -262,7 +267,7 @@ impl SaslSession {
             token,
             header,
         });
-        match mechanism.blocks() {
+        match step.exchange.blocks(&step.token) {
             true => Handled::Blocks(step),
             false => Handled::Decided(self.finish(step.run())),
         }

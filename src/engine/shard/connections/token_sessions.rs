@@ -14,9 +14,9 @@ use ringmain_io::executor;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl<S: Service<File>> Connections<S> {
-    /// Any SASL session can become a token's, by re-authentication.
+    /// Any SCRAM session can become a token's, by re-authentication.
     pub(super) fn watch_for_token(&self, id: u64, session: &Rc<Session<S>>) {
-        if self.shard.security().token_authority().is_some() && session.login().is_some() {
+        if self.shard.security().token_authority().is_some() && session.can_have_token() {
             let mut sessions = self.sasl_sessions.borrow_mut();
             sessions.push((id, Rc::downgrade(session)));
         }

@@ -37,6 +37,12 @@ impl Credentials {
         }
     }
 
+    /// For a client's first message.
+    pub fn may_derive_keys(&self, message: &[u8]) -> bool {
+        let first = || ClientFirst::parse(str::from_utf8(message).ok()?);
+        self.tokens.is_some() && first().is_some_and(|it| it.is_delegation_token)
+    }
+
     fn decoy(&self, mechanism: ScramMechanism, user: &str) -> ScramCredential {
         let mut salt = mechanism.hmac(&self.decoy_key, user.as_bytes());
         salt.truncate(SALT_BYTES);
