@@ -64,7 +64,7 @@ fn log_in(
     meanwhile: impl FnOnce(),
 ) -> Result<Login, String> {
     let mut server = server(authority).start(client.mechanism()).unwrap();
-    let (mut exchange, first) = client.start().unwrap();
+    let (mut exchange, first) = client.start("localhost").unwrap();
     let Ok(ServerStep::Challenge(challenge)) = server.step(&first) else {
         panic!("any id gets a challenge");
     };
@@ -186,5 +186,9 @@ fn a_token_is_no_password_and_works_only_with_its_secret() {
             .check_password(&token.id, &password)
             .is_err()
     );
-    assert!(client(&token.id, &hmac).http_authorization().is_err());
+    assert!(
+        client(&token.id, &hmac)
+            .http_authorization("localhost")
+            .is_err()
+    );
 }
