@@ -8,7 +8,11 @@ mod restrictions;
 use std::fs;
 use std::process::Command;
 
-use kafka_protocol::ResponseError::KafkaStorageError;
+use kafka_protocol::ResponseError::{KafkaStorageError, OffsetNotAvailable};
+use kafka_protocol::messages::OffsetForLeaderEpochRequest;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use rdkafka::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
@@ -87,12 +91,70 @@ fn a_fetch_diverges_in_an_epoch_that_only_the_store_has() {
     for node in [&cluster[3], &cluster[2]] {
         wait_until("one local segment", || node.segments("t-0").len() == 1);
         for (offset, expected) in [
-            (6, Fetched::Diverging(0, 3)),
+            // First, since a remote read would load the manifest.
             (21, Fetched::Diverging(0, 3)),
+            (6, Fetched::Diverging(0, 3)),
             (3, Fetched::Records),
         ] {
             wait_equal("the response", expected, || fetch_after(node, offset, 0));
         }
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn no_replica_guesses_the_end_of_a_remote_epoch_while_the_store_is_down() {
+    let (mut cluster, mut store) = start(3, directory);
+    cluster.create("t", &[1, 2, 3], TIERED);
+    fill(&cluster, 1);
+    cluster[1].stop();
+    cluster.wait_state("t", 2, &[2, 3]);
+    fill(&cluster, 6);
+    wait_local_start(&cluster, 18);
+    cluster[1].start();
+    cluster.wait_state("t", 2, &[1, 2, 3]);
+    for node in &cluster.nodes {
+        wait_until("one local segment", || node.segments("t-0").len() == 1);
+    }
+    let (_, epoch) = listed(&cluster[2], EARLIEST_LOCAL).unwrap();
+    store.stop();
+    // They forget their manifests.
+    for (id, leader) in [(1, 2), (2, 1)] {
+        cluster[id].stop();
+        cluster[id].start();
+        cluster.wait_state("t", leader, &[1, 2, 3]);
+    }
+    let nodes = [&cluster[1], &cluster[2]];
+    for node in nodes {
+        wait_equal("local records", Fetched::Records, || {
+            fetch_after(node, 18, epoch)
+        });
+        assert_eq!(fetch_after(node, 21, 0), Fetched::Nothing);
+    }
+    let leader = &cluster[1];
+    assert_eq!(end_of_epoch(leader, epoch), Ok((epoch, 21)));
+    assert_eq!(end_of_epoch(leader, 0), Err(OffsetNotAvailable.code()));
+    store.resume();
+    wait_equal("the end of epoch 0", Ok((0, 3)), || end_of_epoch(leader, 0));
+    for node in nodes {
+        wait_equal("the divergence", Fetched::Diverging(0, 3), || {
+            fetch_after(node, 21, 0)
+        });
+    }
+}
+
+/// The epoch and its end by OffsetForLeaderEpoch, or the error.
+fn end_of_epoch(node: &Node, epoch: i32) -> Result<(i32, i64), i16> {
+    let partition = OffsetForLeaderPartition::default().with_leader_epoch(epoch);
+    let topic = OffsetForLeaderTopic::default()
+        .with_topic(calls::name("t"))
+        .with_partitions(vec![partition]);
+    let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
+    let response = node.wire().call(4, &request);
+    let found = &response.topics[0].partitions[0];
+    match found.error_code {
+        0 => Ok((found.leader_epoch, found.end_offset)),
+        code => Err(code),
     }
 }
 

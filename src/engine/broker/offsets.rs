@@ -22,11 +22,13 @@ use super::metadata::is_internal;
 use super::{Broker, repeated};
 use crate::partition::list_offsets::{is_earliest, is_search};
 use crate::partition::state::Isolation;
-use crate::partition::{ListedOffset, PartitionError, ReplicaError};
+use crate::partition::{EpochEnd, ListedOffset, PartitionError, ReplicaError};
 use crate::shard::calls::PartitionCall;
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::{EpochQuestion, OffsetQuestion};
-use crate::shard::offsets::{DeleteRecords, EndOfEpochs, ListOffsets, SearchTiers};
+use crate::shard::offsets::{
+    DeleteRecords, EndOfEpochs, EndOfRemoteEpochs, ListOffsets, SearchTiers,
+};
 use ringmain_base::{LeaderEpoch, Offset};
 
 /// Asks the owners of all partitions that exist; the others get the error of a partition that is
@@ -189,7 +191,7 @@ pub async fn offset_for_leader_epoch(
             }));
         }
     }
-    let mut answers = ask(broker, EndOfEpochs, &questions).await.into_iter();
+    let mut answers = find_epoch_ends(broker, questions).await.into_iter();
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic
             .partitions
@@ -209,6 +211,29 @@ pub async fn offset_for_leader_epoch(
             .with_topic(topic.topic)
     });
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+}
+
+/// Waits up to `remote.fetch.max.wait.ms` where a leader has yet to read its manifest.
+async fn find_epoch_ends(
+    broker: &Broker,
+    mut questions: Vec<Option<EpochQuestion>>,
+) -> Vec<Result<EpochEnd, PartitionError>> {
+    let mut answers = ask(broker, EndOfEpochs, &questions).await;
+    for (question, answer) in questions.iter_mut().zip(&answers) {
+        if !matches!(answer, Err(PartitionError::OffsetNotAvailable { .. })) {
+            *question = None;
+        }
+    }
+    if questions.iter().any(Option::is_some) {
+        let wait = broker.config().remote_fetch_wait();
+        let found = ask(broker, EndOfRemoteEpochs(wait), &questions).await;
+        for ((answer, found), question) in answers.iter_mut().zip(found).zip(&questions) {
+            if question.is_some() {
+                *answer = found;
+            }
+        }
+    }
+    answers
 }
 
 pub async fn delete_records(

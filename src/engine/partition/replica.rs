@@ -537,20 +537,33 @@ impl<D: Disk> Partition<D> {
     /// Answers OffsetForLeaderEpoch.
     ///
     /// # Errors
-    /// A wrong current epoch.
+    /// A wrong current epoch. `OffsetNotAvailable` if only a manifest that is not in memory has the answer.
     pub fn end_of_epoch(
         &self,
         current: LeaderEpoch,
         asked: LeaderEpoch,
     ) -> Result<EpochEnd, PartitionError> {
+        self.check_epoch_lookup(current, asked)?;
+        if self.lacks_end_of(asked) {
+            let current = self.state.borrow().leader_epoch();
+            return Err(PartitionError::OffsetNotAvailable { current });
+        }
+        // Replication needs the epoch before the log start; clients are told nothing below it.
+        Ok(self.visible_epochs().end_offset_for(asked, self.log_end()))
+    }
+
+    fn check_epoch_lookup(
+        &self,
+        current: LeaderEpoch,
+        asked: LeaderEpoch,
+    ) -> Result<(), PartitionError> {
         let state = self.state.borrow();
         state.check_leadership(current)?;
         // The consumer would take an unknown epoch for a truncation.
         if self.is_cut_off() && asked > state.leader_epoch() {
             return Err(PartitionError::NotLeader);
         }
-        // Replication needs the epoch before the log start; clients are told nothing below it.
-        Ok(self.visible_epochs().end_offset_for(asked, state.log_end()))
+        Ok(())
     }
 
     /// Moves the log's start up to `before` (the high watermark where none is given) and returns

@@ -69,7 +69,8 @@ pub trait ReadReplicas: Core {
             true => ServedAs::Follower { is_debugging },
             false => ServedAs::Leader,
         };
-        Ok(partition.find_divergence(served_as, item.leader_epoch, last_fetched, item.offset)?)
+        let (current, offset) = (item.leader_epoch, item.offset);
+        partition.find_divergence(self.tier(), served_as, current, last_fetched, offset)
     }
 
     /// The bytes that a read would find. `None` if there is no reason to wait for more: they exceed the item's limit,

@@ -129,6 +129,41 @@ impl PartitionCall for EndOfEpochs {
     }
 }
 
+/// [`EndOfEpochs`] after waiting at most this long for the manifest, which has the epochs of remote records.
+#[derive(Clone)]
+pub(crate) struct EndOfRemoteEpochs(pub Duration);
+
+impl PartitionCall for EndOfRemoteEpochs {
+    const LANE: Lane = Lane::Tier;
+    type Item = EpochQuestion;
+    type Reply = Result<EpochEnd, PartitionError>;
+
+    fn key(item: &Self::Item) -> PartitionKey {
+        item.key
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        let deadline = monotonic_now().saturating_add(self.0);
+        let find = |it: EpochQuestion| {
+            let shard = Rc::clone(shard);
+            executor::spawn_local(async move {
+                if let Some(tiering) = shard.tiering() {
+                    let partition = shard.replicas().get(it.key)?;
+                    partition.wait_for_epochs(&tiering.cache, deadline).await;
+                }
+                // It may have moved to another core meanwhile.
+                let partition = shard.replicas().get(it.key)?;
+                partition.end_of_epoch(it.current_epoch, it.asked_epoch)
+            })
+        };
+        all_of(items.into_iter().map(find).collect())
+    }
+
+    fn stopping() -> Self::Reply {
+        Err(PartitionError::Stopping)
+    }
+}
+
 /// Reads one property of each partition.
 #[derive(Clone)]
 pub(crate) struct Inspect<T>(pub fn(&Partition<ShardDisk>) -> T);

@@ -226,7 +226,7 @@ impl Read {
         };
         let reading = shard.read_replica(&partition, &item, bytes_max, first, self.is_debugging);
         let found = (partitions.unless_stalled(item.key, std::pin::pin!(reading))).await??;
-        // A remote read may have brought the manifest, which has the epochs of remote records.
+        // The log may have changed during the read.
         if let Some(diverged) = find_divergence()? {
             return Ok(diverged);
         }

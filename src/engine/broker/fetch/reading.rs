@@ -221,9 +221,11 @@ impl Fetch {
         self.with_session(|session| {
             let asked = round.iter().map(|it| &parts[it.index]);
             for part in asked.clone() {
-                // A divergence is reported to each fetch, like an error.
+                // A divergence is reported to each fetch, like an error. A partition that waits for its manifest at the
+                // log end must not pass for quiet, or a failed load would not be repeated.
                 if let Some((position, found)) = part.position().zip(part.read())
                     && found.diverging_epoch.is_none()
+                    && !(found.is_loading && position.offset >= found.read.info.last_stable_offset)
                 {
                     session.watch.end_read(part.slot, position, found.read.info);
                 }

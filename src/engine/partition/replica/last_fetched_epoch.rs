@@ -2,7 +2,8 @@
 
 use super::{CountedRead, Partition, ReadInfo, SharedFile};
 use crate::partition::state::Isolation;
-use crate::partition::{EpochEnd, PartitionError};
+use crate::partition::tier::{TierHost, Tiering};
+use crate::partition::{EpochEnd, PartitionError, ReplicaError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 
@@ -14,45 +15,55 @@ pub(crate) enum ServedAs {
 }
 
 impl<D: Disk> Partition<D> {
-    /// The result of a read at `offset`, if this log does not have `last_fetched` up to there.
+    /// The result of a read at `offset`, if this log does not have `last_fetched` up to there, or the manifest that tells is
+    /// being loaded.
     ///
     /// # Errors
     /// Those of a read for the replica's role. `OffsetOutOfRange` for an epoch above all of this log, or an offset below it.
-    pub(crate) fn find_divergence(
+    pub(crate) fn find_divergence<H: TierHost>(
         &self,
+        tiering: Option<&Tiering<H>>,
         served_as: ServedAs,
         current: LeaderEpoch,
         last_fetched: LeaderEpoch,
         offset: Offset,
-    ) -> Result<Option<CountedRead<SharedFile<D>>>, PartitionError> {
-        let common = match served_as {
-            ServedAs::Leader => self.end_of_epoch(current, last_fetched)?,
+    ) -> Result<Option<CountedRead<SharedFile<D>>>, ReplicaError> {
+        match served_as {
+            ServedAs::Leader => self.check_epoch_lookup(current, last_fetched)?,
             ServedAs::Follower { is_debugging } => {
                 let committed = self.check_serving(current, is_debugging)?;
                 // It only lags, which the read reports.
                 if self.log_end() < offset && offset <= committed {
                     return Ok(None);
                 }
-                (self.visible_epochs()).end_offset_for(last_fetched, self.log_end())
             }
-        };
+        }
+        let log_start = self.earliest_offset();
+        let is_loading = offset >= log_start && self.is_loading_end_of(tiering, last_fetched)?;
+        let common = (self.visible_epochs()).end_offset_for(last_fetched, self.log_end());
         let state = self.state.borrow();
-        let log_start = state.earliest_offset();
-        if common == EpochEnd::UNKNOWN || offset < log_start {
-            return Err(PartitionError::OffsetOutOfRange {
-                asked: offset,
-                log_start,
-                end: state.log_end(),
-            });
-        }
-        if common.epoch == last_fetched && offset <= common.end_offset {
-            return Ok(None);
-        }
         let info = ReadInfo {
             high_watermark: state.high_watermark(),
             last_stable_offset: state.last_stable_offset(),
             log_start_offset: log_start,
         };
+        if is_loading {
+            return Ok(Some(CountedRead {
+                is_loading,
+                ..CountedRead::empty(info, Isolation::HighWatermark, true)
+            }));
+        }
+        if common == EpochEnd::UNKNOWN || offset < log_start {
+            return Err(PartitionError::OffsetOutOfRange {
+                asked: offset,
+                log_start,
+                end: state.log_end(),
+            }
+            .into());
+        }
+        if common.epoch == last_fetched && offset <= common.end_offset {
+            return Ok(None);
+        }
         Ok(Some(CountedRead {
             diverging_epoch: Some(Box::new(common)),
             // As in Kafka, there is no list of aborted transactions at any isolation level.

@@ -150,8 +150,41 @@ impl<D: Disk> Partition<D> {
         epochs
     }
 
+    /// Whether `epoch` may end among remote records that [`Self::visible_epochs`] lacks.
+    pub(in crate::partition) fn lacks_end_of(&self, epoch: LeaderEpoch) -> bool {
+        let last = self.log_start().plus(-1);
+        if epoch == LeaderEpoch::UNKNOWN
+            || !self.is_remote(last)
+            || self.known_manifest().is_some_and(|it| it.end > last)
+        {
+            return false;
+        }
+        // A replica knows the epoch of the last remote record, so a consumer at the local start needs no store.
+        let epochs = &self.replayed.borrow().epochs;
+        epochs.epoch_at(last) != Some(epoch)
+            && epochs.epoch_at(last.next()).is_none_or(|it| epoch < it)
+    }
+
+    /// Loads the manifest if the end of `epoch` is in it. True until it is in memory, which wakes the fetches.
+    pub(in crate::partition) fn is_loading_end_of<H: TierHost>(
+        &self,
+        tiering: Option<&Tiering<H>>,
+        epoch: LeaderEpoch,
+    ) -> Result<bool, ReplicaError> {
+        if !self.lacks_end_of(epoch) {
+            return Ok(false);
+        }
+        let cache = &tiering.ok_or(StorageError::NoObjectStore)?.cache;
+        let place = self.with_tiered(|it| Arc::clone(&it.place));
+        let place = place.ok_or(PartitionError::NotLeader)?;
+        match self.cached_manifest(cache, &place, self.log_start().plus(-1)) {
+            Ok(_) | Err(StoreError::Unavailable(_)) => Ok(self.lacks_end_of(epoch)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Until the leader epochs of all remote records are in memory, or loading them has failed.
-    async fn wait_for_epochs<H: TierHost>(&self, cache: &Cache<H>, deadline: Duration) {
+    pub(crate) async fn wait_for_epochs<H: TierHost>(&self, cache: &Cache<H>, deadline: Duration) {
         let Some(place) = self.with_tiered(|it| Arc::clone(&it.place)) else {
             return;
         };
