@@ -12,7 +12,7 @@ const FLEXIBLE_FROM: i16 = 12;
 pub(crate) const TOPIC_IDS_FROM: i16 = 13;
 /// The last version that followers refuse. With a later one, a client that names no leader epoch would stay with a
 /// former leader, which lags.
-pub(crate) const LEADER_FETCH_VERSION: i16 = 10;
+pub const LEADER_FETCH_VERSION: i16 = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FetchAnswer {

@@ -1,10 +1,12 @@
 //! The command line, the status and the metrics through failovers.
 
+use kafka_protocol::messages::ElectLeadersRequest;
 use serde_json::{Value, json};
 
 use crate::harness::background::Background;
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::{Cluster, wait_equal, wait_until};
+use crate::last_epochs::{Fetched, fetch_after};
 use crate::support::calls::LATEST;
 
 #[test]
@@ -93,6 +95,31 @@ fn bench_follows_a_new_leader() {
     // There may be no retry: the failover can be over before the next batch is sent.
     assert!(report["lost_connections"].as_u64() > Some(0), "{report}");
     assert!(cluster.json("bench consume --topic t")["records"].as_u64() >= Some(400));
+}
+
+#[test]
+#[ignore = "gate"]
+fn bench_consume_leaves_a_leader_that_has_become_a_follower() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2, 3], &[]);
+    cluster[1].stop();
+    cluster.wait_state("t", 2, &[2, 3]);
+    cluster[1].start();
+    cluster.wait_state("t", 2, &[1, 2, 3]);
+    cluster.write("t", "a");
+    let fetched = |id: i32| cluster[id].metric("fetch_located_bytes_total");
+    let bench = Background::start(&cluster, 3, "bench consume --topic t --seconds 600");
+    wait_until("fetches from node 2", || fetched(2) > 10_000.0);
+    // Node 2 then matches its log with node 1 and serves consumers, before the next fetch arrives.
+    bench.signal(libc::SIGSTOP);
+    let elect = ElectLeadersRequest::default().with_topic_partitions(None);
+    cluster[3].wire().call(2, &elect);
+    cluster.wait_state("t", 1, &[1, 2, 3]);
+    wait_equal("a follower's read", Fetched::Records, || {
+        fetch_after(&cluster[2], 0, -1)
+    });
+    bench.signal(libc::SIGCONT);
+    wait_until("fetches from node 1", || fetched(1) > 10_000.0);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use rustix::event::PollFlags;
 use super::fetching::{Cursor, Fetched, put_fetch_request, read_fetch_response};
 use super::router::{Connection, RESPONSE_WAIT_MAX};
 use ringmain_base::compact::CollectCompact;
+use ringmain_client::fetched::LEADER_FETCH_VERSION;
 use ringmain_client::{Client, ClientError};
 use ringmain_protocol::frame::patch_length;
 
@@ -75,7 +76,7 @@ struct InFlight {
 impl Connection for Fetcher {
     fn open(client: Client) -> Result<Self, ClientError> {
         let fetcher = Self {
-            version: client.version(ApiKey::Fetch, 4, 12)?,
+            version: client.version(ApiKey::Fetch, 4, LEADER_FETCH_VERSION)?,
             client,
             request: BytesMut::new(),
             idle: VecDeque::new(),

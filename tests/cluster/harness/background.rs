@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::process::{Child, Stdio};
 
-use super::node::CLIENT_PORT;
+use super::node::{CLIENT_PORT, signal};
 use super::{Cluster, PATIENCE};
 use crate::support::wait;
 
@@ -33,6 +33,10 @@ impl Background {
             .unwrap()
             .write_all(text.as_bytes())
             .unwrap();
+    }
+
+    pub fn signal(&self, number: i32) {
+        signal(&self.0, number);
     }
 
     pub fn exit_code(&mut self) -> Option<i32> {
