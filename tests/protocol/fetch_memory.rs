@@ -26,7 +26,7 @@ const MIB: u64 = 1 << 20;
 const CLOSED: &str = "does not read its replies";
 
 /// The comment keeps the harness from setting the size.
-fn config(memory_bytes: u64, shards: usize) -> String {
+pub fn config(memory_bytes: u64, shards: usize) -> String {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();

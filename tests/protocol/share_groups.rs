@@ -6,7 +6,8 @@ use std::{fs, thread};
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{
-    CreateAclsRequest, DeleteGroupsRequest, ListGroupsRequest, ShareGroupDescribeRequest,
+    CreateAclsRequest, DeleteGroupsRequest, ListGroupsRequest, ShareFetchRequest,
+    ShareGroupDescribeRequest,
 };
 use uuid::Uuid;
 
@@ -291,6 +292,19 @@ fn a_slow_member_gets_the_records_of_all_partitions_in_one_fetch() {
 #[test]
 fn released_records_with_alternating_delivery_counts_come_back_together() {
     let queue = Queue::empty("", &[]);
+    assert_come_back_in_halves(&mut release_with_alternating_counts(&queue));
+}
+
+#[test]
+fn records_with_alternating_delivery_counts_come_back_together_after_a_restart() {
+    let mut queue = Queue::empty("", &[]);
+    release_with_alternating_counts(&queue);
+    queue.broker.restart();
+    find_coordinator(&mut queue.broker.wire(), GROUP);
+    assert_come_back_in_halves(&mut queue.member("two"));
+}
+
+fn release_with_alternating_counts(queue: &Queue) -> Member {
     queue.append(&Batch::of(&["a"; 40]));
     assert_eq!(queue.reset(0), 0);
     let mut member = queue.member("one");
@@ -301,6 +315,10 @@ fn released_records_with_alternating_delivery_counts_come_back_together() {
     assert_eq!(member.acknowledge(&[(0, 39, RELEASE)]), 0);
     member.take(40);
     assert_eq!(member.acknowledge(&[(0, 39, RELEASE)]), 0);
+    member
+}
+
+fn assert_come_back_in_halves(member: &mut Member) {
     for half in [0..20, 20..40] {
         let expected: Vec<_> = half.map(|it| (it, 4 - it as i16 % 2)).collect();
         assert_eq!(member.take(1), expected);
@@ -483,6 +501,36 @@ fn a_parked_fetch_responds_when_its_client_closes_its_half() {
     one.wire.finish_writing();
     one.wire.read_frame().expect("a response");
     assert_eq!(queue.member("two").take(4), delivered(&[0, 1, 2, 3], 2));
+}
+
+#[test]
+fn a_fetch_that_waits_for_memory_takes_nothing_once_its_client_has_closed_its_half() {
+    const BATCH_BYTES: usize = 12 << 20;
+    let queue = Queue::empty(
+        &crate::fetch_memory::config(128 << 20, 1),
+        &[("max.message.bytes", "20000000")],
+    );
+    for _ in 0..2 {
+        queue.append(&Batch::sized(1, BATCH_BYTES));
+    }
+    assert_eq!(queue.reset(0), 0);
+    let send = |member| {
+        let mut wire = queue.broker.wire();
+        let request = fetch_request((GROUP, member, 0), queue.topic, 0).with_max_wait_ms(600_000);
+        let id = wire.send(1, &request);
+        (wire, id)
+    };
+    // Its unread response leaves no room for the second batch.
+    let (mut slow, slow_id) = send("slow");
+    slow.await_response();
+    let (mut gone, id) = send("gone");
+    assert!(gone.is_silent());
+    gone.finish_writing();
+    let response = gone.receive::<ShareFetchRequest>(1, id);
+    let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    assert!(partitions.all(|it| it.acquired_records.is_empty()));
+    slow.receive::<ShareFetchRequest>(1, slow_id);
+    assert_eq!(queue.member("next").take(1), [(1, 1)]);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::partition::share::window::Demand;
 use crate::replica_manager::share::members::Acquire;
 use ringmain_base::time::monotonic_now;
 use ringmain_coordinator::Text;
+use ringmain_io::local::Notified;
 use ringmain_protocol::share::{FetchLimits, Status};
 
 /// Members ask for 50 MiB and take a few hundred records. Reserving all of that would leave other fetches little.
@@ -41,6 +42,8 @@ pub(super) struct Fetch<'a> {
     pub limits: FetchLimits,
     pub session: &'a Session,
     pub memory_deadline: Cell<Option<Instant>>,
+    /// Once it has rung, the client may be gone, so the fetch takes no more records.
+    pub interrupted: Notified,
 }
 
 /// What asking the partitions once has found.
@@ -64,7 +67,7 @@ impl Fetch<'_> {
     pub async fn run(&self, group: &Text, partitions: &mut Partitions) {
         let wait = wait_of(self.limits);
         self.charge.trace().allow_wait(wait + PENDING_WAIT);
-        let (session, mut interrupted) = (self.session, self.charge.interrupted());
+        let session = self.session;
         let mut watching = Watching::begin(&self.broker.shard, group, session);
         if wait.is_zero() {
             // The request's own acknowledgements may release records, whose notification would come too late.
@@ -140,9 +143,8 @@ impl Fetch<'_> {
             };
             let is_over = pass.is_due || left.is_zero() || {
                 let woken = watching.wait(pause).map(Some);
-                match or((&mut interrupted).map(|()| None), woken).await {
+                match or(self.interruption(), woken).await {
                     Some(woken) => woken.is_err() && !is_pending,
-                    // Its client may be gone, so it takes no records.
                     None => return,
                 }
             };
@@ -163,6 +165,14 @@ impl Fetch<'_> {
         }
     }
 
+    /// Resolves with `None` once the fetch is interrupted.
+    async fn interruption<T>(&self) -> Option<T> {
+        if !self.interrupted.is_rung() {
+            self.charge.interrupted().await;
+        }
+        None
+    }
+
     async fn acquire_within_memory(
         &self,
         mut call: Acquire,
@@ -176,10 +186,8 @@ impl Fetch<'_> {
         let (wanted, mut needed) = (call.bytes_max.min(RESPONSE_BYTES_MAX), 0);
         loop {
             let unsent = self.broker.shard.unsent();
-            let Some(mut memory) = unsent
-                .reserve_by(&self.memory_deadline, needed, wanted)
-                .await
-            else {
+            let reserved = unsent.reserve_by(&self.memory_deadline, needed, wanted);
+            let Some(mut memory) = or(self.interruption(), reserved).await else {
                 return Pass {
                     is_due: true,
                     ..Pass::default()
@@ -245,7 +253,7 @@ impl Fetch<'_> {
         while let Some(owner) = rest
             .first()
             .map(|it| shard.owner_of(keys[*it]))
-            .filter(|_| !call.is_satisfied() && !call.is_held_up)
+            .filter(|_| !call.is_satisfied() && !call.is_held_up && !self.interrupted.is_rung())
         {
             let is_its = |it: &mut Slot| shard.owner_of(keys[*it]) == owner;
             let slots: Vec<Slot> = rest.extract_if(.., is_its).collect();

@@ -123,6 +123,7 @@ pub(in crate::broker) async fn start(
                 image_version,
                 session: &session,
                 memory_deadline: Default::default(),
+                interrupted: charge.interrupted(),
             };
             fetch.run(&group, &mut partitions).await;
             // The records count while they wait for the acknowledgements' commit.

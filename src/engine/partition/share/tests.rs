@@ -282,9 +282,12 @@ fn the_record_that_has_failed_most_limits_a_delivery_of_mixed_counts() {
             }
         }
         window.release_all(Holder(0), &config);
-        let size = || fetch(&mut window, &log, demand(0, 99, false), 0, &config).len();
-        let sizes: Vec<_> = repeat_with(size).take_while(|it| *it > 0).collect();
-        assert_eq!(sizes, expected, "{failures:?}");
+        let reloaded = Window::load(&window.snapshot(), Offset(15));
+        for (name, mut window) in [("kept", window), ("reloaded", reloaded)] {
+            let size = || fetch(&mut window, &log, demand(0, 99, false), 0, &config).len();
+            let sizes: Vec<_> = repeat_with(size).take_while(|it| *it > 0).collect();
+            assert_eq!(sizes, expected, "{name}: {failures:?}");
+        }
     }
 }
 

@@ -156,8 +156,15 @@ impl Window {
                 end,
                 state,
                 delivery_count,
-                first_delivery_size: stored.length.try_into().unwrap_or(u32::MAX),
+                first_delivery_size: 0,
             }));
+        }
+        // The sizes are not stored. A run's own length is no estimate: it is 1 where delivery counts alternate.
+        let is_delivered = |run: &Run| run.delivery_count > 0;
+        let delivered = window.runs.iter().filter(|it| is_delivered(it));
+        let size = u32::try_from(delivered.map(Run::len).sum::<u64>()).unwrap_or(u32::MAX);
+        for run in window.runs.iter_mut().filter(|it| is_delivered(it)) {
+            run.first_delivery_size = size;
         }
         window.normalize();
         window
