@@ -7,6 +7,7 @@ use super::error::ClientError;
 use super::metadata::BrokerInfo;
 use super::retry::Retry;
 use ringmain_config::families::identity;
+use ringmain_config::table::{self, UpdateMode};
 
 /// Whose dynamic settings are meant.
 #[derive(Debug, Clone, Copy)]
@@ -44,11 +45,15 @@ impl Cluster {
         &mut self,
         scope: Scope<'_>,
     ) -> Result<Vec<DescribedConfig>, ClientError> {
-        self.patiently(|cluster| {
+        let mut configs = self.patiently(|cluster| {
             cluster
                 .client_for(scope)?
                 .describe_configs(scope.resource(), None)
-        })
+        })?;
+        if matches!(scope, Scope::Broker(_)) {
+            add_undescribed_defaults(&mut configs);
+        }
+        Ok(configs)
     }
 
     /// Applies all changes or none.
@@ -102,6 +107,28 @@ impl Cluster {
         match scope {
             Scope::Broker(broker) | Scope::Loggers(broker) => self.broker(&broker.address),
             Scope::ClusterDefault => Ok(self.home()),
+        }
+    }
+}
+
+/// Brokers describe the throttle rates and a few other settings only if they are set.
+fn add_undescribed_defaults(configs: &mut Vec<DescribedConfig>) {
+    for setting in table::UNDEFINED
+        .into_iter()
+        .filter_map(table::broker_setting)
+    {
+        if configs.iter().all(|it| it.name != setting.name) {
+            let index = configs.partition_point(|it| it.name.as_str() < setting.name);
+            configs.insert(
+                index,
+                DescribedConfig {
+                    name: setting.name.to_owned(),
+                    value: setting.default.map(str::to_owned),
+                    source: ConfigSource::Default,
+                    is_read_only: setting.update == UpdateMode::ReadOnly,
+                    is_sensitive: false,
+                },
+            );
         }
     }
 }

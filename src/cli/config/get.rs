@@ -12,7 +12,6 @@ use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::{ConfigSource, DescribedConfig};
 use ringmain_config::families::identity;
 use ringmain_config::per_core::node_wide_key;
-use ringmain_config::table::{self, UpdateMode};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{print_json, print_line, print_lines};
 
@@ -131,31 +130,11 @@ fn describe(args: &GetArgs) -> Result<Settings, Failure> {
     }
     let mut settings = Settings::new();
     for broker in select_brokers(&mut cluster, args.broker)? {
-        let mut configs = cluster.broker_configs(Scope::Broker(&broker))?;
-        add_undescribed_defaults(&mut configs);
-        for config in configs {
+        for config in cluster.broker_configs(Scope::Broker(&broker))? {
             settings.entry(config).or_default().push(broker.id);
         }
     }
     Ok(settings)
-}
-
-/// Brokers describe the throttle rates and a few other settings only if they are set.
-fn add_undescribed_defaults(configs: &mut Vec<DescribedConfig>) {
-    for setting in table::UNDEFINED
-        .into_iter()
-        .filter_map(table::broker_setting)
-    {
-        if configs.iter().all(|it| it.name != setting.name) {
-            configs.push(DescribedConfig {
-                name: setting.name.to_owned(),
-                value: setting.default.map(str::to_owned),
-                source: ConfigSource::Default,
-                is_read_only: setting.update == UpdateMode::ReadOnly,
-                is_sensitive: false,
-            });
-        }
-    }
 }
 
 fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {

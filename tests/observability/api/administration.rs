@@ -74,6 +74,11 @@ pub fn one_node_s_settings_change(http: &Http) {
     };
     let name = "message.max.bytes";
     assert_eq!(get(2, "node.id"), json!(["2", "file", true]));
+    // DescribeConfigs omits these while they are not set.
+    assert_eq!(
+        get(2, "leader.replication.throttled.rate"),
+        json!([i64::MAX.to_string(), "default", false])
+    );
     patch(json!({name: "4MiB"})).ok();
     wait_equal("the setting", json!(["4194304", "broker", false]), || {
         get(2, name)
