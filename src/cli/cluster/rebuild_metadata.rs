@@ -12,8 +12,9 @@ use ringmain_tools::output::{Consent, confirm, print_json, print_lines};
 
 const LOSSES: &str = "\
 These topics keep their records, and groups keep their offsets. All configs that were set at run time,
-users, ACLs, quotas and links are lost, so keep clients away until they are set again. The topics get
-unlimited retention and no compaction; set those again with `ringmain topic alter`.
+users, delegation tokens, ACLs, quotas, client metrics subscriptions and links are lost,
+so keep clients away until they are set again. The topics get unlimited retention and no compaction;
+set those again with `ringmain topic alter`.
 
 This is only for a single node. For a node of a cluster, give --member instead.";
 
@@ -21,7 +22,8 @@ This is only for a single node. For a node of a cluster, give --member instead."
 ///
 /// ringmain.json and metadata/replica-dirs are rebuilt without loss, on any node. metadata/quorum.log
 /// is rebuilt from the partition folders of a single node: records and committed offsets stay, and
-/// configs, users, ACLs, quotas and links are lost. A replaced file is kept as NAME.damaged.
+/// configs, users, delegation tokens, ACLs, quotas, client metrics subscriptions and links are lost.
+/// A replaced file is kept as NAME.damaged.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
