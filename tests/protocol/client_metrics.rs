@@ -115,6 +115,25 @@ fn pushes_on_any_connection_reach_the_metrics_and_the_console() {
 }
 
 #[test]
+fn an_empty_push_ends_the_gauges() {
+    let (broker, mut wire) = start();
+    let subscription = subscribe(&mut wire);
+    for (metrics, series) in [(gauge("a", &[], 1.0), 1), (Vec::new(), 0)] {
+        let request = push_request(&subscription, metrics).with_terminating(series == 0);
+        assert_eq!(wire.call(0, &request).error_code, 0);
+        assert_eq!(lines(&broker, "kafka_client_").len(), series);
+    }
+}
+
+#[test]
+fn a_push_is_not_decoded_without_a_subscription() {
+    let broker = Broker::start();
+    let mut wire = broker.wire();
+    let request = push_request(&subscribe(&mut wire), vec![0xff; 9]);
+    assert_eq!(wire.call(0, &request).error_code, 0);
+}
+
+#[test]
 fn every_compression_is_read_and_its_bomb_is_refused() {
     let (broker, mut wire) = start();
     for compression in [

@@ -75,25 +75,21 @@ pub(super) async fn get_subscriptions(
         id if id.is_nil() => TopicId::random().0,
         id => id,
     };
-    on_worker(call, id, move |job| {
-        let (response, now) = (GetTelemetrySubscriptionsResponse::default(), Instant::now());
-        let verdict = job
-            .metrics
-            .instances(now)
-            .subscribe(job.client, job.assignment, now);
-        if let Err(error) = verdict {
-            return response.with_error_code(error.code());
-        }
-        response
+    let result = on_worker(call, id, move |job| {
+        let now = Instant::now();
+        (job.metrics.instances(now)).subscribe(job.client, job.assignment, now)?;
+        Ok(GetTelemetrySubscriptionsResponse::default()
             .with_client_instance_id(id)
             .with_subscription_id(job.assignment.id)
             .with_accepted_compression_types(COMPRESSIONS.map(|it| it.code() as i8).into())
             .with_push_interval_ms(job.assignment.interval_ms)
             .with_telemetry_max_bytes(job.limits.push_bytes)
             .with_delta_temporality(true)
-            .with_requested_metrics(job.assignment.metrics.iter().map(|it| text(it)).collect())
+            .with_requested_metrics(job.assignment.metrics.iter().map(|it| text(it)).collect()))
+    });
+    result.await.unwrap_or_else(|error| {
+        GetTelemetrySubscriptionsResponse::default().with_error_code(error.code())
     })
-    .await
 }
 
 pub(super) async fn push(call: Call<'_>, request: PushTelemetryRequest) -> PushTelemetryResponse {
@@ -113,11 +109,12 @@ struct Job<'a> {
     limits: ClientMetricsLimits,
 }
 
+/// Charges the work to the CPU budget of the client's source, and to its request quota.
 async fn on_worker<T: Send + 'static>(
     call: Call<'_>,
     id: Uuid,
-    work: impl FnOnce(Job<'_>) -> T + Send + 'static,
-) -> T {
+    work: impl FnOnce(Job<'_>) -> Result<T, ResponseError> + Send + 'static,
+) -> Result<T, ResponseError> {
     let (software_name, software_version) = match call.usage.software.borrow().as_deref() {
         Some(it) => (it.name.clone(), it.version.clone()),
         None => (UNKNOWN_SOFTWARE.to_owned(), UNKNOWN_SOFTWARE.to_owned()),
@@ -131,19 +128,37 @@ async fn on_worker<T: Send + 'static>(
         software_name,
         software_version,
     };
-    let stored = Arc::clone(call.broker.image().client_subscriptions());
+    let (stored, version) = {
+        let image = call.broker.image();
+        (Arc::clone(image.client_subscriptions()), image.version())
+    };
     let limits = call.broker.config().client_metrics_limits();
     let node = Arc::clone(call.broker.shard().metrics().node());
     let job = move || {
         let metrics = node.clients();
-        work(Job {
+        if let Err(error) = metrics.cpu_budget().admit(&client, Instant::now()) {
+            return (Err(error), Duration::ZERO);
+        }
+        // Compiling is not this client's cost.
+        let subscriptions = metrics.subscriptions(&stored, version);
+        let began = thread_cpu_time();
+        let result = work(Job {
             metrics,
             client: &client,
-            assignment: &metrics.subscriptions(&stored).assign(&client),
+            assignment: &subscriptions.assign(&client),
             limits,
-        })
+        });
+        let cpu_time = thread_cpu_time().saturating_sub(began);
+        metrics
+            .cpu_budget()
+            .charge(&client, cpu_time, Instant::now());
+        (result, cpu_time)
     };
-    workers::run(Lane::ClientMetrics, job).await
+    let (result, cpu_time) = workers::run(Lane::ClientMetrics, job).await;
+    if let Some(meter) = &call.context.meter {
+        meter.add_worker_time(cpu_time);
+    }
+    result
 }
 
 impl Job<'_> {
@@ -157,10 +172,12 @@ impl Job<'_> {
         };
         let now = Instant::now();
         (self.metrics.instances(now)).admit_push(self.client, self.assignment, header, now)?;
-        let Some(compression) = compression.filter(|_| !request.metrics.is_empty()) else {
-            return Ok(());
+        let is_wanted = !request.metrics.is_empty() && !self.assignment.metrics.is_empty();
+        let push = match compression.filter(|_| is_wanted) {
+            Some(compression) => self.decode(compression, &request.metrics),
+            None => Ok(Push::new(self.assignment)),
         };
-        let push = self.decode(compression, &request.metrics).map_err(|reason| {
+        let push = push.map_err(|reason| {
             static WARNINGS: RateLimit<1, 10> = RateLimit::new();
             if WARNINGS.allows() {
                 warn!(

@@ -124,6 +124,11 @@ impl Meter {
         .await
     }
 
+    /// Counts CPU time that the request has used on a worker thread.
+    pub fn add_worker_time(&self, cpu_time: Duration) {
+        self.spent.update(|spent| spent + cpu_time);
+    }
+
     /// The most bytes that one fetch may return.
     pub fn fetch_bytes_max(&self) -> usize {
         self.volume.map_or(usize::MAX, |it| it.burst() as usize)

@@ -7,6 +7,8 @@ use super::Client;
 use super::instances::Instance;
 use super::series::{COUNTER_SUFFIX, Dropped, Pushed, Series, append_label};
 
+const PUSHED_HELP: &str = "Pushed by clients (KIP-714)";
+
 pub(super) fn append(text: &mut String, instances: &[Instance], dropped: Dropped) {
     // Writing to a string does not fail.
     let _ = append_totals(text, instances, dropped).and_then(|()| append_series(text, instances));
@@ -31,6 +33,11 @@ pub(super) fn info_labels(client: &Client, pushed: &Pushed) -> String {
     append_label(&mut labels, "software_name", &client.software_name);
     append_label(&mut labels, "software_version", &client.software_version);
     labels
+}
+
+/// Of the HELP and TYPE lines of a pushed metric.
+pub(super) fn description_bytes(name: &str) -> usize {
+    "# HELP  \n# TYPE  \n".len() + 2 * name.len() + PUSHED_HELP.len() + type_of(name).len()
 }
 
 fn describe(text: &mut String, name: &str, kind: &str, help: &str) -> fmt::Result {
@@ -101,7 +108,7 @@ fn append_series(text: &mut String, instances: &[Instance]) -> fmt::Result {
         }
     }
     for (name, family) in families {
-        describe(text, name, type_of(name), "Pushed by clients (KIP-714)")?;
+        describe(text, name, type_of(name), PUSHED_HELP)?;
         for (labels, Series { key, value, .. }) in family {
             // `Debug` gives a very large or small number an exponent, where `Display` gives it 300 digits.
             writeln!(text, "{name}{{{labels}{}}} {value:?}", key.labels)?;

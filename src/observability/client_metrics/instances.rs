@@ -2,18 +2,22 @@
 //!
 //! A client can make up instance ids, so room is shared fairly among **sources**, which are pairs of a principal and a
 //! host. When the table is full, the source that has the most gives way to one that has less.
+//!
+//! A request reaches only the instances of its own source. A client whose address changes starts a new instance, as it
+//! does on another node.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
 
-use super::Client;
-use super::export::{client_labels, info_labels};
+use super::export::{client_labels, description_bytes, info_labels};
 use super::series::{Dropped, Push, Pushed, SERIES_MAX};
+use super::shares::Shares;
 use super::subscriptions::Assignment;
+use super::{Client, InstanceKey, SWEEP_INTERVAL, Source};
 
 /// As in Kafka. A client that finds no room is served, but not remembered.
 pub(super) const INSTANCES_MAX: usize = 16_384;
@@ -25,37 +29,34 @@ const INSTANCE_SHARE_DIVISOR: usize = 32;
 const SERIES_OVERHEAD_BYTES: usize = 64;
 
 /// An instance is kept for so many intervals after its last request, as in Kafka, but at least for [`KEPT_MIN`].
+/// Its series are kept as long after its last stored push.
 const KEPT_INTERVALS: u32 = 3;
 /// Also the time for which the last push of a client that terminates can be scraped.
 const KEPT_MIN: Duration = Duration::from_secs(60);
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Instances {
-    by_id: BTreeMap<String, Instance>,
-    by_source: BTreeMap<Source, Usage>,
-    /// The ids, least recent first.
-    by_connection: BTreeMap<SocketAddr, Vec<String>>,
-    used_bytes: usize,
+    by_key: BTreeMap<InstanceKey, Instance>,
+    /// By source and port; least recent first.
+    by_connection: BTreeMap<(Source, u16), Vec<InstanceKey>>,
+    places: Shares,
+    bytes: Shares,
+    /// How many instances have had an id that another source was using.
+    duplicates: u64,
     swept_at: Option<Instant>,
     pub(super) dropped: Dropped,
-}
-
-type Source = (String, IpAddr);
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Usage {
-    instances: usize,
-    bytes: usize,
 }
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Instance {
+    /// Its id ends in `~` and a number if another source had that id first, so that their series differ.
     pub client: Arc<Client>,
     pub pushed: Arc<Pushed>,
     pub seen_at: Instant,
     pub is_terminating: bool,
+    /// Of `pushed`.
+    stored_at: Option<Instant>,
     subscription_id: i32,
     interval: Duration,
     /// Of the last request that was not throttled.
@@ -119,7 +120,8 @@ impl Instances {
         self.dropped.unsupported += push.dropped.unsupported;
         self.dropped.unrequested += push.dropped.unrequested;
         self.dropped.client_limit += push.dropped.client_limit;
-        let Some(mut instance) = self.remove(&client.instance_id) else {
+        let key = client.key();
+        let Some(mut instance) = self.remove(&key) else {
             self.dropped.node_limit +=
                 push.apply(&Pushed::default(), now, KEPT_MIN).series.len() as u64;
             return;
@@ -129,14 +131,19 @@ impl Instances {
         // The bytes of the first 0, 1, 2, ... series. The first brings the client's info series with it.
         let mut sizes: Vec<usize> = vec![0];
         let mut size = overhead + info_labels(&instance.client, &pushed).len();
+        // Each client pays for its metrics' descriptions, since the others that have them may leave.
+        let mut names = BTreeSet::new();
         for series in pushed.series.iter().take(SERIES_MAX) {
+            if names.insert(&*series.key.name) {
+                size += description_bytes(&series.key.name);
+            }
             size += overhead + series.key.name.len() + series.key.labels.len();
             sizes.push(size);
         }
         let fitting = |bytes: usize| sizes.partition_point(|it| *it <= bytes) - 1;
         let wanted = fitting(bytes_max / INSTANCE_SHARE_DIVISOR);
-        self.free_bytes(&instance.source(), sizes[wanted], bytes_max);
-        let kept = wanted.min(fitting(bytes_max.saturating_sub(self.used_bytes)));
+        self.free_bytes(&key.source, sizes[wanted], bytes_max);
+        let kept = wanted.min(fitting(bytes_max.saturating_sub(self.bytes.total())));
         self.dropped.client_limit += (pushed.series.len() - wanted) as u64;
         self.dropped.node_limit += (wanted - kept) as u64;
         pushed.series.truncate(kept);
@@ -145,12 +152,13 @@ impl Instances {
             pushed.resource_labels = String::new();
         }
         (instance.pushed, instance.bytes) = (Arc::new(pushed), sizes[kept]);
-        self.insert(instance);
+        instance.stored_at = Some(now);
+        self.insert(key, instance);
     }
 
     /// By instance id.
     pub fn snapshot(&self) -> Vec<Instance> {
-        self.by_id.values().cloned().collect()
+        self.by_key.values().cloned().collect()
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
@@ -158,12 +166,17 @@ impl Instances {
             return;
         }
         self.swept_at = Some(now);
-        let expired = self
-            .by_id
-            .iter()
-            .filter(|(_, it)| now >= it.seen_at + it.kept());
-        for id in Vec::from_iter(expired.map(|(id, _)| id.clone())) {
-            self.remove(&id);
+        let expired = self.by_key.iter().filter(|(_, it)| {
+            it.has_expired(it.seen_at, now)
+                || it.stored_at.is_some_and(|at| it.has_expired(at, now))
+        });
+        for key in Vec::from_iter(expired.map(|(key, _)| key.clone())) {
+            if let Some(mut instance) = self.remove(&key)
+                && !instance.has_expired(instance.seen_at, now)
+            {
+                (instance.pushed, instance.bytes, instance.stored_at) = (Arc::default(), 0, None);
+                self.insert(key, instance);
+            }
         }
     }
 
@@ -174,37 +187,54 @@ impl Instances {
         now: Instant,
         decide: impl FnOnce(&mut Instance) -> Result<(), ResponseError>,
     ) -> Result<(), ResponseError> {
-        // Instance ids are no secret: `/metrics` shows them.
-        let known = self.by_id.get(&client.instance_id);
-        if known.is_some_and(|it| it.client.principal != client.principal) {
-            return Err(ResponseError::InvalidRequest);
-        }
-        let known = self.remove(&client.instance_id);
+        let key = client.key();
+        let known = self.remove(&key);
+        let instance_id = match &known {
+            Some(known) => known.client.instance_id.clone(),
+            None => self.unique_id(&key.id),
+        };
+        let client = Client {
+            instance_id,
+            ..client.clone()
+        };
         let mut instance = Instance::new(client, assignment, now);
         if let Some(known) = known {
             instance.continue_from(known, assignment);
         }
         let verdict = decide(&mut instance);
-        if self.free_place(&instance) {
-            self.insert(instance);
+        if self.free_place(&key, &instance) {
+            self.insert(key, instance);
         }
         verdict
     }
 
+    /// What a new instance is exported as.
+    fn unique_id(&mut self, id: &Arc<str>) -> String {
+        let lowest = InstanceKey {
+            id: Arc::clone(id),
+            source: (Arc::default(), Ipv4Addr::UNSPECIFIED.into()),
+        };
+        let next = self.by_key.range(lowest..).next();
+        if next.is_none_or(|(key, _)| key.id != *id) {
+            return id.to_string();
+        }
+        self.duplicates += 1;
+        format!("{id}~{}", self.duplicates)
+    }
+
     /// False if there is no room for the instance.
-    fn free_place(&mut self, new: &Instance) -> bool {
-        let of_connection = self.by_connection.get(&new.client.address);
-        let victim = if let Some(ids) =
+    fn free_place(&mut self, key: &InstanceKey, new: &Instance) -> bool {
+        let of_connection = self.by_connection.get(&new.connection(key));
+        let victim = if let Some(keys) =
             of_connection.filter(|it| it.len() >= INSTANCES_PER_CONNECTION_MAX)
         {
-            ids.first().cloned()
-        } else if self.by_id.len() >= INSTANCES_MAX {
-            let largest = self.larger_source(&new.source(), 1, |it| it.instances);
-            largest.and_then(|source| self.least_recent(|it| it.is_of(source)))
+            keys.first().cloned()
+        } else if self.places.total() >= INSTANCES_MAX {
+            self.places.victim(&key.source, 1)
         } else {
             return true;
         };
-        let victim = victim.and_then(|id| self.remove(&id));
+        let victim = victim.and_then(|key| self.remove(&key));
         victim
             .inspect(|it| self.dropped.node_limit += it.pushed.series.len() as u64)
             .is_some()
@@ -212,10 +242,9 @@ impl Instances {
 
     /// Takes the series of larger sources until `bytes` more fit.
     fn free_bytes(&mut self, source: &Source, bytes: usize, bytes_max: usize) {
-        while self.used_bytes + bytes > bytes_max
-            && let Some(largest) = self.larger_source(source, bytes, |it| it.bytes)
-            && let Some(id) = self.least_recent(|it| it.bytes > 0 && it.is_of(largest))
-            && let Some(mut victim) = self.remove(&id)
+        while self.bytes.total() + bytes > bytes_max
+            && let Some(key) = self.bytes.victim(source, bytes)
+            && let Some(mut victim) = self.remove(&key)
         {
             self.dropped.node_limit += victim.pushed.series.len() as u64;
             let pushed = Pushed {
@@ -223,72 +252,42 @@ impl Instances {
                 ..Pushed::default()
             };
             (victim.pushed, victim.bytes) = (Arc::new(pushed), 0);
-            self.insert(victim);
+            self.insert(key, victim);
         }
     }
 
-    /// The source that has the most, if that is more than `source` would have with `added`.
-    fn larger_source(
-        &self,
-        source: &Source,
-        added: usize,
-        amount: fn(&Usage) -> usize,
-    ) -> Option<&Source> {
-        let own = self.by_source.get(source).map_or(0, amount);
-        let (largest, usage) = self.by_source.iter().max_by_key(|(_, it)| amount(it))?;
-        (amount(usage) > own + added).then_some(largest)
-    }
-
-    fn least_recent(&self, is_candidate: impl Fn(&Instance) -> bool) -> Option<String> {
-        let candidates = self.by_id.iter().filter(|(_, it)| is_candidate(it));
-        Some(candidates.min_by_key(|(_, it)| it.seen_at)?.0.clone())
-    }
-
-    fn insert(&mut self, instance: Instance) {
-        let usage = self.by_source.entry(instance.source()).or_default();
-        usage.instances += 1;
-        usage.bytes += instance.bytes;
-        self.used_bytes += instance.bytes;
-        let id = instance.client.instance_id.clone();
+    fn insert(&mut self, key: InstanceKey, instance: Instance) {
+        self.places.add(&key, instance.seen_at, 1);
+        self.bytes.add(&key, instance.seen_at, instance.bytes);
         self.by_connection
-            .entry(instance.client.address)
+            .entry(instance.connection(&key))
             .or_default()
-            .push(id.clone());
-        self.by_id.insert(id, instance);
+            .push(key.clone());
+        self.by_key.insert(key, instance);
     }
 
-    fn remove(&mut self, id: &str) -> Option<Instance> {
-        let instance = self.by_id.remove(id)?;
-        let source = instance.source();
-        let usage = self
-            .by_source
-            .get_mut(&source)
-            .expect("every instance is counted");
-        usage.instances -= 1;
-        usage.bytes -= instance.bytes;
-        if usage.instances == 0 {
-            self.by_source.remove(&source);
+    fn remove(&mut self, key: &InstanceKey) -> Option<Instance> {
+        let instance = self.by_key.remove(key)?;
+        self.places.remove(key, instance.seen_at, 1);
+        self.bytes.remove(key, instance.seen_at, instance.bytes);
+        let connection = instance.connection(key);
+        let keys = self.by_connection.entry(connection.clone()).or_default();
+        keys.retain(|it| it != key);
+        if keys.is_empty() {
+            self.by_connection.remove(&connection);
         }
-        let ids = self
-            .by_connection
-            .entry(instance.client.address)
-            .or_default();
-        ids.retain(|it| it != id);
-        if ids.is_empty() {
-            self.by_connection.remove(&instance.client.address);
-        }
-        self.used_bytes -= instance.bytes;
         Some(instance)
     }
 }
 
 impl Instance {
-    fn new(client: &Client, assignment: &Assignment<'_>, now: Instant) -> Self {
+    fn new(client: Client, assignment: &Assignment<'_>, now: Instant) -> Self {
         Self {
-            client: Arc::new(client.clone()),
+            client: Arc::new(client),
             pushed: Arc::default(),
             seen_at: now,
             is_terminating: false,
+            stored_at: None,
             subscription_id: assignment.id,
             interval: Duration::from_millis(assignment.interval_ms.unsigned_abs().into()),
             admitted_at: None,
@@ -305,9 +304,14 @@ impl Instance {
             self.may_push_early = known.may_push_early;
             self.may_subscribe_early = known.may_subscribe_early;
         }
-        // The client id is a label, so it is part of the series' size.
-        if !assignment.metrics.is_empty() && known.client.client_id == self.client.client_id {
-            (self.pushed, self.bytes) = (known.pushed, known.bytes);
+        // These are labels, so they are part of the series' size.
+        let (old, new) = (&known.client, &self.client);
+        let has_same_labels = old.client_id == new.client_id
+            && old.software_name == new.software_name
+            && old.software_version == new.software_version;
+        if !assignment.metrics.is_empty() && has_same_labels {
+            (self.pushed, self.bytes, self.stored_at) =
+                (known.pushed, known.bytes, known.stored_at);
         }
     }
 
@@ -349,11 +353,11 @@ impl Instance {
         self.bytes
     }
 
-    fn source(&self) -> Source {
-        (self.client.principal.clone(), self.client.address.ip())
+    fn has_expired(&self, since: Instant, now: Instant) -> bool {
+        now >= since + self.kept()
     }
 
-    fn is_of(&self, (principal, host): &Source) -> bool {
-        self.client.address.ip() == *host && self.client.principal == *principal
+    fn connection(&self, key: &InstanceKey) -> (Source, u16) {
+        (key.source.clone(), self.client.address.port())
     }
 }

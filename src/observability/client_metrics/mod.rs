@@ -1,33 +1,41 @@
 //! The metrics that clients push (KIP-714), from the subscriptions to the text of `/metrics`.
 //!
 //! In reading order: [`subscriptions`] (what a client is asked for), [`series`] (a push as Prometheus series, with its
-//! [`latency`]), [`instances`] (the node's table of clients, and its limits), `export`.
+//! [`latency`]), [`instances`] (the node's table of clients, and its limits), `shares` (who is evicted),
+//! [`cpu_budget`], `export`.
 //!
 //! Calls may wait for a lock or match patterns, so shards make them on a worker thread.
 //! Deliberately absent: the wire formats, which are in `broker::telemetry`.
 
+pub mod cpu_budget;
 mod export;
 pub mod instances;
 pub mod latency;
 pub mod series;
+mod shares;
 pub mod subscriptions;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::collectors::label_of;
+use cpu_budget::CpuBudget;
 use instances::Instances;
 use ringmain_base::sync::lock;
 use subscriptions::{Stored, Subscriptions};
 
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// One for each node.
 #[derive(Default)]
 pub struct ClientMetrics {
-    subscriptions: Mutex<Arc<Subscriptions>>,
+    /// With the newest version of the metadata that a request has had.
+    subscriptions: Mutex<(i64, Arc<Subscriptions>)>,
+    cpu_budget: Mutex<CpuBudget>,
     instances: Mutex<Instances>,
 }
 
@@ -43,19 +51,56 @@ pub struct Client {
     pub software_version: String,
 }
 
+/// A principal and a host, in canonical form.
+type Source = (Arc<str>, IpAddr);
+
+/// Instance ids are no secret, since `/metrics` shows them. So each source has its own instances.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct InstanceKey {
+    id: Arc<str>,
+    source: Source,
+}
+
+impl Client {
+    fn source(&self) -> Source {
+        (
+            self.principal.as_str().into(),
+            self.address.ip().to_canonical(),
+        )
+    }
+
+    fn key(&self) -> InstanceKey {
+        InstanceKey {
+            id: self.instance_id.as_str().into(),
+            source: self.source(),
+        }
+    }
+}
+
 /// A client's text, short and printable enough for a field of [`Client`].
 pub fn bounded(text: &str) -> String {
     label_of(text).into_owned()
 }
 
 impl ClientMetrics {
-    /// Compiles them if they are not those of the last call.
-    pub fn subscriptions(&self, stored: &Arc<Stored>) -> Arc<Subscriptions> {
-        let mut compiled = lock(&self.subscriptions);
-        if !compiled.are_of(stored) {
-            *compiled = Arc::new(Subscriptions::compile(stored));
-        }
-        Arc::clone(&compiled)
+    /// Those of the metadata's `version`, or of a newer one that another core has had. Compiles those that have changed.
+    pub fn subscriptions(&self, stored: &Arc<Stored>, version: i64) -> Arc<Subscriptions> {
+        let subscriptions = {
+            let (newest_version, newest) = &mut *lock(&self.subscriptions);
+            if version >= *newest_version {
+                *newest_version = version;
+                if !newest.are_of(stored) {
+                    *newest = Arc::new(newest.changed_to(stored));
+                }
+            }
+            Arc::clone(newest)
+        };
+        subscriptions.compile();
+        subscriptions
+    }
+
+    pub fn cpu_budget(&self) -> MutexGuard<'_, CpuBudget> {
+        lock(&self.cpu_budget)
     }
 
     /// Without those that have expired.

@@ -1,7 +1,7 @@
 //! What the cluster's subscriptions ask of one client.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::Client;
 use ringmain_base::log::warn;
@@ -17,7 +17,8 @@ pub type Stored = BTreeMap<String, Entries>;
 #[derive(Default)]
 pub struct Subscriptions {
     stored: Arc<Stored>,
-    compiled: Vec<Subscription>,
+    /// By name. Each is compiled once, and is `None` if that fails.
+    compiled: BTreeMap<String, Arc<OnceLock<Option<Subscription>>>>,
 }
 
 /// The union of the subscriptions that match a client.
@@ -32,20 +33,32 @@ pub struct Assignment<'a> {
 }
 
 impl Subscriptions {
-    pub(super) fn compile(stored: &Arc<Stored>) -> Self {
-        let compiled = stored.iter().filter_map(|(name, entries)| {
-            let compiled = Subscription::compile(entries).inspect_err(|error| {
-                let (name, error) = (printable(name), printable(&error.to_string()));
-                warn!(
-                    name,
-                    error, "a client metrics subscription is ignored; alter or delete it"
-                );
-            });
-            compiled.ok()
+    /// Shares the unchanged ones, and compiles nothing.
+    pub(super) fn changed_to(&self, stored: &Arc<Stored>) -> Self {
+        let compiled = stored.iter().map(|(name, entries)| {
+            let is_unchanged = self.stored.get(name) == Some(entries);
+            let known = self.compiled.get(name).filter(|_| is_unchanged);
+            (name.clone(), known.cloned().unwrap_or_default())
         });
         Self {
             stored: Arc::clone(stored),
             compiled: compiled.collect(),
+        }
+    }
+
+    /// Waits for one that another thread is compiling.
+    pub(super) fn compile(&self) {
+        for ((name, entries), compiled) in self.stored.iter().zip(self.compiled.values()) {
+            compiled.get_or_init(|| {
+                let compiled = Subscription::compile(entries).inspect_err(|error| {
+                    let (name, error) = (printable(name), printable(&error.to_string()));
+                    warn!(
+                        name,
+                        error, "a client metrics subscription is ignored; alter or delete it"
+                    );
+                });
+                compiled.ok()
+            });
         }
     }
 
@@ -66,7 +79,8 @@ impl Subscriptions {
             &port,
         ];
         let (mut metrics, mut interval_ms) = (BTreeSet::new(), INTERVAL_MS_DEFAULT);
-        for subscription in self.compiled.iter().filter(|it| it.matches(attributes)) {
+        let compiled = self.compiled.values().filter_map(|it| it.get()?.as_ref());
+        for subscription in compiled.filter(|it| it.matches(attributes)) {
             metrics.extend(subscription.metrics.iter().map(String::as_str));
             interval_ms = interval_ms.min(subscription.interval_ms);
         }

@@ -1,4 +1,4 @@
-use std::time::Duration;
+mod limits;
 
 use kafka_protocol::ResponseError::{self, *};
 
@@ -49,7 +49,7 @@ impl Node {
     }
 
     fn subscribe(&self, client: &Client) -> Result<i32, ResponseError> {
-        let subscriptions = self.metrics.subscriptions(&self.stored);
+        let subscriptions = self.metrics.subscriptions(&self.stored, 0);
         let assignment = subscriptions.assign(client);
         let verdict = self
             .metrics
@@ -70,7 +70,7 @@ impl Node {
             has_known_compression: true,
             is_too_large: false,
         };
-        let subscriptions = self.metrics.subscriptions(&self.stored);
+        let subscriptions = self.metrics.subscriptions(&self.stored, 0);
         let assignment = subscriptions.assign(client);
         self.metrics
             .instances(self.now)
@@ -80,7 +80,7 @@ impl Node {
     /// One interval after the last.
     fn push(&mut self, client: &Client, points: &[Sent<'_>]) {
         self.pass_ms(1000);
-        let subscriptions = self.metrics.subscriptions(&self.stored);
+        let subscriptions = self.metrics.subscriptions(&self.stored, 0);
         let assignment = subscriptions.assign(client);
         self.admit(client, assignment.id, false).unwrap();
         let mut push = Push::new(&assignment);
@@ -146,6 +146,13 @@ fn of_bob(number: u16) -> Client {
     }
 }
 
+fn on_another_host(number: u16) -> Client {
+    Client {
+        address: ([10, 0, 0, 2], number).into(),
+        ..client(number)
+    }
+}
+
 #[test]
 fn a_client_gets_the_union_of_its_subscriptions_and_the_shortest_interval() {
     let mut node = Node::new();
@@ -162,7 +169,7 @@ fn a_client_gets_the_union_of_its_subscriptions_and_the_shortest_interval() {
         "java",
         &[("metrics", "*"), ("match", "client_software_name=apache.*")],
     );
-    let subscriptions = node.metrics.subscriptions(&node.stored);
+    let subscriptions = node.metrics.subscriptions(&node.stored, 0);
     let assignment = subscriptions.assign(&client(1));
     assert_eq!(assignment.metrics, ["a.", "a.x.", "b.", "c"]);
     assert_eq!(assignment.interval_ms, 500);
@@ -200,11 +207,59 @@ fn a_changed_subscription_can_be_fetched_at_once_and_ends_series_that_it_lacks()
 }
 
 #[test]
-fn another_principal_cannot_use_an_instance() {
-    let node = Node::new();
-    let id = node.subscribe(&client(1)).unwrap();
-    assert_eq!(node.admit(&of_bob(1), id, true), Err(InvalidRequest));
-    assert_eq!(node.admit(&client(1), id, false), Ok(()));
+fn another_principal_or_host_changes_nothing_of_an_instance() {
+    for other in [of_bob(1), on_another_host(1)] {
+        let (mut node, client) = (Node::new(), &client(1));
+        let other = &Client {
+            client_id: "other".to_owned(),
+            ..other
+        };
+        let id = node.subscribe(client).unwrap();
+        node.push(client, &[("a", DELTA, &[], 1.0)]);
+        assert_eq!(node.admit(other, id ^ 1, true), Err(UnknownSubscriptionId));
+        assert_eq!(node.series(), ["a_total{ID} 1.0"]);
+        node.push(client, &[("a", DELTA, &[], 1.0)]);
+        assert_eq!(node.series(), ["a_total{ID} 2.0"]);
+    }
+}
+
+#[test]
+fn an_id_that_another_source_has_used_first_still_works() {
+    for other in [of_bob(1), on_another_host(1)] {
+        let node = Node::new();
+        let id = node.subscribe(&other).unwrap();
+        assert_eq!(node.admit(&other, id, true), Ok(()));
+        assert_eq!(node.subscribe(&client(1)), Ok(id));
+        assert_eq!(node.admit(&client(1), id, false), Ok(()));
+    }
+}
+
+#[test]
+fn a_client_whose_address_changes_goes_on_in_series_of_its_own() {
+    let mut node = Node::new();
+    node.push(&client(1), &[("a", DELTA, &[], 1.0)]);
+    (0..2).for_each(|_| node.push(&on_another_host(1), &[("a", DELTA, &[], 2.0)]));
+    let moved = r#"a_total{client_instance_id="1~1",client_id="c"} 4.0"#;
+    assert_eq!(node.series(), ["a_total{ID} 1.0", moved]);
+    node.pass_ms(58_000);
+    assert_eq!(node.series(), [moved]);
+}
+
+#[test]
+fn unchanged_subscriptions_are_reused_and_older_metadata_replaces_none() {
+    let mut node = Node::new();
+    node.set("all", &[("metrics", "a")]);
+    let older = Arc::clone(&node.stored);
+    let first = node.metrics.subscriptions(&older, 1);
+    node.set("more", &[("metrics", "b")]);
+    let second = node.metrics.subscriptions(&node.stored, 2);
+    let [before, after] = [&first, &second].map(|it| it.assign(&client(1)).metrics);
+    assert_eq!(after, ["a", "b"]);
+    assert!(std::ptr::eq(before[0], after[0]));
+    assert!(Arc::ptr_eq(&node.metrics.subscriptions(&older, 1), &second));
+    node.set("all", &[("metrics", "c")]);
+    let third = node.metrics.subscriptions(&node.stored, 3);
+    assert_eq!(third.assign(&client(1)).metrics, ["b", "c"]);
 }
 
 #[test]
@@ -293,7 +348,7 @@ fn a_client_has_a_limited_number_of_series() {
 #[test]
 fn a_source_that_has_filled_the_node_gives_series_up_to_another() {
     let mut node = Node::new();
-    node.bytes_max = 64 << 10;
+    node.bytes_max = 128 << 10;
     (1..=40).for_each(|it| node.push_gauges(&client(it), 100));
     assert!(node.dropped().node_limit > 0);
     node.push_gauges(&of_bob(99), 10);
