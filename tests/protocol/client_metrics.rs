@@ -5,10 +5,11 @@ use ringmain::protocol::batch::Compression;
 use ringmain::protocol::compression::compress;
 use serde_json::{Value, json};
 
-use crate::support::Broker;
+use crate::quotas;
 use crate::support::calls::text;
 use crate::support::client_metrics::{NO_CONFIGS, alter, delta, gauge, push_request, subscribe};
 use crate::support::wire::Wire;
+use crate::support::{Broker, Settings};
 
 const INVALID_RECORD: i16 = 87;
 const UNKNOWN_SUBSCRIPTION_ID: i16 = 117;
@@ -131,6 +132,23 @@ fn a_push_is_not_decoded_without_a_subscription() {
     let mut wire = broker.wire();
     let request = push_request(&subscribe(&mut wire), vec![0xff; 9]);
     assert_eq!(wire.call(0, &request).error_code, 0);
+}
+
+#[test]
+fn decoding_counts_towards_the_request_quota() {
+    let broker = Settings::default().config("quota.window.num = 1").start();
+    let mut wire = broker.wire();
+    alter(&mut wire, "all", &[("metrics", Some("*"))]);
+    let metric = gauge("a", &[("k", "v")], 1.0);
+    let plain = metric.repeat((1 << 20) / metric.len());
+    let packed = compress(Compression::Zstd, &plain[..]).unwrap();
+    let request = push_request(&subscribe(&mut wire), packed)
+        .with_compression_type(Compression::Zstd.code() as i8);
+    // A burst of 2 ms: more than the request takes on its core, and less than on the worker.
+    quotas::set(&broker, "user", "request_percentage", 0.2);
+    let response = wire.call(0, &request);
+    assert_eq!(response.error_code, 0);
+    assert!(response.throttle_time_ms > 0);
 }
 
 #[test]
