@@ -47,6 +47,8 @@ const VALUES: [(&str, &[&str]); 4] = [
 ];
 
 pub fn ask(table: &mut Table) {
+    // A connection that has not named its software, for the pattern in `combine`.
+    table.wire = table.broker().wire();
     validate(table);
     ask_subscription(table, "no subscription");
     let (first, second) = (
