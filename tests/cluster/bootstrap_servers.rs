@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::harness::node::CONTROLLER_PORT;
 use crate::harness::{Cluster, wait_equal};
+use crate::support::calls;
 
 pub fn set_servers(cluster: &mut Cluster, node: i32, servers: &[i32]) {
     let address = |id: &i32| cluster[*id].address(CONTROLLER_PORT).to_string();
@@ -51,6 +52,13 @@ fn empty_nodes_form_one_cluster_which_wiped_and_new_nodes_join() {
 
     cluster.end_all(libc::SIGKILL);
     cluster.revive();
+    // A node is ready before it is back in the ISR.
+    for node in &cluster.nodes {
+        wait_equal("the size of the ISR", 3, || {
+            let topic = calls::describe_topic(&mut node.wire(), "t");
+            topic.partitions[0].isr_nodes.len()
+        });
+    }
     cluster.write("t", "after");
     assert_eq!(cluster.read("t"), ["before", "after"]);
     for node in &cluster.nodes {
