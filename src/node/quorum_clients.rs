@@ -30,14 +30,24 @@ use ringmain_services::transport::KafkaClient;
 const QUEUED_CLIENTS_MAX: usize = 64;
 /// A larger request closes its connection.
 const REQUEST_BYTES_MAX: u32 = 4 << 20;
-/// The limit before a SASL log-in. Larger requests wait for their share of [`LARGE_REQUESTS`].
+/// The limit before a SASL log-in. Once so much of a larger request has arrived, it waits for its share of [`LARGE_REQUESTS`].
 const SMALL_REQUEST_BYTES_MAX: u32 = 64 << 10;
 /// In bytes.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(4 * REQUEST_BYTES_MAX as usize);
+/// Larger responses hold their share of [`UNSENT_RESPONSES`] until they are written. Without it, the connection is closed.
+const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// A single response that exceeds this takes all of it.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
+static UNSENT_RESPONSES: Semaphore = Semaphore::const_new(UNSENT_BYTES_MAX);
 /// Requests that are being served. Further ones wait.
 static THREADS: Semaphore = Semaphore::const_new(8);
-/// For a request to arrive, and for its response to be read.
+/// For a request to begin, and for its response to be read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// For the rest of a request, including the wait for memory. Then its connection is closed.
+const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A share of a memory budget. Small frames need none.
+type Memory = Option<SemaphorePermit<'static>>;
 
 pub(super) fn channel() -> (mpsc::Sender<KafkaClient>, mpsc::Receiver<KafkaClient>) {
     mpsc::channel(QUEUED_CLIENTS_MAX)
@@ -91,10 +101,9 @@ impl QuorumClients {
                 true => REQUEST_BYTES_MAX,
                 false => SMALL_REQUEST_BYTES_MAX,
             };
-            let (frame, _memory) = match timeout(IDLE_MAX, read_frame(&mut reader, bytes_max)).await
-            {
-                Ok(Ok(frame)) => frame,
-                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            let (frame, memory) = match read_frame(&mut reader, bytes_max).await {
+                Ok(frame) => frame,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     return Err(error.to_string());
                 }
                 // A client that finds no Metadata among the APIs leaves without asking.
@@ -104,6 +113,7 @@ impl QuorumClients {
                 Some(sasl) => verdict_of(sasl, &frame).await,
                 None => Verdict::Serve,
             };
+            let mut unsent = None;
             let (response, is_last) = match verdict {
                 Verdict::Serve => {
                     let header = RequestHeader::parse(&frame).map_err(|_| ADVICE)?;
@@ -111,13 +121,15 @@ impl QuorumClients {
                     let user = sasl.as_ref().and_then(|it| it.principal().cloned());
                     let request = ControllerRequest {
                         header,
-                        frame,
+                        frame: frame.clone(),
                         principal: user.as_deref().unwrap_or(&principal).to_owned(),
                         address,
                         is_for_controller: self.config.has_controller_role()
                             || self.state.is_voter(),
                     };
-                    (self.respond(request).await?, false)
+                    let (response, share) = self.respond(request).await?;
+                    unsent = share;
+                    (response, false)
                 }
                 Verdict::Respond(response) => (response, false),
                 Verdict::Proceed => continue,
@@ -128,7 +140,9 @@ impl QuorumClients {
                 }
                 Verdict::Close(reason) => return Err(reason),
             };
+            drop((frame, memory));
             let send = async {
+                let _unsent = unsent;
                 writer.write_all(&response).await?;
                 writer.flush().await
             };
@@ -138,7 +152,7 @@ impl QuorumClients {
         }
     }
 
-    async fn respond(&self, request: ControllerRequest) -> Result<Bytes, String> {
+    async fn respond(&self, request: ControllerRequest) -> Result<(Bytes, Memory), String> {
         let thread = THREADS.acquire().await;
         let (state, control) = (self.state.clone(), self.control.clone());
         let (own, security) = (Arc::clone(&self.config), Arc::clone(&self.security));
@@ -152,12 +166,27 @@ impl QuorumClients {
                 has_registry: state.schema_registry().is_some(),
                 image: Box::new(move || state.image()),
             };
-            request.respond(control, node)
+            let response = request.respond(control, node)?;
+            reserve_unsent(response.len()).map(|memory| (response, memory))
         };
         spawn_blocking(serve)
             .await
             .map_err(|error| error.to_string())?
     }
+}
+
+/// Does not wait, because the response would stay in memory meanwhile.
+fn reserve_unsent(bytes: usize) -> Result<Memory, String> {
+    if bytes <= SMALL_RESPONSE_BYTES_MAX {
+        return Ok(None);
+    }
+    let share = UNSENT_RESPONSES.try_acquire_many(bytes.min(UNSENT_BYTES_MAX) as u32);
+    share.map(Some).map_err(|_| {
+        format!(
+            "a response of {bytes} bytes does not fit beside those that other clients have yet to read; \
+             the limit is {UNSENT_BYTES_MAX} bytes, so try again later"
+        )
+    })
 }
 
 async fn verdict_of(sasl: &mut SaslSession, frame: &[u8]) -> Verdict {
@@ -173,17 +202,32 @@ async fn verdict_of(sasl: &mut SaslSession, frame: &[u8]) -> Verdict {
 async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
-) -> io::Result<(Bytes, Option<SemaphorePermit<'static>>)> {
-    let length = reader.read_u32().await?;
+) -> io::Result<(Bytes, Memory)> {
+    let length = timeout(IDLE_MAX, reader.read_u32()).await??;
     if length > bytes_max {
         let reason = format!("a request of {length} bytes exceeds the limit of {bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
+    let body = timeout(BODY_WAIT_MAX, read_body(reader, length)).await;
+    body.map_err(|_| {
+        let reason =
+            format!("a request of {length} bytes was not complete after {BODY_WAIT_MAX:?}");
+        io::Error::new(io::ErrorKind::InvalidData, reason)
+    })?
+}
+
+async fn read_body(
+    reader: &mut (impl AsyncRead + Unpin),
+    length: u32,
+) -> io::Result<(Bytes, Memory)> {
+    let start = length.min(SMALL_REQUEST_BYTES_MAX) as usize;
+    let mut frame = vec![0; start];
+    reader.read_exact(&mut frame).await?;
     let permit = match length > SMALL_REQUEST_BYTES_MAX {
         true => LARGE_REQUESTS.acquire_many(length).await.ok(),
         false => None,
     };
-    let mut frame = vec![0; length as usize];
-    reader.read_exact(&mut frame).await?;
+    frame.resize(length as usize, 0);
+    reader.read_exact(&mut frame[start..]).await?;
     Ok((frame.into(), permit))
 }

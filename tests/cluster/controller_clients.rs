@@ -1,14 +1,19 @@
 //! Admin requests on the controller listener. The request table has their responses on a node with both roles.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, ApiKey, ApiVersionsRequest, DescribeAclsRequest,
-    DescribeConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
-    UnregisterBrokerRequest, UpdateFeaturesRequest,
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest,
+    RemoveRaftVoterRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 use serde_json::json;
 
@@ -17,8 +22,9 @@ use crate::harness::security::{ADMIN, APP, Peers};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
 use crate::support::calls::{self, name, text};
 use crate::support::controllers::unregister;
-use crate::support::wire::Wire;
+use crate::support::wire::{Outcome, Wire};
 
+const BROKER: i8 = 4;
 const BYTES_MAX: &str = "message.max.bytes";
 const CONTROLLER_ID_NOT_REGISTERED: i16 = 136;
 
@@ -27,7 +33,6 @@ fn connect(node: &Node) -> Wire {
 }
 
 fn bytes_max_of(wire: &mut Wire, node: &str) -> String {
-    const BROKER: i8 = 4;
     let resource = DescribeConfigsResource::default()
         .with_resource_type(BROKER)
         .with_resource_name(text(node))
@@ -35,6 +40,118 @@ fn bytes_max_of(wire: &mut Wire, node: &str) -> String {
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let result = wire.call(4, &request).results.remove(0);
     result.configs[0].value.as_ref().unwrap().to_string()
+}
+
+fn delete_override(wire: &mut Wire, node: &str, key: &str) -> i16 {
+    const DELETE: i8 = 1;
+    let entry = AlterableConfig::default()
+        .with_name(text(key))
+        .with_config_operation(DELETE)
+        .with_value(None);
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_resource_name(text(node))
+        .with_configs(vec![entry]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    wire.call(1, &request).responses[0].error_code
+}
+
+/// Broker 1 and controller 2.
+fn start_pair() -> Cluster {
+    let mut cluster = Cluster::configure(2, None, &[]);
+    cluster.dedicate_controllers(1);
+    cluster.revive();
+    cluster
+}
+
+/// Of almost 4 MiB. The response has each name twice, which is more than a socket holds.
+fn large_request() -> DescribeConfigsRequest {
+    let resource = |index| {
+        DescribeConfigsResource::default()
+            .with_resource_type(BROKER)
+            .with_resource_name(text(&format!("{index:x>32000}")))
+    };
+    DescribeConfigsRequest::default().with_resources((0..125).map(resource).collect())
+}
+
+#[test]
+fn a_default_must_fit_the_dynamic_settings_of_a_controller() {
+    let cluster = start_pair();
+    let (at_broker, at_controller) = (&mut cluster[1].wire(), &mut connect(&cluster[2]));
+    let (own, default) = (
+        "log.cleaner.max.compaction.lag.ms",
+        "log.cleaner.min.compaction.lag.ms",
+    );
+    assert_eq!(
+        calls::alter_brokers(at_controller, &["2"], own, "2000"),
+        [0]
+    );
+    // The broker has the change above once it has confirmed a later one.
+    assert_eq!(
+        calls::alter_brokers(at_broker, &["1"], BYTES_MAX, "5000"),
+        [0]
+    );
+    let invalid = ResponseError::InvalidRequest.code();
+    assert_eq!(
+        calls::alter_brokers(at_broker, &[""], default, "3000"),
+        [invalid]
+    );
+    assert_eq!(calls::alter_brokers(at_broker, &[""], default, "1000"), [0]);
+}
+
+#[test]
+fn the_tls_settings_of_a_broker_can_be_deleted_while_it_is_down() {
+    let mut cluster = start_pair();
+    let key = "listener.name.internal.ssl.keystore.location";
+    assert_eq!(
+        calls::alter_brokers(&mut cluster[1].wire(), &["1"], key, "/none"),
+        [0]
+    );
+    let (wire, invalid) = (
+        &mut connect(&cluster[2]),
+        ResponseError::InvalidRequest.code(),
+    );
+    assert_eq!(delete_override(wire, "1", key), invalid);
+
+    cluster[1].stop();
+    assert_eq!(calls::alter_brokers(wire, &["1"], key, "/other"), [invalid]);
+    assert_eq!(delete_override(wire, "1", key), 0);
+    // This would be accepted as no change if the value were still there.
+    assert_eq!(calls::alter_brokers(wire, &["1"], key, "/none"), [invalid]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn clients_that_stall_hold_a_bounded_amount_of_memory() {
+    let cluster = start_pair();
+    let (controller, request) = (&cluster[2], large_request());
+    let stall = |_| {
+        let mut wire = connect(controller);
+        wire.call(0, &ApiVersionsRequest::default());
+        wire.send_bytes(&(4_u32 << 20).to_be_bytes()).unwrap();
+        wire
+    };
+    let mut unfinished = Vec::from_iter((0..4).map(stall));
+
+    // Eight responses of 8 MB fit into 64 MiB.
+    let ask = |_| {
+        let mut wire = connect(controller);
+        wire.call(0, &ApiVersionsRequest::default());
+        let id = wire.send(4, &request);
+        wire.await_response();
+        (wire, id)
+    };
+    let mut unread = Vec::from_iter((0..8).map(ask));
+    assert!(ask(8).0.outcome() == Outcome::Closed);
+    controller.wait_log(&["that other clients have yet to read"]);
+    assert_eq!(bytes_max_of(&mut connect(controller), "2"), "1048588");
+    let (wire, id) = &mut unread[0];
+    wire.receive::<DescribeConfigsRequest>(4, *id);
+    assert_eq!(wire.call(4, &request).results.len(), 125);
+
+    for wire in &mut unfinished {
+        assert!(wire.is_closed_within(Duration::from_secs(30)));
+    }
 }
 
 #[test]
@@ -182,6 +299,19 @@ fn a_controller_is_unregistered_once_it_is_no_voter() {
         .with_cluster_id(None)
         .with_voter_id(other);
     assert_eq!(at_controller.call(0, &remove).error_code, 0);
+
+    // It would run on without its dynamic settings.
+    let id = other.to_string();
+    assert_eq!(
+        calls::alter_brokers(at_controller, &[&id], BYTES_MAX, "5000"),
+        [0]
+    );
+    let (code, message) = unregister(at_controller, other);
+    assert!(
+        code == invalid && message.contains("dynamic settings"),
+        "{code} {message}"
+    );
+    assert_eq!(delete_override(at_controller, &id, BYTES_MAX), 0);
 
     // While it runs, it registers again.
     assert_eq!(unregister(at_controller, other).0, 0);

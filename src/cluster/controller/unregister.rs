@@ -10,7 +10,7 @@ use ringmain_base::NodeId;
 /// earlier releases would exit.
 const REGISTERS_AGAIN_LEVEL: u16 = 3;
 
-/// As in Kafka, the controller may be running.
+/// As in Kafka, the controller may be running, unless it has dynamic settings: it would go on without them.
 pub fn decide_controller(
     image: &MetadataImage,
     node: NodeId,
@@ -18,6 +18,11 @@ pub fn decide_controller(
     match image.dedicated_controller(node) {
         None => Err(ControllerErrorKind::BrokerIdNotRegistered
             .with(format!("Controller ID {node} is not currently registered."))),
+        Some(_) if image.is_in_service(node) && !image.broker_overrides(node).is_empty() => {
+            Err(ControllerErrorKind::InvalidRequest.with(format!(
+                "Controller {node} is running, and would lose its dynamic settings. Stop it first."
+            )))
+        }
         Some(it) if it.metadata_levels.max >= REGISTERS_AGAIN_LEVEL => {
             Ok(vec![MetadataEntry::BrokerUnregistered(node)])
         }

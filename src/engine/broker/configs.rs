@@ -303,17 +303,17 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
         ConfigResource::BrokerDefault => BrokerScope::ClusterDefault,
     };
     let image = broker.image();
-    let is_other_node = matches!(resource, ConfigResource::Broker(id) if *id != config.node_id);
+    let other_node = match resource {
+        ConfigResource::Broker(id) => Some(*id).filter(|it| *it != config.node_id),
+        _ => None,
+    };
     ConfigEdit::from_fn(move |present| {
         let altered = alter_broker(&config, scope, present, &wish).map_err(refused)?;
         match scope {
             BrokerScope::ClusterDefault => check_other_brokers(&config, &image, &altered.entries)?,
-            BrokerScope::ThisBroker
-                if is_other_node && !security::are_same(present, &altered.entries) =>
-            {
-                return Err(ControllerErrorKind::InvalidRequest.with(
-                    "A node must try out its TLS and SASL settings itself; send the change to that node.",
-                ));
+            BrokerScope::ThisBroker if let Some(node) = other_node => {
+                let is_in_service = image.is_in_service(node);
+                security::check_for_other_node(is_in_service, present, &altered.entries)?
             }
             // Two changes that pass their trials may fail together.
             BrokerScope::ThisBroker
@@ -345,14 +345,21 @@ fn edit(broker: &AdminAccess, resource: &ConfigResource, wish: Wish) -> ConfigEd
     })
 }
 
-/// Refuses defaults that conflict with another broker's own dynamic settings. That broker would not start again.
+/// Refuses defaults that conflict with another node's own dynamic settings. That node would not start again.
 fn check_other_brokers(
     config: &BrokerConfig,
     image: &MetadataImage,
     defaults: &Entries,
 ) -> Result<(), ControllerError> {
-    for other in image.brokers().filter(|it| it.id != config.node_id) {
-        let own = image.broker_overrides(other.id);
+    let brokers = image.brokers().map(|it| ("broker", it.id));
+    let controllers = image
+        .dedicated_controllers()
+        .map(|(id, _)| ("controller", id));
+    for (role, other) in brokers
+        .chain(controllers)
+        .filter(|(_, id)| *id != config.node_id)
+    {
+        let own = image.broker_overrides(other);
         let with = |defaults: &Entries| config.with_dynamic(defaults.clone(), own.clone());
         if !own.is_empty()
             && let Err(problems) = with(defaults)
@@ -360,8 +367,7 @@ fn check_other_brokers(
         {
             let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
             return Err(ControllerErrorKind::InvalidRequest.with(format!(
-                "This conflicts with the dynamic settings of broker {}: {}. Alter those first.",
-                other.id,
+                "This conflicts with the dynamic settings of {role} {other}: {}. Alter those first.",
                 problems.join("; ")
             )));
         }

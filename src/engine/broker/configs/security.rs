@@ -7,6 +7,7 @@ use crate::broker::admin::AdminAccess;
 use crate::broker::errors::ResponseError;
 use ringmain_base::NodeId;
 use ringmain_cluster::image::{MetadataImage, Registration};
+use ringmain_cluster::{ControllerError, ControllerErrorKind};
 use ringmain_config::alter::BrokerScope;
 use ringmain_config::{BrokerSettings, Endpoint, Entries};
 use ringmain_security::trial::ListenerAddresses;
@@ -70,6 +71,22 @@ fn peer_addresses(broker: &AdminAccess) -> Option<[ListenerAddresses; 2]> {
         addresses(|it| it.controller.clone(), MetadataImage::is_in_service)?,
         addresses(|it| Some(it.inter_broker.clone()), MetadataImage::is_active)?,
     ])
+}
+
+/// Only a node itself can try its TLS and SASL settings. One that is down may lose some, since they may keep it from starting.
+pub(super) fn check_for_other_node(
+    is_in_service: bool,
+    present: &Entries,
+    altered: &Entries,
+) -> Result<(), ControllerError> {
+    let mut kept = altered.iter().filter(|(key, _)| is_security_key(key));
+    let only_deletes = kept.all(|(key, value)| present.get(key) == Some(value));
+    if are_same(present, altered) || (only_deletes && !is_in_service) {
+        return Ok(());
+    }
+    Err(ControllerErrorKind::InvalidRequest.with(
+        "A node must try out its TLS and SASL settings itself; send the change to that node. While it is down, they can only be deleted.",
+    ))
 }
 
 /// Whether both have the same TLS and SASL settings.
