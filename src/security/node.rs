@@ -34,7 +34,9 @@ pub struct NodeSecurity {
     controller: Arc<ListenerSecurity>,
     admin: Option<Arc<ListenerSecurity>>,
     authorizer: Option<Authorizer>,
-    is_dial_only: bool,
+    /// A broker whose controller listener has only anonymous callers, who are no super users.
+    has_anonymous_peers: bool,
+    is_voter: AtomicBool,
     initial_users: Arc<[UserCredential]>,
     tokens: Option<Arc<TokenAuthority>>,
     /// The quorum thread's, which is never older than the shards'.
@@ -55,7 +57,8 @@ impl Default for NodeSecurity {
             controller: plaintext,
             admin: None,
             authorizer: None,
-            is_dial_only: false,
+            has_anonymous_peers: false,
+            is_voter: AtomicBool::new(false),
             initial_users: Arc::default(),
             tokens: None,
             image: Arc::default(),
@@ -139,7 +142,7 @@ impl NodeSecurity {
             .and(config.controller_listener_name())
         {
             this.controller = load(&name, Some("sasl.mechanism.controller.protocol"), None);
-            this.is_dial_only = !config.has_controller_role()
+            this.has_anonymous_peers = !config.has_controller_role()
                 && this.controller.has_only_anonymous_callers()
                 && (this.authorizer.as_ref()).is_some_and(|it| !it.is_super_user(ANONYMOUS));
         }
@@ -175,7 +178,7 @@ impl NodeSecurity {
     #[cfg(any(test, feature = "testing"))]
     pub fn dial_only() -> Self {
         Self {
-            is_dial_only: true,
+            has_anonymous_peers: true,
             ..Self::without_super_users()
         }
     }
@@ -226,7 +229,7 @@ impl NodeSecurity {
             ),
             (
                 &self.controller,
-                cluster.controller_listener.is_some() && !self.is_dial_only,
+                cluster.controller_listener.is_some() && !self.is_dial_only(),
             ),
         ];
         for (listener, is_open) in for_peers {
@@ -293,9 +296,20 @@ impl NodeSecurity {
     }
 
     /// Whether this is a broker that cannot tell a controller from a stranger on its controller listener. It admits nobody
-    /// there, whatever the ACLs say, and like a Kafka broker trusts only the controllers that it has dialed. Fixed at startup.
+    /// there, whatever the ACLs say, and like a Kafka broker trusts only the controllers that it has dialed. A voter is
+    /// never dial-only, because it may have to lead.
     pub fn is_dial_only(&self) -> bool {
-        self.is_dial_only
+        self.has_anonymous_peers && !self.is_voter.load(Ordering::Acquire)
+    }
+
+    pub fn set_voter(&self, is_voter: bool) {
+        self.is_voter.store(is_voter, Ordering::Release);
+    }
+
+    /// Whether this broker would be dial-only if it were no voter. It admits nodes by the ACLs that it has stored, since
+    /// it gets current ones only from those nodes.
+    fn votes_with_anonymous_peers(&self) -> bool {
+        self.has_anonymous_peers && !self.is_dial_only()
     }
 
     pub fn shared_controller(&self) -> Arc<ListenerSecurity> {
@@ -358,16 +372,16 @@ impl NodeSecurity {
         via: &str,
         operation: Operation,
     ) -> bool {
-        let is_allowed = self.allows_on_cluster(caller, operation);
+        let is_allowed = self.allows_on_cluster(caller, operation, self.is_current());
         if !is_allowed {
             audit::denied(caller, via, operation, ResourceType::Cluster, CLUSTER);
         }
         is_allowed
     }
 
-    fn allows_on_cluster(&self, caller: Caller<'_>, operation: Operation) -> bool {
+    fn allows_on_cluster(&self, caller: Caller<'_>, operation: Operation, uses_acls: bool) -> bool {
         let resource = ResourceType::Cluster;
-        let allows = |it: &Authorizer| match self.is_current() {
+        let allows = |it: &Authorizer| match uses_acls {
             true => it.allows(&self.image().acls, caller, operation, resource, CLUSTER),
             false => it.is_super_user(caller.principal),
         };
@@ -387,21 +401,33 @@ impl NodeSecurity {
     /// Whether the caller may act as a replica, a coordinator or a voter. The error is for both nodes' logs.
     pub fn authorize_peer(&self, caller: Caller<'_>, listener: &str) -> Result<(), String> {
         let operation = Operation::ClusterAction;
-        if self.allows_on_cluster(caller, operation) {
+        let is_for_quorum = self.votes_with_anonymous_peers() && listener == self.controller.name();
+        if self.allows_on_cluster(caller, operation, self.is_current() || is_for_quorum) {
             return Ok(());
         }
         let is_new = lock(&self.peer_denials).record(caller, listener, Instant::now());
         if is_new {
             audit::denied(caller, listener, operation, ResourceType::Cluster, CLUSTER);
         }
-        Err(lacks_cluster_action(caller.principal))
+        Err(self.lacks_cluster_action(caller.principal))
     }
 
     /// The error of [`Self::authorize_peer`], if it has denied anybody in the last seconds.
     pub fn recent_peer_denial(&self) -> Option<String> {
         let denials = lock(&self.peer_denials);
         let principal = denials.recent_principal(Instant::now())?;
-        Some(lacks_cluster_action(&audit::shorten(principal)))
+        Some(self.lacks_cluster_action(&audit::shorten(principal)))
+    }
+
+    fn lacks_cluster_action(&self, principal: &str) -> String {
+        let advice = match principal == ANONYMOUS && self.votes_with_anonymous_peers() {
+            true => {
+                "this broker is a voter, so it must admit other nodes. Restart it with that principal in `super.users`, \
+                 and run `ringmain cluster remove-voter` for it before you take the principal out"
+            }
+            false => advice_on_node_rights(principal),
+        };
+        format!("{principal} lacks ClusterAction on the cluster; {advice}")
     }
 
     /// Where nodes are known by their certificates, the one that was dialed must be a node too: it is sent metadata, and
@@ -465,11 +491,6 @@ impl NodeSecurity {
     fn all_listeners(&self) -> impl Iterator<Item = &Arc<ListenerSecurity>> {
         self.listeners.iter().chain([&self.controller])
     }
-}
-
-fn lacks_cluster_action(principal: &str) -> String {
-    let advice = advice_on_node_rights(principal);
-    format!("{principal} lacks ClusterAction on the cluster; {advice}")
 }
 
 /// What to do about a node with this principal that lacks a right.

@@ -1,6 +1,6 @@
 //! The thread that runs the [`ControlPlane`] and its connections. It blocks on the metadata files and on nothing else.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -162,9 +162,8 @@ impl QuorumThread {
                 move || state.count_failed_authentication(),
             ));
         }
-        let mut controllers = (self.security.is_dial_only()).then(|| {
-            Controllers::new(peer_sender.clone(), own.clone(), Arc::clone(&self.security))
-        });
+        let mut controllers =
+            Controllers::new(peer_sender.clone(), own.clone(), Arc::clone(&self.security));
         let mut outbound = Outbound::new(peer_sender, own, Arc::clone(&self.security));
         let mut ticks = tokio::time::interval(if self.is_clustered {
             TICK_INTERVAL
@@ -181,16 +180,21 @@ impl QuorumThread {
                 self.security.set_image(newest);
                 shared = newest.clone();
             }
-            if let Some(controllers) = &mut controllers {
-                controllers.follow(self.plane.controller_addresses());
-            }
+            self.security.set_voter(self.plane.is_voter());
+            let is_dial_only = self.security.is_dial_only();
+            controllers.follow(match is_dial_only {
+                true => self.plane.controller_addresses(),
+                false => BTreeMap::new(),
+            });
             for action in actions {
-                self.perform(action, &mut outbound, controllers.as_ref(), &progress);
+                let controllers = is_dial_only.then_some(&controllers);
+                self.perform(action, &mut outbound, controllers, &progress);
             }
             if is_tick {
                 greeting.send_replace(self.plane.greeting());
-                self.plane
-                    .set_dial_only_brokers(outbound.dial_only_brokers());
+                let mut dial_only = outbound.dial_only_brokers();
+                dial_only.extend(is_dial_only.then_some(self.config.node_id));
+                self.plane.set_dial_only_brokers(dial_only);
                 self.share_contact(&inputs.contact);
                 self.report_status();
             }

@@ -61,7 +61,7 @@ fn sibling(node: &Node, last: i32) -> String {
 }
 
 /// From its next start.
-fn bind_at(node: &mut Node, last: i32) {
+pub fn bind_at(node: &mut Node, last: i32) {
     node.host = sibling(node, last);
     node.set("listeners", &node.listeners());
     let admin = node.address(ADMIN_PORT).to_string();

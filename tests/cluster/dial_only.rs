@@ -2,14 +2,18 @@
 //! controllers only, as docs/security.md advises.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::{AddRaftVoterRequest, ApiVersionsRequest, CreateAclsRequest};
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, ApiVersionsRequest, CreateAclsRequest, RemoveRaftVoterRequest,
+};
+use serde_json::json;
 
-use crate::harness::node::{CONTROLLER_PORT, INTERNAL_PORT, Node};
+use crate::addresses::bind_at;
+use crate::harness::node::{ADMIN_PORT, CONTROLLER_PORT, INTERNAL_PORT, Node};
 use crate::harness::security::{Operation, Resource};
 use crate::harness::{Cluster, PATIENCE, wait_equal, wait_until};
 use crate::support::calls::{self, text};
@@ -70,6 +74,35 @@ fn open_topic(cluster: &Cluster, topic: &str) {
         let unknown = ResponseError::UnknownTopicOrPartition.code();
         wait_equal("the topic's error code", unknown, || code(broker));
     }
+}
+
+fn set_voter(cluster: &Cluster, asked: i32, node: i32, is_voter: bool) {
+    let mut wire = Wire::connect(cluster[asked].address(CONTROLLER_PORT));
+    let add = AddRaftVoterRequest::default()
+        .with_cluster_id(None)
+        .with_voter_id(node)
+        .with_timeout_ms(30_000);
+    let remove = RemoveRaftVoterRequest::default()
+        .with_cluster_id(None)
+        .with_voter_id(node);
+    let (code, message) = match is_voter {
+        true => {
+            let response = wire.call(0, &add);
+            (response.error_code, response.error_message)
+        }
+        false => {
+            let response = wire.call(0, &remove);
+            (response.error_code, response.error_message)
+        }
+    };
+    assert_eq!(code, 0, "{message:?}");
+}
+
+fn wait_reason(node: &Node, words: &str) {
+    wait_until("the admin port", || {
+        TcpStream::connect(node.address(ADMIN_PORT)).is_ok()
+    });
+    wait_until(words, || node.get("/readyz").1.contains(words));
 }
 
 /// All that a port says to this preamble before it closes the connection.
@@ -210,4 +243,102 @@ fn brokers_that_had_anonymous_as_a_super_user_can_drop_it_one_by_one() {
     }
     open_topic(&cluster, "u");
     assert_eq!(cluster.read("t"), ["1", "2"]);
+}
+
+/// Broker 1 has `User:ANONYMOUS` as a super user, and has been made a voter beside the controllers 3 and 4.
+fn start_with_voting_broker() -> Cluster {
+    let mut cluster = configure(2, 2);
+    let listeners = cluster[1].listeners();
+    cluster[1].set("listeners", &listeners);
+    cluster[1].set("super.users", "User:ANONYMOUS");
+    cluster.revive();
+    set_voter(&cluster, 3, 1, true);
+    wait_equal("the voters", json!([1, 3, 4]), || {
+        cluster[1].status()["quorum"]["voters"].take()
+    });
+    cluster
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_broker_that_refuses_other_nodes_takes_no_part_as_a_voter() {
+    let mut cluster = start_with_voting_broker();
+    cluster[1].stop();
+    cluster[1].unset("super.users");
+    cluster[1].spawn();
+    wait_reason(&cluster[1], "this broker is a voter");
+    assert_eq!(cluster[1].status()["quorum"]["controller"], json!(null));
+
+    // With an empty disk it is dial-only, and is not promoted in place of its former self.
+    cluster[1].kill();
+    cluster[1].wipe();
+    cluster[1].spawn();
+    wait_reason(&cluster[1], "remove-voter 1");
+    set_voter(&cluster, 3, 1, false);
+    cluster[1].wait_ready();
+    open_topic(&cluster, "t");
+
+    // Once it accepts connections again, it can vote.
+    cluster[1].stop();
+    cluster[1].set("super.users", "User:ANONYMOUS");
+    cluster[1].start();
+    set_voter(&cluster, 3, 1, true);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_voting_broker_admits_nodes_by_its_acls_and_can_lead() {
+    let mut cluster = start_with_voting_broker();
+    allow_anonymous(&cluster[1], ALL, Resource::Cluster, "kafka-cluster");
+    cluster[1].stop();
+    cluster[1].unset("super.users");
+    cluster[1].start();
+    set_voter(&cluster, 1, 3, false);
+    set_voter(&cluster, 1, 4, false);
+    assert_eq!(cluster.controller(), 1);
+    open_topic(&cluster, "t");
+
+    cluster[1].kill();
+    cluster[1].start();
+    open_topic(&cluster, "u");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_broker_follows_controllers_that_move_and_leaves_their_former_addresses() {
+    let mut cluster = configure(1, 3);
+    let listeners = cluster[1].listeners();
+    cluster[1].set("listeners", &listeners);
+    cluster.revive();
+    let former = Vec::from_iter((2..=4).map(|id| cluster[id].address(CONTROLLER_PORT)));
+    for id in 2..=4 {
+        cluster[id].stop();
+        bind_at(&mut cluster[id], 10 + id);
+        cluster[id].set_only_role("controller");
+        let voters = (2..=4).map(|it| format!("{it}@{}", cluster[it].address(CONTROLLER_PORT)));
+        let voters = Vec::from_iter(voters).join(",");
+        (2..=4).for_each(|it| cluster[it].set("controller.quorum.voters", &voters));
+        cluster[id].start();
+        open_topic(&cluster, &format!("moved-{id}"));
+    }
+
+    // Its file still has the former addresses.
+    cluster[1].kill();
+    cluster[1].start();
+    (2..=4).for_each(|id| cluster[id].kill());
+    cluster.revive();
+    open_topic(&cluster, "restarted");
+
+    // It would dial every 100 ms.
+    let heirs = Vec::from_iter(former.iter().map(|it| TcpListener::bind(it).unwrap()));
+    for heir in &heirs {
+        heir.set_nonblocking(true).unwrap();
+    }
+    let mut dialed_at = Instant::now();
+    wait_until("two seconds without a connection", || {
+        if heirs.iter().any(|it| it.accept().is_ok()) {
+            dialed_at = Instant::now();
+        }
+        dialed_at.elapsed() > Duration::from_secs(2)
+    });
 }

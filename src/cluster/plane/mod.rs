@@ -3,7 +3,7 @@
 //! It has no clock, sockets or threads: [`ControlPlane::handle`] takes an event and returns actions. It blocks only
 //! on the quorum's files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -198,12 +198,17 @@ impl<F: MetadataFiles> ControlPlane<F> {
         self.quorum.greeting()
     }
 
-    /// The controller listeners that a broker may take messages from, if it accepts no connections.
-    pub fn controller_addresses(&self) -> BTreeSet<Endpoint> {
+    /// The controller listeners that a broker may take messages from, if it accepts no connections, each with the node
+    /// that must answer there.
+    pub fn controller_addresses(&self) -> BTreeMap<Endpoint, Option<NodeId>> {
         self.quorum.controller_addresses()
     }
 
-    /// The brokers that accept no connections, and have opened one for this node's messages.
+    pub fn is_voter(&self) -> bool {
+        self.quorum.is_voter()
+    }
+
+    /// The brokers that accept no connections, and have opened one for this node's messages; also this node, if it is one.
     pub fn set_dial_only_brokers(&mut self, nodes: BTreeSet<NodeId>) {
         self.quorum.set_dial_only_brokers(nodes);
     }

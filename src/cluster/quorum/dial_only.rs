@@ -1,6 +1,6 @@
 //! Brokers that accept no connections from other nodes. They hear only the controllers that they dial.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Quorum;
 use crate::store::MetadataFiles;
@@ -8,17 +8,40 @@ use ringmain_base::NodeId;
 use ringmain_config::Endpoint;
 
 impl<F: MetadataFiles> Quorum<F> {
-    /// Where such a broker takes messages from: the configured addresses, and the voters that it has learned of there.
-    /// The addresses of other brokers are not among them.
-    pub fn controller_addresses(&self) -> BTreeSet<Endpoint> {
-        let mut addresses = BTreeSet::new();
-        addresses.extend(self.settings.cluster.bootstrap_servers.iter().cloned());
-        addresses.extend(self.nodes_to_ask().into_iter().map(|(_, address)| address));
-        addresses.extend(self.leader_address().cloned());
+    /// Where such a broker takes messages from, and which node must answer there. While it has a leader, these are only
+    /// the voters and the leader, because the configuration may name addresses that the cluster has given up.
+    pub fn controller_addresses(&self) -> BTreeMap<Endpoint, Option<NodeId>> {
+        // It hears no follower, so only the registration shows that one has moved.
+        let voters = self.voters().into_iter().map(|(node, address)| {
+            let address = self.registered_address(node).cloned().unwrap_or(address);
+            (node, address)
+        });
+        let leader = self.leader_node().zip(self.leader_address().cloned());
+        let known = voters.chain(leader);
+        let known = known.filter(|(node, _)| *node != self.settings.node);
+        let mut addresses = BTreeMap::new();
+        if self.is_settled() {
+            addresses.extend(known.map(|(node, address)| (address, Some(node))));
+        } else {
+            // The nodes may have taken each other's addresses.
+            let nodes = known.chain(self.nodes_to_ask()).map(|(_, address)| address);
+            let servers = self.settings.cluster.bootstrap_servers.iter().cloned();
+            addresses.extend(nodes.chain(servers).map(|address| (address, None)));
+        }
         addresses
     }
 
-    /// The brokers of that kind that this node now sends to.
+    /// By its Raft id, so not a node that has replaced a voter's disk and is still a learner.
+    pub fn is_voter(&self) -> bool {
+        let membership = &self.state().membership;
+        membership.voters.contains(&self.id()) || membership.outgoing.contains(&self.id())
+    }
+
+    pub(super) fn is_dial_only(&self) -> bool {
+        self.dial_only_brokers.contains(&self.settings.node)
+    }
+
+    /// The brokers of that kind that this node now sends to, and this node if it is one.
     pub fn dial_only_brokers(&self) -> &BTreeSet<NodeId> {
         &self.dial_only_brokers
     }

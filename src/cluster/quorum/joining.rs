@@ -73,7 +73,13 @@ impl<F: MetadataFiles> Quorum<F> {
             let voter = membership.voter_of(self.settings.node);
             return voter
                 .is_some_and(|id| id != self.id())
-                .then(|| "catching up to become a voter".to_owned());
+                .then(|| match self.is_dial_only() {
+                    true => format!(
+                        "this node replaces a voter, but accepts no connections from other nodes; run `ringmain cluster remove-voter {}`",
+                        self.settings.node
+                    ),
+                    false => "catching up to become a voter".to_owned(),
+                });
         }
         if let Some(problem) = self.divergence_problem() {
             return Some(problem);
@@ -181,7 +187,7 @@ impl<F: MetadataFiles> Quorum<F> {
         }
     }
 
-    fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         self.leader().is_some() && self.is_formed()
     }
 
@@ -209,7 +215,8 @@ impl<F: MetadataFiles> Quorum<F> {
     /// Whether this node has moved and its list has led nowhere, as when that has addresses that the others take later.
     ///
     /// Otherwise the list wins over the registrations. They lead back to the cluster that a directory was copied or
-    /// taken from, where the node would pass for one that has moved.
+    /// taken from, where the node would pass for one that has moved. A dial-only broker need not have moved: voters that
+    /// have cannot call it.
     fn may_be_ahead_of_others(&self) -> bool {
         let own = self.settings.cluster.controller_listener.as_ref();
         let mut replies = self
@@ -217,7 +224,8 @@ impl<F: MetadataFiles> Quorum<F> {
             .replies
             .keys()
             .filter_map(|it| self.reply_of(*it));
-        self.registered_address(self.settings.node) != own.map(|it| &it.advertised)
+        let has_moved = self.registered_address(self.settings.node) != own.map(|it| &it.advertised);
+        (has_moved || self.is_dial_only())
             && self.has_asked_for(LIST_WAIT)
             && !replies.any(|it| it.is_from_stranger)
     }

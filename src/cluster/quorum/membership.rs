@@ -127,6 +127,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 None => self.listed_address(*node).is_some(),
             };
             is_wanted
+                && !self.dial_only_brokers.contains(node)
                 && self.matched(*id) > self.state().index.saturating_sub(PROMOTION_LAG_MAX)
                 && !self.is_silent(*id)
         };

@@ -135,11 +135,13 @@ impl<F: MetadataFiles> Quorum<F> {
 
     fn check_candidate(&self, change: &VoterChange) -> Result<RaftId, String> {
         let node = change.node;
+        // A node that has lost its disk is there twice, until its former self is removed.
         let Some((id, _)) = self
             .state()
             .membership
             .learners()
-            .find(|(_, it)| *it == node)
+            .filter(|(_, it)| *it == node)
+            .max_by_key(|(id, _)| self.peers.get(id).map(|it| it.heard_at))
         else {
             return Err(format!(
                 "node {node} has not joined the cluster; start it with this cluster's controller.quorum.voters or controller.quorum.bootstrap.servers"

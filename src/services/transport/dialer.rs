@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::frame::FrameError;
 use super::secure::{self, Stream};
 use super::{HANDSHAKE_TIMEOUT, PEER_TIMEOUT, configure};
+use ringmain_base::NodeId;
 use ringmain_cluster::addressing::{Destination, Greeting};
 use ringmain_engine::net::dialing::first_success;
 use ringmain_security::node::NodeSecurity;
@@ -30,6 +31,8 @@ pub(super) struct Connection {
     pub stream: Stream,
     pub address: SocketAddr,
     pub version: u16,
+    /// Who has answered, if its release says so.
+    pub node: Option<NodeId>,
 }
 
 impl Dialer {
@@ -84,14 +87,15 @@ impl Dialer {
         let (stream, version, greeting) = timeout(HANDSHAKE_TIMEOUT, opened)
             .await
             .map_err(io::Error::from)??;
-        if let Some(greeting) = greeting {
-            let checked = self.to.check(&self.own.borrow(), &greeting);
+        if let Some(greeting) = &greeting {
+            let checked = self.to.check(&self.own.borrow(), greeting);
             checked.map_err(FrameError::WrongNode)?;
         }
         Ok(Connection {
             stream,
             address,
             version,
+            node: greeting.map(|it| it.node),
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::tasks::spawn;
@@ -41,7 +42,8 @@ struct Peer {
     budget: Arc<Semaphore>,
     /// Holds one reverse connection while another connection is in use.
     offers: mpsc::Sender<Stream>,
-    has_offered: bool,
+    /// From an offer until the node accepts a connection, as after a restart with another role.
+    is_dial_only: Arc<AtomicBool>,
 }
 
 pub(crate) struct Outbound<M> {
@@ -82,14 +84,15 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
     /// Sends on it unless a connection to that node works, so a duplicate process cannot displace the first.
     pub fn adopt(&mut self, ReverseConnection { to, stream }: ReverseConnection) {
         if let Ok(peer) = self.peer(&to) {
-            peer.has_offered = true;
+            peer.is_dial_only.store(true, Ordering::Relaxed);
             let _ = peer.offers.try_send(stream);
         }
     }
 
     pub fn dial_only_brokers(&self) -> BTreeSet<NodeId> {
         let peers = self.peers.iter();
-        let peers = peers.filter(|(_, it)| it.has_offered && !it.queue.is_closed());
+        let peers = peers
+            .filter(|(_, it)| it.is_dial_only.load(Ordering::Relaxed) && !it.queue.is_closed());
         peers.filter_map(|(to, _)| to.node).collect()
     }
 
@@ -118,12 +121,19 @@ impl<M: Serialize + Send + 'static> Outbound<M> {
                 own: self.own.clone(),
                 security: Arc::clone(&self.security),
             };
-            spawn(deliver(dialer, queued, offered, self.events.clone()));
+            let is_dial_only = Arc::default();
+            spawn(deliver(
+                dialer,
+                queued,
+                offered,
+                Arc::clone(&is_dial_only),
+                self.events.clone(),
+            ));
             let peer = Peer {
                 queue,
                 budget: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
                 offers,
-                has_offered: false,
+                is_dial_only,
             };
             self.peers.insert(to.clone(), peer);
         }
@@ -141,6 +151,7 @@ async fn deliver<M>(
     dialer: Dialer,
     mut queue: mpsc::Receiver<Queued>,
     mut offers: mpsc::Receiver<Stream>,
+    is_dial_only: Arc<AtomicBool>,
     events: mpsc::Sender<PeerEvent<M>>,
 ) {
     let mut reporter = Reporter {
@@ -177,6 +188,7 @@ async fn deliver<M>(
         match route {
             Ok(route) => {
                 (has_failed, interval) = (false, CONNECT_INTERVAL_MIN);
+                is_dial_only.store(matches!(route, Route::Reverse(_)), Ordering::Relaxed);
                 reporter.reached().await;
                 let ended = match route {
                     Route::Dialed(connection) => {

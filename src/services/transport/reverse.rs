@@ -3,16 +3,17 @@
 //! They are for a broker that [cannot tell a controller from a stranger](NodeSecurity::is_dial_only). It keeps one open to
 //! every voter, so a new leader reaches it at once. The controller admits it like any node, with ClusterAction.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringmain_base::NodeId;
 use ringmain_base::log::{debug, warn};
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::dialer::{Connection, Dialer};
@@ -70,8 +71,8 @@ impl PartialEq for ReverseConnection {
 
 /// On the broker: its reverse connections.
 pub(crate) struct Controllers<M> {
-    /// A task ends when its sender is dropped.
-    tasks: BTreeMap<Endpoint, oneshot::Sender<Infallible>>,
+    /// With the node that must answer. A task ends when its sender is dropped.
+    tasks: BTreeMap<Endpoint, watch::Sender<Option<NodeId>>>,
     events: mpsc::Sender<PeerEvent<M>>,
     own: watch::Receiver<Greeting>,
     security: Arc<NodeSecurity>,
@@ -93,26 +94,30 @@ impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
         }
     }
 
-    /// Keeps a connection open to each of these, and to no others. Whatever answers there is trusted.
-    pub fn follow(&mut self, addresses: BTreeSet<Endpoint>) {
-        self.tasks.retain(|address, _| addresses.contains(address));
-        for address in addresses {
-            self.tasks.entry(address).or_insert_with_key(|address| {
+    /// Keeps a connection open to each of these addresses, and to no others. Where no node is named, any is trusted.
+    pub fn follow(&mut self, addresses: BTreeMap<Endpoint, Option<NodeId>>) {
+        self.tasks
+            .retain(|address, _| addresses.contains_key(address));
+        for (address, node) in addresses {
+            let task = self.tasks.entry(address).or_insert_with_key(|address| {
                 let dialer = Dialer {
                     to: address.clone().into(),
                     own: self.own.clone(),
                     security: Arc::clone(&self.security),
                 };
                 let (budget, events) = (Arc::clone(&self.budget), self.events.clone());
-                let (running, dropped) = oneshot::channel();
+                let (running, expected) = watch::channel(node);
+                let mut changes = expected.clone();
                 spawn(async move {
                     tokio::select! {
-                        _ = dropped => {}
-                        never = keep_receiving(&dialer, &budget, &events) => match never {},
+                        biased;
+                        () = async { while changes.changed().await.is_ok() {} } => {}
+                        never = keep_receiving(dialer, expected, &budget, &events) => match never {},
                     }
                 });
                 running
             });
+            task.send_if_modified(|it| std::mem::replace(it, node) != node);
         }
     }
 
@@ -129,7 +134,8 @@ impl<M: DeserializeOwned + Send + 'static> Controllers<M> {
 
 /// Leaves it to the connection in the other direction to report that the controller cannot be reached.
 async fn keep_receiving<M: DeserializeOwned>(
-    dialer: &Dialer,
+    mut dialer: Dialer,
+    mut expected: watch::Receiver<Option<NodeId>>,
     budget: &Semaphore,
     events: &mpsc::Sender<PeerEvent<M>>,
 ) -> Infallible {
@@ -137,6 +143,7 @@ async fn keep_receiving<M: DeserializeOwned>(
     let mut interval = CONNECT_INTERVAL_MIN;
     loop {
         let started = Instant::now();
+        dialer.to.node = *expected.borrow();
         let is_quick = match dialer.connect().await {
             Ok(connection) if connection.version < VERSION => {
                 if warnings.allows() {
@@ -148,9 +155,15 @@ async fn keep_receiving<M: DeserializeOwned>(
                 false
             }
             Ok(connection) => {
-                let current = connection.address;
+                let (current, node) = (connection.address, connection.node);
+                let is_wrong_node = async {
+                    let other = expected.wait_for(|it| it.is_some() && *it != node);
+                    other.await.is_ok()
+                };
                 tokio::select! {
-                    Err(error) = receive(dialer, connection, budget, events) => {
+                    biased;
+                    true = is_wrong_node => {}
+                    Err(error) = receive(&dialer, connection, budget, events) => {
                         debug!(address, %error, "a reverse connection ended");
                     }
                     _ = dialer.follow_name(current) => {}

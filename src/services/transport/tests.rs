@@ -188,7 +188,7 @@ async fn a_dial_only_broker_hears_a_controller_only_on_the_connection_that_it_ha
     assert_eq!(at_controller.recv().await, Some(expected));
 
     let mut controllers = Controllers::new(to_broker, broker_greeting, dial_only);
-    controllers.follow([controller.address.clone()].into());
+    controllers.follow([(controller.address.clone(), controller.node)].into());
     let Some(PeerEvent::Reverse(connection)) = at_controller.recv().await else {
         panic!("no reverse connection");
     };
