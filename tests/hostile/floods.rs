@@ -201,8 +201,8 @@ fn members_that_never_ask_for_their_assignment_are_put_out() {
         let mut wire = broker.wire();
         eventually("all members are out", Duration::from_secs(120), || {
             let described = wire.call(5, &describe);
-            // Nothing was assigned, so nothing is known of the group any more.
-            &*described.groups[0].group_state == "Dead"
+            let group = &described.groups[0];
+            &*group.group_state == "Empty" && group.members.is_empty()
         });
     });
 }

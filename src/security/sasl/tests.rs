@@ -50,7 +50,7 @@ fn password_client(mechanism: Mechanism, user: &str, password: &str) -> SaslClie
     .unwrap()
 }
 
-/// A listener with all mechanisms.
+/// A listener with all mechanisms but GSSAPI.
 struct Fixture {
     server: SaslServer,
     key: SigningKey,
@@ -133,7 +133,7 @@ impl Fixture {
 #[test]
 fn passwords_log_in_and_a_refusal_does_not_tell_whether_the_user_exists() {
     let fixture = Fixture::new();
-    assert_eq!(fixture.server.mechanisms(), Mechanism::ALL);
+    assert_eq!(fixture.server.mechanisms(), Mechanism::ALL[..4]);
     let accounts = [
         ("alice", "secret"),
         (SCRAM_USER, SCRAM_PASSWORD),
