@@ -77,8 +77,8 @@ export function Login({ session, onLogin }: { session: Session; onLogin(): void 
         ) : session.login === "kerberos" ? (
           <p>
             This listener offers only Kerberos, and the console takes a password, a token or a certificate. Ask an
-            administrator to add SCRAM-SHA-512 to <code>sasl.enabled.mechanisms</code>, or use the{" "}
-            <code>ringmain</code> commands with your ticket.
+            administrator to add SCRAM-SHA-512 to <code>sasl.enabled.mechanisms</code>, or use the <code>ringmain</code>{" "}
+            commands with your ticket.
           </p>
         ) : (
           <Credentials login={session.login} onLogin={onLogin} />
