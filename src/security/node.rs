@@ -303,7 +303,14 @@ impl NodeSecurity {
     }
 
     pub fn set_voter(&self, is_voter: bool) {
-        self.is_voter.store(is_voter, Ordering::Release);
+        let was_voter = self.is_voter.swap(is_voter, Ordering::AcqRel);
+        if is_voter && !was_voter && self.has_anonymous_peers {
+            warn!(
+                listener = self.controller.name(),
+                "this broker is a voter, so whoever reaches this listener can act as a node if User:ANONYMOUS has \
+                 ClusterAction; keep it on a private network, or run `ringmain cluster remove-voter`"
+            );
+        }
     }
 
     /// Whether this broker would be dial-only if it were no voter. It admits nodes by the ACLs that it has stored, since
@@ -458,6 +465,16 @@ impl NodeSecurity {
     ) -> Result<(), SecurityError> {
         for listener in self.all_listeners() {
             let proposed = listener.preview(proposed)?;
+            // After a restart it would no longer dial the controllers, and could refuse them.
+            if self.has_anonymous_peers
+                && Arc::ptr_eq(listener, &self.controller)
+                && (proposed.tls.as_ref()).is_some_and(|it| it.asks_for_certificate())
+            {
+                return Err(SecurityError(format!(
+                    "to make nodes authenticate on the listener {}, set `ssl.client.auth` and `super.users` in the files of all nodes",
+                    listener.name()
+                )));
+            }
             let mut dialed = [&self.controller, &self.inter_broker]
                 .into_iter()
                 .zip(peers.into_iter().flatten());
@@ -501,5 +518,36 @@ pub fn advice_on_node_rights(principal: &str) -> &'static str {
              on a broker, that gives every right to clients that do not authenticate"
         }
         _ => "add the principals of all nodes to `super.users`",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dial_only_broker_cannot_be_told_to_ask_for_certificates() {
+        let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let settings = |client_auth: &str| {
+            let entries = [
+                ("ssl.keystore.key", identity.signing_key.serialize_pem()),
+                ("ssl.keystore.certificate.chain", identity.cert.pem()),
+                ("ssl.truststore.certificates", identity.cert.pem()),
+                ("ssl.client.auth", client_auth.to_owned()),
+            ];
+            BrokerSettings::from_static(entries.map(|(key, it)| (key.to_owned(), it)).into())
+        };
+        let (present, mut problems) = (settings("none"), Vec::new());
+        let lookup = Arc::new(|_: &str, _| None);
+        let controller = ListenerSecurity::load(&present, "SSL", None, lookup, None, &mut problems);
+        assert_eq!(problems, []);
+        let security = NodeSecurity {
+            controller: Arc::new(controller),
+            has_anonymous_peers: true,
+            ..NodeSecurity::default()
+        };
+        assert_eq!(security.check(&present, &present, None), Ok(()));
+        let error = security.check(&present, &settings("requested"), None);
+        assert!(error.unwrap_err().0.contains("in the files of all nodes"));
     }
 }

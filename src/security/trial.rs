@@ -14,7 +14,7 @@ use rustls::{Connection, ServerConnection};
 use super::acl::{CLUSTER, Caller, Operation, ResourceType};
 use super::listener::{ListenerSecurity, Loaded};
 use super::node::NodeSecurity;
-use super::sasl::{SaslClient, SaslServer, ServerStep};
+use super::sasl::{Mechanism, SaslClient, SaslServer, ServerStep};
 use super::tls::{ClientTls, ServerTls};
 use super::{ANONYMOUS, SecurityError};
 use ringmain_base::NodeId;
@@ -81,8 +81,12 @@ impl Trial<'_> {
             Ok(principal) => principal,
             // The present settings cannot stand for the other nodes, as after a certificate has expired.
             Err(before) => {
+                // Without the KDC, Kerberos fails alike whatever the settings are.
+                let is_untried = !proposed.has_same_sasl(present)
+                    && (proposed.peer_sasl.as_ref())
+                        .is_some_and(|it| it.mechanism() == Mechanism::Gssapi);
                 return match self.connect(proposed, proposed) {
-                    Err(problem) if problem != before => Err(problem),
+                    Err(problem) if problem != before || is_untried => Err(problem),
                     _ => Ok(()),
                 };
             }

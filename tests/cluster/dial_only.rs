@@ -293,6 +293,7 @@ fn a_voting_broker_admits_nodes_by_its_acls_and_can_lead() {
     cluster[1].stop();
     cluster[1].unset("super.users");
     cluster[1].start();
+    cluster[1].wait_log(&["this broker is a voter", "can act as a node"]);
     set_voter(&cluster, 1, 3, false);
     set_voter(&cluster, 1, 4, false);
     assert_eq!(cluster.controller(), 1);

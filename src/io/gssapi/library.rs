@@ -86,11 +86,13 @@ functions! {
     gss_release_name(*mut u32, *mut Handle) -> u32;
     gss_unwrap(*mut u32, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32) -> u32;
     gss_wrap(*mut u32, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer) -> u32;
+    krb5_cc_cache_match(Handle, Handle, *mut Handle) -> i32;
     krb5_cc_close(Handle, Handle) -> i32;
     krb5_cc_default(Handle, *mut Handle) -> i32;
     krb5_cc_destroy(Handle, Handle) -> i32;
     krb5_cc_get_principal(Handle, Handle, *mut Handle) -> i32;
     krb5_cc_initialize(Handle, Handle, Handle) -> i32;
+    krb5_cc_move(Handle, Handle, Handle) -> i32;
     krb5_cc_resolve(Handle, *const c_char, *mut Handle) -> i32;
     krb5_cc_store_cred(Handle, Handle, *mut Ticket) -> i32;
     krb5_free_context(Handle);
@@ -102,6 +104,7 @@ functions! {
     krb5_get_error_message(Handle, i32) -> *const c_char;
     krb5_get_renewed_creds(Handle, *mut Ticket, Handle, Handle, *const c_char) -> i32;
     krb5_init_context(*mut Handle) -> i32;
+    krb5_parse_name(Handle, *const c_char, *mut Handle) -> i32;
 }
 
 impl Library {

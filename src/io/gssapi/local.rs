@@ -38,30 +38,34 @@ pub fn default_realm() -> Result<Option<String>, GssError> {
     }
 }
 
-/// Renews the ticket-granting ticket in a cache, as `kinit -R` does. `None` is the default cache.
-pub fn renew_ticket(cache: Option<&str>) -> Result<(), GssError> {
+/// Renews a ticket-granting ticket, as `kinit -R` does, in the cache that [`Initiator::acquire`](super::Initiator::acquire)
+/// takes for the same arguments.
+pub fn renew_ticket(principal: Option<&str>, cache: Option<&str>) -> Result<(), GssError> {
     let krb5 = Krb5::open()?;
-    let (library, context, cache) = (krb5.library, krb5.context, krb5.resolve(cache)?);
+    let (library, context) = (krb5.library, krb5.context);
+    let cache = match (principal, cache) {
+        (Some(principal), None) => krb5.cache_of(principal)?,
+        (_, cache) => krb5.resolve(cache)?,
+    };
     let (mut client, mut ticket) = (null_mut(), Ticket::default());
-    // SAFETY: each step runs only after those that give its inputs have succeeded. The library frees null and zeroed
-    // values too.
+    let mut renew = || {
+        // SAFETY: the context and the cache are open, and each call's inputs come from one that has succeeded.
+        unsafe {
+            krb5.check((library.krb5_cc_get_principal)(context, cache, &mut client))?;
+            let code =
+                (library.krb5_get_renewed_creds)(context, &mut ticket, client, cache, null());
+            krb5.check(code)?;
+            krb5.replace(cache, client, &mut ticket)
+        }
+    };
+    let result = renew();
+    // SAFETY: the library frees null and zeroed values too.
     unsafe {
-        let mut code = (library.krb5_cc_get_principal)(context, cache, &mut client);
-        if code == 0 {
-            code = (library.krb5_get_renewed_creds)(context, &mut ticket, client, cache, null());
-        }
-        if code == 0 {
-            code = (library.krb5_cc_initialize)(context, cache, client);
-        }
-        if code == 0 {
-            code = (library.krb5_cc_store_cred)(context, cache, &mut ticket);
-        }
-        let result = krb5.check(code);
         (library.krb5_free_cred_contents)(context, &mut ticket);
         (library.krb5_free_principal)(context, client);
         (library.krb5_cc_close)(context, cache);
-        result
     }
+    result
 }
 
 /// A ticket cache that no other process sees. It begins empty.
@@ -138,6 +142,53 @@ impl Krb5 {
             }
         };
         self.check(code).map(|()| cache)
+    }
+
+    /// The cache in the default collection that has this principal's tickets. The caller closes it.
+    fn cache_of(&self, principal: &str) -> Result<Handle, GssError> {
+        let (library, name) = (self.library, c_string(principal)?);
+        let (mut parsed, mut cache) = (null_mut(), null_mut());
+        // SAFETY: the context is open, and the principal is freed after its use.
+        unsafe {
+            self.check((library.krb5_parse_name)(
+                self.context,
+                name.as_ptr(),
+                &mut parsed,
+            ))?;
+            let code = (library.krb5_cc_cache_match)(self.context, parsed, &mut cache);
+            (library.krb5_free_principal)(self.context, parsed);
+            self.check(code).map(|()| cache)
+        }
+    }
+
+    /// Leaves only `ticket` in the cache. From version 1.20 on, other processes never find it empty.
+    ///
+    /// # Safety
+    ///
+    /// The three are values of the library.
+    unsafe fn replace(
+        &self,
+        cache: Handle,
+        client: Handle,
+        ticket: &mut Ticket,
+    ) -> Result<(), GssError> {
+        let (library, context, memory) = (self.library, self.context, MemoryCache::new());
+        let draft = self.resolve(Some(memory.name()))?;
+        // SAFETY: by the caller's promise. A move that succeeds destroys the draft.
+        unsafe {
+            let mut code = (library.krb5_cc_initialize)(context, draft, client);
+            if code == 0 {
+                code = (library.krb5_cc_store_cred)(context, draft, ticket);
+            }
+            if code == 0 {
+                code = (library.krb5_cc_move)(context, draft, cache);
+            }
+            let result = self.check(code);
+            if code != 0 {
+                (library.krb5_cc_close)(context, draft);
+            }
+            result
+        }
     }
 
     fn check(&self, code: i32) -> Result<(), GssError> {

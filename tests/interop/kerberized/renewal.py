@@ -6,7 +6,7 @@ from typing import Any
 
 from kerberized.commands import Commands
 from kerberized.kdc import REALM, SHORT_CLOCK_SKEW_S, SHORT_LIFETIME_S, Kdc, qualified
-from kerberized.programs import Kcat, KerberosLogin, java_properties, probe
+from kerberized.programs import Kcat, KerberosLogin, java_properties, librdkafka_properties, probe
 from kerberized.servers import PROXIED, PROXIED_SERVICE, Kerberized
 from waiting import wait_for
 
@@ -78,6 +78,21 @@ def nodes_outlast_hung_kdc(kcat: Kcat) -> None:
     servers.wait_until_ready()
     wait_for(lambda: is_in_sync(kcat.topics(ADMIN)["before"], len(servers.ids)), "full ISRs", 20)
     replicate(kcat, "after-outage")
+
+
+def untried_change_is_refused(commands: Commands) -> None:
+    """Without the KDC, a node cannot see that the new rule would refuse the others."""
+    servers, login = commands.servers, KerberosLogin(mechanism="SCRAM-SHA-256", user="admin")
+    client = commands.file(librdkafka_properties(servers, login))
+    rule = "listener.name.internal.sasl.kerberos.principal.to.local.rules=RULE:[1:$1](nobody)"
+    words = ["config", "set", rule, "--broker", 1, "--command-config", client]
+    servers.kdc.stop()
+    try:
+        outlive_tickets(servers.kdc)
+        done = commands.attempt(*words)
+    finally:
+        servers.kdc.start()
+    assert done.returncode and "would cut the node off" in done.stderr and "KDC" in done.stderr, done
 
 
 class Link:

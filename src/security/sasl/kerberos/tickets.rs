@@ -163,8 +163,8 @@ impl Source {
                 }
             }
             // As Kafka's client does with `kinit -R`. The ticket need not be renewable.
-            Self::Cache { name, .. } => {
-                if let Err(error) = gssapi::renew_ticket(name.as_deref()) {
+            Self::Cache { principal, name } => {
+                if let Err(error) = gssapi::renew_ticket(principal.as_deref(), name.as_deref()) {
                     debug!(%error, "the Kerberos ticket was not renewed");
                 }
             }
