@@ -244,7 +244,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            1,
+            0,
             (
                 LoadBeforeCommit,
                 OFFSETS_TOPIC,

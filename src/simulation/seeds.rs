@@ -117,7 +117,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [2, 4, 18, 30, 36, 54, 79, 81, 82, 89, 92];
+    let pinned = [3, 4, 12, 13, 14, 16, 18, 30, 32, 54, 79, 81, 82, 89, 92];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
