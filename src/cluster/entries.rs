@@ -40,6 +40,7 @@ pub enum MetadataEntry {
         overrides: Overrides,
     },
     /// All configs of a subscription to client metrics. An empty map removes it.
+    #[doc(hidden)]
     ClientSubscriptionReplaced {
         name: String,
         overrides: Overrides,
