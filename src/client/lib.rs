@@ -7,8 +7,8 @@
 //! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
 //! `acls` and `quotas` administer security. `retry` has the deadline and backoff of every retry loop.
 //!
-//! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description` and
-//! `reassignment_progress`. `survey` asks all brokers at once without retries, and `scan` reads pages of records.
+//! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description`,
+//! `reassignment_progress` and `record_json`. `survey` asks all brokers at once without retries, and `scan` reads pages of records.
 //!
 //! Requests are encoded by the crate `kafka-protocol`. Responses are read by our own code, which
 //! bounds every count by the bytes behind it: a hostile broker must not be able to exhaust memory
@@ -45,6 +45,7 @@ pub(crate) mod quorum;
 pub mod quotas;
 pub mod reassignment_progress;
 pub mod reassignments;
+pub mod record_json;
 pub mod responses;
 pub mod retry;
 pub mod scan;

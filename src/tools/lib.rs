@@ -2,7 +2,7 @@
 //!
 //! [`produce`], [`consume`] and [`log`] are whole commands. [`mod@bench`] has the load generators, and
 //! [`inspect`] works on a data directory without a broker. All commands share [`command`] (failures, options, tables),
-//! [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times) and `record_json` (records as JSON lines).
+//! [`output`] (lines, JSON, closed pipes) and [`when`] (offsets and times).
 
 pub mod bench;
 pub mod command;
@@ -11,5 +11,6 @@ pub(crate) mod inspect;
 pub mod log;
 pub mod output;
 pub mod produce;
-mod record_json;
 pub mod when;
+
+use ringmain_client::record_json;

@@ -3,13 +3,15 @@
 use std::collections::HashSet;
 
 use serde_json::value::RawValue;
+use uuid::Uuid;
 
 use crate::command::Failure;
 use crate::record_json::{DecodedPart, DecodedRecord, SchemaTag};
+use ringmain_base::schema_ids::SchemaId;
 use ringmain_protocol::contents::RecordContents;
 use ringmain_registry::RegistryError;
 use ringmain_registry::client::RegistryClient;
-use ringmain_registry::client::records::{Decoder, Part};
+use ringmain_registry::client::records::{Decoded, Decoder, Part};
 
 /// Binary data can look like any number of unknown ids.
 const WARNINGS_MAX: usize = 10;
@@ -77,7 +79,7 @@ impl Decoding {
 
     fn decode_part(&mut self, part: Part<'_>) -> Option<Result<DecodedPart, RegistryError>> {
         Some(self.decoder.decode(part)?.and_then(|decoded| {
-            let schema = SchemaTag::of(&decoded);
+            let schema = tag_of(&decoded);
             let json = RawValue::from_string(decoded.json);
             let json = json.map_err(|error| RegistryError::new(MISMATCH, error))?;
             Ok(DecodedPart { json, schema })
@@ -92,5 +94,18 @@ impl Decoding {
         };
         self.causes.len() < WARNINGS_MAX
             && (self.causes).insert((part.topic.to_owned(), part.is_key, cause.to_owned()))
+    }
+}
+
+fn tag_of(decoded: &Decoded) -> SchemaTag {
+    let (id, guid) = match decoded.id {
+        SchemaId::Id(id) => (Some(id), None),
+        SchemaId::Guid(guid) => (None, Some(Uuid::from_bytes(guid).to_string())),
+    };
+    SchemaTag {
+        id,
+        guid,
+        format: Some(decoded.format),
+        message: decoded.message.clone(),
     }
 }

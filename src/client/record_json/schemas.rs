@@ -7,10 +7,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use uuid::Uuid;
 
-use ringmain_base::schema_ids::SchemaId;
-use ringmain_registry::client::records::Decoded;
 use ringmain_schema::Format;
 
 /// With which schema a key or a value was written.
@@ -26,21 +23,6 @@ pub struct SchemaTag {
     /// A Protobuf message other than the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-}
-
-impl SchemaTag {
-    pub fn of(decoded: &Decoded) -> Self {
-        let (id, guid) = match decoded.id {
-            SchemaId::Id(id) => (Some(id), None),
-            SchemaId::Guid(guid) => (None, Some(Uuid::from_bytes(guid).to_string())),
-        };
-        Self {
-            id,
-            guid,
-            format: Some(decoded.format),
-            message: decoded.message.clone(),
-        }
-    }
 }
 
 #[derive(Debug, Default)]

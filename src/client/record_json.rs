@@ -1,4 +1,4 @@
-//! Records as JSON lines: `consume --json` writes them, `produce --format json` reads them back.
+//! Records as JSON lines: `consume --json` and the console write them, `produce --format json` reads them back.
 //!
 //! ```json
 //! {"topic":"orders","partition":0,"offset":7,"timestamp":1796119200000,"key":"a",
@@ -6,7 +6,7 @@
 //! ```
 //! Bytes that are UTF-8 are a string, all others an object with their base64, and null is null. So
 //! whatever a record holds comes back as it was. On input, any other JSON value stands for its own
-//! text, and headers can also be a map. [`kcat`] reads the lines of that tool, and [`schemas`] has what a registry adds.
+//! text, and headers can also be a map. `kcat` reads the lines of that tool, and `schemas` has what a registry adds.
 
 mod kcat;
 mod schemas;
@@ -130,8 +130,8 @@ impl<'a> ReadRecord<'a> {
     }
 }
 
-/// What an error about [`integer`] starts with.
-pub(super) const NO_INTEGER: &str = "expected an integer";
+/// What an error about an integer starts with.
+pub const NO_INTEGER: &str = "expected an integer";
 
 /// With or without quotes, which converters from CSV put around everything.
 fn integer<'de, D: Deserializer<'de>, T: FromStr>(deserializer: D) -> Result<Option<T>, D::Error> {
