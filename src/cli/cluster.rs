@@ -6,14 +6,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::reassign::report::running_text;
 use crate::cluster::admin::StatusPages;
 use admin::locate;
+use availability::Availability;
 use cores::{AdminOffline, Node};
 pub(super) use placement::TopicCores;
 use replication::Replication;
 use ringmain_base::compact::CollectCompact;
-use ringmain_base::text::{counted, printable};
 use ringmain_client::broker_settings::{self, BrokerSetting};
 use ringmain_client::reassignment_progress::{Move, progress};
 use ringmain_client::reassignments::Reassignments;
@@ -24,16 +23,18 @@ use ringmain_config::{flush, zookeeper};
 use ringmain_services::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
 use ringmain_services::admin::disk_problems::DiskProblem;
 use ringmain_services::admin::remote_problems::RemoteProblem;
-use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 use ringmain_tools::output::print_result;
 
 pub(super) mod admin;
+mod availability;
 mod can_stop;
 mod cores;
 mod dedicated;
 mod dev;
 mod disks;
 mod placement;
+mod problems;
 mod reassignments;
 mod rebuild_metadata;
 mod recover;
@@ -41,6 +42,7 @@ mod relaxed_flush;
 mod remote;
 mod replication;
 mod scaling;
+mod status_text;
 mod voters;
 
 /// How long the cores are watched to tell what they do in a second.
@@ -76,13 +78,14 @@ enum ClusterCommand {
     RebuildMetadata(rebuild_metadata::RebuildMetadataArgs),
 }
 
-/// Show brokers, the quorum, unavailable partitions with the cause, and load per core.
+/// Show what is wrong and what to do about it, then brokers, the quorum and load per core.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain cluster status
   ringmain cluster status --bootstrap 10.0.0.5:9092 --admin 10.0.0.5:9644
   ringmain cluster status --admin https://node1:9644 --command-config admin.properties
+  ringmain cluster status --all                           # name every affected partition
   ringmain cluster status --cores                         # all nodes: pools, settings and CPU time
   ringmain cluster status --json | jq -e .is_healthy      # exit code 0 if healthy
   ringmain cluster status --admin 10.0.0.5:9644 --can-stop 2 && ssh node2 reboot
@@ -99,6 +102,9 @@ struct StatusArgs {
     /// Show every node's cores: pool, partitions, settings, CPU time, queues, batching and moves
     #[arg(long)]
     cores: bool,
+    /// List every problem and partition, and shorten nothing
+    #[arg(long, conflicts_with = "can_stop")]
+    all: bool,
     /// Only check whether this node can be stopped safely now; the exit code is 0 if it can
     #[arg(long, value_name = "NODE", conflicts_with = "cores")]
     can_stop: Option<i32>,
@@ -163,6 +169,12 @@ struct Report {
     nodes: Option<Vec<Node>>,
     #[serde(flatten)]
     replication: Option<Replication>,
+    /// The rest is only for the text.
+    #[serde(skip)]
+    availability: Availability,
+    /// The console's problems. None where its overview is unavailable.
+    #[serde(skip)]
+    reported: Option<Vec<remote::Reported>>,
 }
 
 /// A partition with what is wrong.
@@ -181,13 +193,15 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     }
     let mut cluster = args.connect.connect()?;
     let info = cluster.info()?;
-    // The rest of the report matters most when this fails.
-    let running = cluster.home().reassignments().ok();
     let home = cluster.home().address().to_owned();
+    // The rest of the report matters most when this fails.
+    let running = availability::connect_apart(&cluster, &home)
+        .and_then(|mut it| it.reassignments())
+        .ok();
     let (mut disk_problems, mut remote_problems) = (Vec::new(), Vec::new());
     let found = locate(args.admin.as_deref(), &args.connect, &mut cluster)?;
     let (mut nodes, mut missing_records) = (None, Vec::new());
-    let mut registry_warnings = Vec::new();
+    let (mut registry_warnings, mut reported) = (Vec::new(), None);
     let (node, offline, replication) = match found {
         Some((admin, mut first)) => {
             let before = args.cores.then(|| admin.cores(None, args.connect.timeout));
@@ -206,6 +220,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
                 );
             }
             let of_all_nodes = of_all_nodes.unwrap_or_default();
+            reported = of_all_nodes.all;
             remote_problems = Some(of_all_nodes.remote)
                 .filter(|it| !it.is_empty())
                 .unwrap_or_else(|| second.remote_problems.clone());
@@ -245,7 +260,11 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     if let Some(replication) = replication {
         report.add_replication(replication);
     }
-    disks::add_failed(&cluster, &info.brokers, &mut disk_problems);
+    let unreachable = disks::add_failed(&cluster, &info.brokers, &mut disk_problems);
+    if !args.json {
+        report.reported = reported;
+        report.availability = Availability::find(&cluster, &home, &info, &report, unreachable);
+    }
     if !disk_problems.is_empty() || !remote_problems.is_empty() || !missing_records.is_empty() {
         report.is_healthy = Some(false);
     }
@@ -343,12 +362,18 @@ fn report(
         node,
         nodes: None,
         replication: None,
+        availability: Availability::default(),
+        reported: None,
     }
 }
 
 impl Report {
     fn print(&self, args: &StatusArgs) -> Result<(), Failure> {
-        print_result(args.json, self, || self.text(args.cores))
+        let detail = status_text::Detail {
+            all: args.all,
+            cores: args.cores,
+        };
+        print_result(args.json, self, || status_text::text(self, detail))
     }
 
     fn add_settings(&mut self, settings: Vec<BrokerSetting>) {
@@ -371,92 +396,6 @@ impl Report {
             self.is_healthy = Some(false);
         }
         self.replication = Some(replication);
-    }
-
-    fn text(&self, with_core_times: bool) -> String {
-        let id = printable(self.cluster_id.as_deref().unwrap_or("without id"));
-        let mut text = format!(
-            "cluster {id}: {}, {}, {}\n\n",
-            counted(self.brokers.len() as u64, "broker"),
-            counted(self.topic_count as u64, "topic"),
-            counted(self.partition_count as u64, "partition"),
-        );
-        let mut brokers = Listing::new(&[
-            Column::Number("BROKER"),
-            Column::Text("ADDRESS"),
-            Column::Text("RACK"),
-            Column::Number("LEADS"),
-            Column::Number("HOLDS"),
-            Column::Text("ROLE"),
-        ]);
-        for broker in &self.brokers {
-            // Among several brokers, Metadata names an arbitrary one.
-            let is_known = self.replication.is_some() || self.brokers.len() == 1;
-            let is_controller = is_known && self.controller == Some(broker.id);
-            brokers.row([
-                broker.id.to_string(),
-                broker.address.clone(),
-                broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
-                broker.leads.to_string(),
-                broker.holds.to_string(),
-                if is_controller { "controller" } else { "" }.to_owned(),
-            ]);
-        }
-        text.push_str(&brokers.text());
-        for node in self.nodes.as_deref().unwrap_or(self.node.as_slice()) {
-            text.push_str(&node.text(with_core_times));
-        }
-        if let Some(replication) = &self.replication {
-            text.push_str(&replication.text());
-        }
-        for (backend, brokers) in &self.io_backends {
-            let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
-            text.push_str(&format!(
-                "\n\nI/O backend {}: broker {}",
-                printable(backend),
-                ids.join(", ")
-            ));
-        }
-        for notice in self
-            .relaxed_flush
-            .notices()
-            .into_iter()
-            .chain(self.warnings.clone())
-        {
-            text.push_str(&format!("\n\n{}", printable(&notice)));
-        }
-        text.push_str(&disks::text(&self.disk_problems));
-        text.push_str(&remote::text(&self.remote_problems));
-        text.push_str(&remote::missing_records_text(&self.missing_records));
-        for (title, troubles) in [
-            ("offline", &self.offline_partitions),
-            ("not fully replicated", &self.under_replicated_partitions),
-        ] {
-            if !troubles.is_empty() {
-                let partitions = counted(troubles.len() as u64, "partition");
-                text.push_str(&format!("\n\n{partitions} {title}:"));
-            }
-            for trouble in troubles {
-                let reason = printable(&trouble.reason);
-                text.push_str(&format!("\n  {}: {reason}", printable(&trouble.partition)));
-            }
-        }
-        if let Some(moves) = self.reassignments.as_ref().filter(|it| !it.is_empty()) {
-            text.push_str(&format!("\n\n{}", running_text(moves)));
-        }
-        if self.is_healthy == Some(true) {
-            text.push_str("\n\nall partitions are served");
-        }
-        if self.node.is_none() && self.replication.is_some() {
-            text.push_str(
-                "\n\nthis is the view of a dedicated controller; for cores, disks, links, the object store, lag and damaged partitions, give --admin of a broker",
-            );
-        } else if self.node.is_none() {
-            text.push_str(
-                "\n\nwhether partitions are damaged is not known: no admin HTTP of a Ringmain broker was found; give --admin HOST:PORT",
-            );
-        }
-        text
     }
 }
 
@@ -526,7 +465,7 @@ mod tests {
     fn without_the_admin_http_nothing_is_called_healthy() {
         let report = report(&ClusterInfo::default(), None, Vec::new(), None);
         assert_eq!(report.is_healthy, None);
-        let text = report.text(false);
+        let text = status_text::text(&report, status_text::Detail::default());
         assert!(text.ends_with("give --admin HOST:PORT"), "{text}");
         assert!(!text.contains("are served"), "{text}");
     }

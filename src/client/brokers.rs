@@ -6,12 +6,15 @@ use kafka_protocol::messages::{ApiKey, BrokerId, DescribeClusterRequest, Unregis
 use super::configs::{ConfigChange, Resource};
 use super::connection::Client;
 use super::error::ClientError;
+use super::metadata::address;
 use super::responses::Status;
 use ringmain_config::cluster::CORDONED;
 
 #[derive(Debug, Clone)]
 pub struct RegisteredBroker {
     pub id: i32,
+    /// `HOST:PORT`
+    pub address: String,
     pub rack: Option<String>,
     pub is_fenced: bool,
 }
@@ -30,11 +33,11 @@ impl Client {
                 let mut brokers = Vec::new();
                 for _ in 0..reader.read_count(true, 12)? {
                     let id = reader.read_i32()?;
-                    reader.read_string(true)?; // host
-                    reader.read_i32()?; // port
+                    let address = address(reader.read_string(true)?, reader.read_i32()?);
                     let rack = reader.read_nullable_string(true)?.map(str::to_owned);
                     brokers.push(RegisteredBroker {
                         id,
+                        address,
                         rack,
                         is_fenced: reader.read_bool()?,
                     });

@@ -782,7 +782,9 @@ fn the_cluster_s_status_names_partitions_that_are_not_served_and_why() {
     let cores = json["node"]["cores"].as_array().expect("cores").iter();
     let owned: u64 = cores.filter_map(|core| core["partitions"].as_u64()).sum();
     assert_eq!(owned, 3, "{json}");
-    assert!(text.ends_with("all partitions are served\n"), "{text}");
+    // A warning about this machine, such as its free space, may come before it.
+    let (opening, _) = text.split_once("\n\n").expect("paragraphs");
+    assert!(opening.ends_with("all partitions are served"), "{text}");
     let core = &json["node"]["cores"][0];
     let percent = |part: &str| core[part].as_f64().expect(part);
     let all = [

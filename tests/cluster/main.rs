@@ -55,6 +55,7 @@ mod share_groups;
 mod silent_sockets;
 mod sole_replicas;
 mod startup;
+mod status;
 mod tiering;
 mod versions;
 mod voters;

@@ -1,4 +1,4 @@
-//! The part of `ringmain cluster status` that says which nodes can be stopped safely.
+//! `ringmain cluster status --can-stop`: whether one node can be stopped safely.
 
 use super::StatusArgs;
 use super::admin::locate;
@@ -64,7 +64,7 @@ pub(super) fn parse_permit_seconds(text: &str) -> Result<u32, String> {
         .ok_or_else(|| format!("give {min} to {max} seconds"))
 }
 
-pub(super) fn line(check: &StopCheck) -> String {
+fn line(check: &StopCheck) -> String {
     match check.can_stop {
         true => format!("node {} can be stopped safely", check.node),
         false => format!(

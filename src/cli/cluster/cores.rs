@@ -27,7 +27,7 @@ pub struct Node {
     /// Of the node that was asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     admin: Option<String>,
-    node_id: i32,
+    pub(super) node_id: i32,
     /// Why the rest is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,

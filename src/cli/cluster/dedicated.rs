@@ -1,5 +1,6 @@
 //! `ringmain cluster status` from the admin HTTP server of a dedicated controller. It needs no broker.
 
+use super::availability::Availability;
 use super::replication::Replication;
 use super::{Report, StatusArgs, Trouble};
 use crate::cluster::admin::StatusPages;
@@ -47,6 +48,8 @@ pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {
         under_replicated_partitions: behind,
         ..Report::default()
     };
-    report.add_replication(Replication::new(cluster, status.stop_checks));
+    let replication = Replication::new(cluster, status.stop_checks);
+    report.availability = Availability::of(&replication);
+    report.add_replication(replication);
     Ok(Some(report))
 }

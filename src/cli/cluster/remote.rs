@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use ringmain_base::text::printable;
 use ringmain_services::admin::missing_records;
+use ringmain_services::admin::problems::Severity;
 use ringmain_services::admin::remote_problems::RemoteProblem;
 use ringmain_tools::command::AdminClient;
 
@@ -15,6 +15,17 @@ pub(super) struct Problems {
     pub remote: Vec<RemoteProblem>,
     /// Their summaries.
     pub missing_records: Vec<String>,
+    pub all: Option<Vec<Reported>>,
+}
+
+/// A problem as the console shows it.
+#[derive(Debug, Deserialize)]
+pub(super) struct Reported {
+    pub severity: Severity,
+    pub kind: String,
+    pub summary: String,
+    pub action: String,
+    pub node_id: Option<i32>,
 }
 
 /// `None` if the caller may not see the console's overview, or it does not come in time.
@@ -25,7 +36,11 @@ pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Pro
     let missing = problems
         .clone()
         .filter(|it| it["kind"] == missing_records::KIND);
+    let all = problems
+        .clone()
+        .filter_map(|it| Reported::deserialize(it).ok());
     Some(Problems {
+        all: Some(all.collect()),
         missing_records: missing
             .filter_map(|it| Some(it["summary"].as_str()?.to_owned()))
             .collect(),
@@ -33,18 +48,4 @@ pub(super) fn of_all_nodes(admin: &AdminClient, timeout: Duration) -> Option<Pro
             .filter_map(|it| RemoteProblem::deserialize(it).ok())
             .collect(),
     })
-}
-
-pub(super) fn missing_records_text(summaries: &[String]) -> String {
-    let lines: Vec<_> = summaries.iter().map(|it| printable(it)).collect();
-    match lines.is_empty() {
-        true => String::new(),
-        false => format!("\n\n{}\n  {}", lines.join("\n"), missing_records::ACTION),
-    }
-}
-
-pub(super) fn text(problems: &[RemoteProblem]) -> String {
-    let paragraph =
-        |it: &RemoteProblem| format!("\n\n{}\n  {}", printable(&it.summary), it.kind.action());
-    problems.iter().map(paragraph).collect()
 }

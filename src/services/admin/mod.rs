@@ -11,6 +11,7 @@ mod disks;
 pub mod forget;
 pub mod missing_records;
 pub mod placement;
+pub mod problems;
 pub mod remote_problems;
 pub mod schema_registry;
 mod state;

@@ -63,7 +63,7 @@ fn cluster_status_warns_of_a_problem_and_of_another_writer() {
         let shown = it.without(&status, "").ok();
         let warnings = shown.text().lines();
         let warnings: Vec<_> = warnings
-            .filter(|it| it.starts_with("warning: schema registry of node"))
+            .filter(|it| it.starts_with("WARNING: schema registry of node"))
             .collect();
         matches!(warnings[..], [a, b] if a.contains("compact") && b.contains("another registry writes"))
     });

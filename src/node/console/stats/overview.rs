@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Steps};
-use super::problems::{self, Problem, Severity};
+use super::problems;
 use super::{require_cluster, wrong_answer};
 use crate::console::{ApiError, Json, Query, Session};
 use ringmain_base::TimestampMs;
@@ -14,6 +14,7 @@ use ringmain_cluster::MetadataImage;
 use ringmain_config::flush::{self, RelaxedFlush};
 use ringmain_security::acl::{Operation, ResourceType};
 use ringmain_services::admin::cluster::{BrokerState, ClusterStatus, leaders_and_replicas};
+use ringmain_services::admin::problems::{Problem, Severity};
 use ringmain_services::admin::stats::query::{HotTopic, NodeOverview, NodeStats};
 use ringmain_services::admin::stats::{self, Answer, TRAFFIC_SAMPLES, latency_bounds_seconds};
 use ringmain_services::tasks::spawn_blocking;

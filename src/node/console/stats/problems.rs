@@ -2,8 +2,6 @@
 
 mod registry;
 
-use serde::Serialize;
-
 use super::overview::Reports;
 pub(super) use registry::read_only_notice;
 use ringmain_base::compact::SortCompact;
@@ -16,6 +14,11 @@ use ringmain_services::admin::cluster::{
 };
 use ringmain_services::admin::disk_problems::{DiskProblem, DiskState};
 use ringmain_services::admin::missing_records;
+use ringmain_services::admin::problems::Severity::{Critical, Warning};
+use ringmain_services::admin::problems::{
+    Commands, Problem, Severity, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION, UNDER_REPLICATED,
+    UNDER_REPLICATED_ACTION,
+};
 use ringmain_services::admin::stats::query::{GrowingLag, NodeOverview};
 use ringmain_services::admin::stats::shell_word;
 
@@ -29,26 +32,6 @@ const TEXT_BYTES_MAX: usize = 500;
 const DISK_FREE_PERCENT_MIN: u64 = 10;
 const TRANSACTION_MINUTES_MAX: u64 = 10;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Severity {
-    Critical,
-    Warning,
-}
-
-use Severity::{Critical, Warning};
-
-#[derive(Debug, Serialize)]
-pub(super) struct Problem {
-    pub severity: Severity,
-    kind: &'static str,
-    summary: String,
-    action: String,
-    topic: Option<String>,
-    group: Option<String>,
-    node_id: Option<i32>,
-}
-
 /// The critical ones first, then causes before effects. Topics and groups that fail `may_see` are not named.
 pub(super) fn find(
     image: &MetadataImage,
@@ -61,25 +44,38 @@ pub(super) fn find(
         .brokers
         .iter()
         .find(|it| matches!(report(it), Some(Ok(_))));
-    let bootstrap = live.map(|it| format!(" --bootstrap {}", shell_word(&it.address)));
     let mut finder = Finder {
         may_see,
-        bootstrap: bootstrap.unwrap_or_default(),
+        commands: Commands::new(live.map(|it| &*it.address)),
         node_id: None,
         found: Vec::new(),
     };
-    finder.check_quorum(cluster);
-    for controller in cluster.fenced_controllers() {
-        finder.node_id = Some(controller.id);
-        finder.add_controller_down(cluster, controller);
+    if cluster.quorum.controller.is_none() {
+        finder.push(Problem::no_controller("page", &cluster.quorum.voters));
     }
+    let (controllers, voters) = (&cluster.dedicated_controllers, &cluster.quorum.voters);
+    (finder.found).extend(Problem::controllers_down(
+        controllers,
+        voters,
+        &finder.commands,
+    ));
     for broker in &cluster.brokers {
         finder.node_id = Some(broker.id);
         // The node that serves the page responds even if it is fenced.
         if broker.state == BrokerState::Fenced {
-            finder.add_down(cluster, broker);
+            let is_cordoned = cluster.cordoned_brokers.contains(&broker.id);
+            finder.push(Problem::broker_down(
+                broker.id,
+                Some(&broker.address),
+                is_cordoned,
+                &finder.commands,
+            ));
         } else if let Some(Err(error)) = report(broker) {
-            finder.add_unreachable(broker, error);
+            finder.push(Problem::unreachable(
+                broker.id,
+                &broker.address,
+                &short(error),
+            ));
         }
     }
     for (id, report) in reports {
@@ -107,8 +103,7 @@ pub(super) fn find(
 
 struct Finder<'a> {
     may_see: &'a dyn Fn(ResourceType, &str) -> bool,
-    /// The option that makes a command reach this cluster.
-    bootstrap: String,
+    commands: Commands,
     /// The node that is being checked.
     node_id: Option<i32>,
     found: Vec<Problem>,
@@ -122,21 +117,20 @@ impl Finder<'_> {
         summary: String,
         action: String,
     ) -> &mut Problem {
+        self.push(Problem::new(severity, kind, summary, action))
+    }
+
+    fn push(&mut self, problem: Problem) -> &mut Problem {
         let index = self.found.len();
         self.found.push(Problem {
-            severity,
-            kind,
-            summary,
-            action,
-            topic: None,
-            group: None,
             node_id: self.node_id,
+            ..problem
         });
         &mut self.found[index]
     }
 
     fn command(&self, words: &str) -> String {
-        format!("`ringmain {words}{}`", self.bootstrap)
+        self.commands.of(words)
     }
 
     /// The topic of `topic-0`, if the caller may see it.
@@ -152,22 +146,6 @@ impl Finder<'_> {
         others
             .chain(internal)
             .filter(|it| self.visible_topic(it).is_some())
-    }
-
-    fn check_quorum(&mut self, cluster: &ClusterStatus) {
-        if cluster.quorum.controller.is_some() {
-            return;
-        }
-        let voters: Vec<String> = cluster.quorum.voters.iter().map(i32::to_string).collect();
-        let summary = "The cluster has no controller: no leader can be elected, and this page may be out of date";
-        let action = match voters.is_empty() {
-            true => "Start or reconnect a majority of the voters.".to_owned(),
-            false => format!(
-                "Start or reconnect a majority of the voters, which are nodes {}.",
-                voters.join(", ")
-            ),
-        };
-        self.add(Critical, "no_controller", summary.to_owned(), action);
     }
 
     fn check_partitions(&mut self, image: &MetadataImage, cluster: &ClusterStatus) {
@@ -191,14 +169,14 @@ impl Finder<'_> {
         self.add_partitions(
             (Critical, "under_min_isr_partitions"),
             &cluster.under_min_isr_partitions,
-            "below min.insync.replicas, where acks=all fails",
-            format!("Start the nodes that are down, or free their disks. {status} lists the missing replicas."),
+            UNDER_MIN_ISR,
+            format!("{UNDER_MIN_ISR_ACTION} {status} lists the missing replicas."),
         );
         self.add_partitions(
             (Warning, "under_replicated_partitions"),
             &cluster.under_replicated_partitions,
-            "with a replica that is not in sync",
-            format!("Stop no further node. Replicas catch up by themselves when their node runs; {status} lists them."),
+            UNDER_REPLICATED,
+            format!("{UNDER_REPLICATED_ACTION}; {status} lists them."),
         );
     }
 
@@ -220,41 +198,6 @@ impl Finder<'_> {
         }
         let topic = named.first().and_then(|it| self.visible_topic(it));
         self.add(severity, kind, summary, action).topic = topic.map(str::to_owned);
-    }
-
-    fn add_unreachable(&mut self, broker: &BrokerStatus, error: &str) {
-        let (id, address) = (broker.id, &broker.address);
-        let summary = format!("Node {id} at {address} does not respond: {}", short(error));
-        let action = "Check that it runs and that the other nodes can reach it. Its log is in `journalctl -u ringmain` on its host.";
-        self.add(Warning, "node_unreachable", summary, action.to_owned());
-    }
-
-    fn add_down(&mut self, cluster: &ClusterStatus, broker: &BrokerStatus) {
-        let (id, address) = (broker.id, &broker.address);
-        let step = match cluster.cordoned_brokers.contains(&id) {
-            true => "unregister",
-            false => "decommission",
-        };
-        let summary = format!("Node {id} at {address} is down, cut off or still starting");
-        let action = format!(
-            "Start it, for example with `systemctl start ringmain` on its host. If it is gone for good, run {}.",
-            self.command(&format!("cluster {step} {id}"))
-        );
-        self.add(Warning, "node_down", summary, action);
-    }
-
-    fn add_controller_down(&mut self, cluster: &ClusterStatus, controller: &BrokerStatus) {
-        let (id, address) = (controller.id, &controller.address);
-        let step = match cluster.quorum.voters.contains(&id) {
-            true => "remove-voter",
-            false => "unregister",
-        };
-        let summary = format!("Controller {id} at {address} is down, cut off or still starting");
-        let action = format!(
-            "Start it, for example with `systemctl start ringmain` on its host. If it is gone for good, run {}.",
-            self.command(&format!("cluster {step} {id}"))
-        );
-        self.add(Warning, "node_down", summary, action);
     }
 
     fn check_disks(&mut self, report: &NodeOverview) {

@@ -1,0 +1,160 @@
+//! Which nodes are down, and whether there is a controller, for the text of `ringmain cluster status`.
+//!
+//! Metadata leaves out a fenced broker, and goes on listing a dead one until the controller has fenced it, which never
+//! happens without a quorum. What admin HTTP does not tell is asked in Kafka's protocol, where any request may be refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kafka_protocol::ResponseError::{NotController, NotLeaderOrFollower, RequestTimedOut};
+
+use super::Report;
+use super::replication::Replication;
+use ringmain_base::compact::CollectCompact;
+use ringmain_client::{Client, ClientError, Cluster, ClusterInfo, TopicInfo};
+
+/// A controller that takes longer counts as absent.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const TOPICS_PER_REQUEST: usize = 500;
+
+#[derive(Debug, Default)]
+pub(super) struct Availability {
+    /// The brokers that the cluster takes to be down. Kafka before 4.0 does not tell their addresses.
+    pub fenced: BTreeMap<i32, Option<String>>,
+    /// The other brokers that do not respond, with the reason.
+    pub unreachable: BTreeMap<i32, String>,
+    /// The brokers that have responded.
+    pub responsive: BTreeSet<i32>,
+    pub lacks_controller: bool,
+    pub under_min_isr_partitions: Vec<String>,
+}
+
+impl Availability {
+    pub fn of(replication: &Replication) -> Self {
+        let fenced = replication.fenced_brokers.iter();
+        Self {
+            fenced: fenced
+                .map(|it| (it.id, Some(it.address.clone())))
+                .collect_compact(),
+            lacks_controller: replication.quorum.controller.is_none(),
+            under_min_isr_partitions: replication.under_min_isr_partitions.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// `failed` are the brokers to which this command could not connect.
+    pub fn find(
+        cluster: &Cluster,
+        home: &str,
+        info: &ClusterInfo,
+        report: &Report,
+        mut failed: BTreeMap<i32, ClientError>,
+    ) -> Self {
+        let mut found = match (&report.replication, &report.node) {
+            (Some(replication), _) => Self::of(replication),
+            // It runs alone.
+            (None, Some(_)) => Self::default(),
+            (None, None) => connect_apart(cluster, home)
+                .map_or_else(|_| Self::default(), |mut it| Self::ask(&mut it, info)),
+        };
+        for id in info.brokers.iter().map(|it| it.id) {
+            if found.fenced.contains_key(&id) {
+                continue;
+            }
+            // This host may have no route to a node that the others reach.
+            let is_reached_by_peer = report.reported.as_ref().is_some_and(|problems| {
+                let mut problems = problems.iter().filter(|it| it.node_id == Some(id));
+                !problems.any(|it| matches!(&*it.kind, "node_unreachable" | "node_down"))
+            });
+            match failed.remove(&id).filter(|_| !is_reached_by_peer) {
+                Some(error) => drop(found.unreachable.insert(id, reason(&error))),
+                None => drop(found.responsive.insert(id)),
+            }
+        }
+        found
+    }
+
+    fn ask(client: &mut Client, info: &ClusterInfo) -> Self {
+        let partitions = info.topics.iter().flat_map(|it| &it.partitions);
+        let replicas = partitions.flat_map(|it| &it.replicas);
+        let absent = replicas.filter(|id| info.broker(**id).is_none());
+        let mut fenced: BTreeMap<_, _> = absent.map(|id| (*id, None)).collect_compact();
+        let registered = client.registered_brokers().unwrap_or_default().into_iter();
+        fenced.extend(
+            registered
+                .filter(|it| it.is_fenced)
+                .map(|it| (it.id, Some(it.address))),
+        );
+        let under_min_isr_partitions = under_min_isr(client, info);
+        // Last, because the connection is lost if it times out.
+        let lacks_controller = match client.describe_quorum() {
+            Ok(quorum) => quorum.controller < 0,
+            Err(ClientError::NoAnswer { .. }) => true,
+            Err(ClientError::Refused { code, .. }) => {
+                [RequestTimedOut, NotController, NotLeaderOrFollower]
+                    .iter()
+                    .any(|it| it.code() == code)
+            }
+            Err(_) => info.controller.is_none(),
+        };
+        Self {
+            fenced,
+            lacks_controller,
+            under_min_isr_partitions,
+            ..Self::default()
+        }
+    }
+
+    pub fn is_down(&self, id: i32) -> bool {
+        self.fenced.contains_key(&id) || self.unreachable.contains_key(&id)
+    }
+}
+
+/// For what a broker forwards to the controller. Without a quorum, Kafka responds to nothing else on that connection meanwhile.
+pub(super) fn connect_apart(cluster: &Cluster, home: &str) -> Result<Client, ClientError> {
+    let timeout = TIMEOUT.min(cluster.options().timeout);
+    cluster.connector().with_timeout(timeout).connect(home)
+}
+
+/// Without the client's advice, which is about `--bootstrap`.
+fn reason(error: &ClientError) -> String {
+    match error {
+        ClientError::Connect { source, .. } | ClientError::Lost { source, .. } => {
+            source.to_string()
+        }
+        ClientError::NoAnswer { after, .. } => format!("no response within {after:?}"),
+        ClientError::Resolve { reason, .. } => reason.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// Leaves out the topics whose settings the user may not describe.
+fn under_min_isr(client: &mut Client, info: &ClusterInfo) -> Vec<String> {
+    let lacking = |topic: &TopicInfo| -> Vec<(i32, usize)> {
+        let led = topic.partitions.iter().filter(|it| it.leader.is_some());
+        let lacking = led.filter(|it| it.in_sync.len() < it.replicas.len());
+        lacking.map(|it| (it.index, it.in_sync.len())).collect()
+    };
+    let topics = info.topics.iter().map(|it| (&*it.name, lacking(it)));
+    let topics: BTreeMap<_, _> = topics.filter(|it| !it.1.is_empty()).collect_compact();
+    let names: Vec<&str> = topics.keys().copied().collect();
+    let mut found = Vec::new();
+    for names in names.chunks(TOPICS_PER_REQUEST) {
+        let described = client.describe_topics_configs(names, Some(&[MIN_IN_SYNC]));
+        for (topic, configs) in described.unwrap_or_default() {
+            let config = configs
+                .into_iter()
+                .flatten()
+                .find(|it| it.name == MIN_IN_SYNC);
+            let min: usize = config.and_then(|it| it.value?.parse().ok()).unwrap_or(0);
+            let below = topics
+                .get(&*topic)
+                .into_iter()
+                .flatten()
+                .filter(|it| it.1 < min);
+            found.extend(below.map(|(index, _)| format!("{topic}-{index}")));
+        }
+    }
+    found
+}

@@ -1,0 +1,184 @@
+//! The problems with which `ringmain cluster status` opens, in the console's words and order.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::remote::Reported;
+use super::{Report, Trouble};
+use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_base::text::counted;
+use ringmain_services::admin::missing_records;
+use ringmain_services::admin::problems::Severity::{self, Critical, Warning};
+use ringmain_services::admin::problems::{
+    Commands, Problem, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION, UNDER_REPLICATED,
+    UNDER_REPLICATED_ACTION,
+};
+
+#[derive(Debug)]
+pub(super) struct Entry<'a> {
+    pub severity: Severity,
+    pub summary: String,
+    /// The most common first.
+    pub causes: Vec<Cause<'a>>,
+    /// Empty if the summary or the causes say it.
+    pub action: String,
+}
+
+#[derive(Debug)]
+pub(super) struct Cause<'a> {
+    pub reason: &'a str,
+    /// Those of internal topics last.
+    pub partitions: Vec<&'a str>,
+}
+
+impl Entry<'_> {
+    fn new(severity: Severity, summary: &str, action: &str) -> Self {
+        Self {
+            severity,
+            summary: summary.to_owned(),
+            causes: Vec::new(),
+            action: action.to_owned(),
+        }
+    }
+}
+
+/// The critical ones first, then causes before effects.
+pub(super) fn find(report: &Report) -> Vec<Entry<'_>> {
+    let of_nodes = of_nodes(report).into_iter();
+    let mut found: Vec<_> = of_nodes
+        .map(|it| Entry::new(it.severity, &it.summary, &it.action))
+        .collect();
+    for disk in &report.disk_problems {
+        found.push(Entry::new(Critical, &disk.summary(), disk.action()));
+    }
+    found.extend(of_partitions(report));
+    for summary in &report.missing_records {
+        found.push(Entry::new(Critical, summary, missing_records::ACTION));
+    }
+    for problem in &report.remote_problems {
+        found.push(Entry::new(Warning, &problem.summary, problem.kind.action()));
+    }
+    for warning in &report.warnings {
+        found.push(Entry::new(
+            Warning,
+            warning.trim_start_matches("warning: "),
+            "",
+        ));
+    }
+    for problem in report
+        .reported
+        .iter()
+        .flatten()
+        .filter(|it| is_new(report, it))
+    {
+        found.push(Entry::new(
+            problem.severity,
+            &problem.summary,
+            &problem.action,
+        ));
+    }
+    found.sort_compact_by_key(|it| it.severity);
+    found
+}
+
+fn of_nodes(report: &Report) -> Vec<Problem> {
+    let (availability, replication) = (&report.availability, report.replication.as_ref());
+    let live = report
+        .brokers
+        .iter()
+        .find(|it| !availability.is_down(it.id));
+    let commands = Commands::new(live.map(|it| &*it.address));
+    let voters = replication.map_or(&[][..], |it| &it.quorum.voters);
+    let mut found = Vec::new();
+    if availability.lacks_controller {
+        found.push(Problem::no_controller("report", voters));
+    }
+    let controllers = replication.map_or(&[][..], |it| &it.dedicated_controllers);
+    found.extend(Problem::controllers_down(controllers, voters, &commands));
+    // Kafka has no setting for an I/O backend.
+    let is_ringmain = replication.is_some() || !report.io_backends.is_empty();
+    for (id, address) in &availability.fenced {
+        let is_cordoned = replication.is_some_and(|it| it.cordoned_brokers.contains(id));
+        let mut problem = Problem::broker_down(*id, address.as_deref(), is_cordoned, &commands);
+        if !is_ringmain {
+            problem.action =
+                "Start it. If it is gone for good, move its replicas to other brokers.".to_owned();
+        }
+        found.push(problem);
+    }
+    for broker in &report.brokers {
+        if let Some(reason) = availability.unreachable.get(&broker.id) {
+            let mut problem = Problem::unreachable(broker.id, &broker.address, reason);
+            if report.reported.is_none() {
+                problem.action = "Check that it runs and that this host can reach it.".to_owned();
+            }
+            found.push(problem);
+        }
+    }
+    found
+}
+
+/// A partition is listed once, under the worst that is true of it.
+fn of_partitions(report: &Report) -> Vec<Entry<'_>> {
+    let below = report.availability.under_min_isr_partitions.iter();
+    let below: BTreeSet<&String> = below.collect_compact();
+    let (below, behind): (Vec<_>, Vec<_>) =
+        (report.under_replicated_partitions.iter()).partition(|it| below.contains(&it.partition));
+    let offline = report.offline_partitions.iter().collect();
+    let wait = format!("{UNDER_REPLICATED_ACTION}.");
+    let kinds = [
+        (Critical, offline, "offline: no reads or writes", ""),
+        (Critical, below, UNDER_MIN_ISR, UNDER_MIN_ISR_ACTION),
+        (Warning, behind, UNDER_REPLICATED, wait.as_str()),
+    ];
+    let mut found = Vec::new();
+    for (severity, troubles, what, action) in kinds.into_iter().filter(|it| !it.1.is_empty()) {
+        let summary = format!("{} {what}", counted(troubles.len() as u64, "partition"));
+        found.push(Entry {
+            causes: causes(troubles),
+            ..Entry::new(severity, &summary, action)
+        });
+    }
+    found
+}
+
+fn causes(mut troubles: Vec<&Trouble>) -> Vec<Cause<'_>> {
+    troubles.sort_compact_by_key(|it| it.partition.starts_with("__"));
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for Trouble { partition, reason } in troubles {
+        by_reason.entry(reason).or_default().push(partition);
+    }
+    let causes = by_reason
+        .into_iter()
+        .map(|(reason, partitions)| Cause { reason, partitions });
+    let mut causes: Vec<_> = causes.collect();
+    causes.sort_compact_by_key(|it| Reverse(it.partitions.len()));
+    causes
+}
+
+/// Whether only the console has found it. The command finds the others without admin HTTP, or in more detail.
+fn is_new(report: &Report, problem: &Reported) -> bool {
+    let node = problem.node_id;
+    let is_of_other_node = node != report.node.as_ref().map(|it| it.node_id);
+    match &*problem.kind {
+        "no_controller"
+        | "node_down"
+        | "leaderless_partitions"
+        | "under_min_isr_partitions"
+        | "under_replicated_partitions"
+        | "zookeeper_ignored"
+        | missing_records::KIND => false,
+        "node_unreachable" => node.is_some_and(|id| !report.availability.is_down(id)),
+        "disk_failed" | "disk_stalled" | "disk_full" => !report
+            .disk_problems
+            .iter()
+            .any(|it| Some(it.node_id) == node),
+        "offline_partitions" | "schema_registry_failing" | "schema_registry_other_writer" => {
+            is_of_other_node
+        }
+        _ => !report
+            .remote_problems
+            .iter()
+            .any(|it| it.kind.name() == problem.kind),
+    }
+}
