@@ -119,7 +119,7 @@ fn any_node_shows_the_whole_cluster_and_what_is_left_of_it() {
         });
     }
     let unknown = http.get("/v1/group/lag?id=unknown").ok();
-    assert_eq!(unknown, json!({"time_ms": [], "lag": []}));
+    assert_eq!(unknown, json!({"time_ms": [], "lag": [], "missing": []}));
     drop(workload);
 
     cluster[3].kill();

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::missing::MissingRange;
 use ringmain_services::admin::stats::query::{LagPoint, NodeOverview, TopicPoint};
 use ringmain_services::admin::stats::{
     LAG_POINTS, LAG_STEP_MS, SAMPLE_MS, TOPIC_SECONDS, TOPIC_STEP_MS,
@@ -10,13 +11,14 @@ use ringmain_services::admin::stats::{
 const POINTS_MAX: u32 = 300;
 /// A second is sampled when it has ended, and clocks differ a little.
 const SETTLE_MS: i64 = 1500;
+const TOPIC_STEPS_UNSURE: usize = 4;
 
 /// `count` steps of equal length.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Steps {
     pub from_ms: i64,
     pub step_ms: i64,
-    count: usize,
+    pub count: usize,
 }
 
 impl Steps {
@@ -30,7 +32,19 @@ impl Steps {
         )
     }
 
-    fn until(time_ms: i64, step_ms: i64, count: usize) -> Self {
+    /// Ends with the last step that every node has sampled. Nodes scan at different times, so the oldest steps that
+    /// one still has, another has dropped; those are left out.
+    pub fn of_topic(now_ms: i64) -> Self {
+        let count =
+            TOPIC_SECONDS * SAMPLE_MS as usize / TOPIC_STEP_MS as usize - TOPIC_STEPS_UNSURE;
+        Self::until(now_ms - TOPIC_STEP_MS - SETTLE_MS, TOPIC_STEP_MS, count)
+    }
+
+    pub fn of_lag(now_ms: i64) -> Self {
+        Self::until(now_ms, LAG_STEP_MS, LAG_POINTS)
+    }
+
+    pub fn until(time_ms: i64, step_ms: i64, count: usize) -> Self {
         let from_ms = (time_ms / step_ms + 1 - count as i64) * step_ms;
         Self {
             from_ms,
@@ -39,14 +53,19 @@ impl Steps {
         }
     }
 
-    fn index(&self, time_ms: i64) -> Option<usize> {
+    /// When a step begins.
+    pub fn time_ms(&self, index: usize) -> i64 {
+        self.from_ms + index as i64 * self.step_ms
+    }
+
+    pub fn index(&self, time_ms: i64) -> Option<usize> {
         let index = time_ms.checked_sub(self.from_ms)?.div_euclid(self.step_ms);
         usize::try_from(index).ok().filter(|it| *it < self.count)
     }
 
     /// The values with their times, from the first that is known.
     fn timed<T>(self, values: Vec<Option<T>>) -> impl Iterator<Item = (i64, Option<T>)> {
-        let times = (0..).map(move |index| self.from_ms + index * self.step_ms);
+        let times = (0..).map(move |index| self.time_ms(index));
         times.zip(values).skip_while(|(_, value)| value.is_none())
     }
 }
@@ -59,6 +78,7 @@ pub(super) struct History {
     in_records_per_second: Vec<Option<f64>>,
     produce_p50_seconds: Vec<Option<f64>>,
     produce_p99_seconds: Vec<Option<f64>>,
+    pub missing: Vec<MissingRange>,
 }
 
 #[derive(Clone)]
@@ -131,12 +151,13 @@ fn quantile(bounds: &[f64], counts: &[f64], share: f64) -> Option<f64> {
 pub(super) struct LagHistory {
     time_ms: Vec<i64>,
     lag: Vec<Option<u64>>,
+    pub missing: Vec<MissingRange>,
 }
 
 impl LagHistory {
     /// An old and a new coordinator can both have a step; the higher lag is shown.
     pub fn merge(nodes: impl Iterator<Item = Vec<LagPoint>>, now_ms: i64) -> Self {
-        let steps = Steps::until(now_ms, LAG_STEP_MS, LAG_POINTS);
+        let steps = Steps::of_lag(now_ms);
         let mut lags = vec![None; steps.count];
         for point in nodes.flatten() {
             if let Some(index) = steps.index(point.time_ms) {
@@ -146,7 +167,17 @@ impl LagHistory {
         // The current step may not have been sampled yet.
         lags.pop_if(|lag| lag.is_none());
         let (time_ms, lag) = steps.timed(lags).unzip();
-        Self { time_ms, lag }
+        Self {
+            time_ms,
+            lag,
+            missing: Vec::new(),
+        }
+    }
+
+    /// The steps that have a value.
+    pub fn known_times(&self) -> impl Iterator<Item = i64> {
+        let points = self.time_ms.iter().zip(&self.lag);
+        points.filter_map(|(time_ms, lag)| lag.map(|_| *time_ms))
     }
 }
 
@@ -156,15 +187,15 @@ pub(super) struct TopicHistory {
     in_bytes_per_second: Vec<Option<f32>>,
     out_bytes_per_second: Vec<Option<f32>>,
     in_records_per_second: Vec<Option<f32>>,
+    pub missing: Vec<MissingRange>,
     pub errors: Vec<String>,
 }
 
 impl TopicHistory {
-    /// Ends with the last step that every node has sampled. A step is unknown if it is so on any node.
+    /// A step is unknown if it is so on any node.
     pub fn merge(points: Vec<TopicPoint>, now_ms: i64) -> Self {
-        let count = TOPIC_SECONDS * SAMPLE_MS as usize / TOPIC_STEP_MS as usize;
-        let steps = Steps::until(now_ms - TOPIC_STEP_MS - SETTLE_MS, TOPIC_STEP_MS, count);
-        let mut sums: Vec<Option<Option<[f32; 3]>>> = vec![None; count];
+        let steps = Steps::of_topic(now_ms);
+        let mut sums: Vec<Option<Option<[f32; 3]>>> = vec![None; steps.count];
         for point in points {
             if let Some(index) = steps.index(point.time_ms) {
                 let both = sums[index].unwrap_or(Some([0.0; 3])).zip(point.rates);

@@ -1,10 +1,11 @@
 //! The overview, the cores, a topic's throughput and a group's lag over time, merged from what the nodes have sampled.
 //!
-//! [`overview`] and [`cores`] build the pages, [`history`] merges series, and [`problems`] says what is wrong. A node
-//! that does not respond is reported and left out, so none of this needs a quorum.
+//! [`overview`] and [`cores`] build the pages, [`history`] merges series, [`missing`] finds the nodes that they lack, and
+//! [`problems`] says what is wrong. A node that does not respond is reported and left out, so none of this needs a quorum.
 
 mod cores;
 mod history;
+mod missing;
 mod overview;
 mod problems;
 
@@ -13,7 +14,8 @@ use axum::routing::get;
 use serde::Deserialize;
 
 use super::{ApiError, Console, Json, Path, Query, Session};
-use history::{LagHistory, TopicHistory};
+use history::{LagHistory, Steps, TopicHistory};
+use missing::Coverage;
 use ringmain_base::TimestampMs;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
 use ringmain_services::admin::stats::{self, Answer};
@@ -46,7 +48,31 @@ async fn group_lag(
         Ok(Answer::GroupLag(points)) => Some(points),
         _ => None,
     });
-    Ok(Json(LagHistory::merge(series, TimestampMs::now().0)))
+    let now_ms = TimestampMs::now().0;
+    let mut history = LagHistory::merge(series, now_ms);
+    let coverage = uptimes(&session, Steps::of_lag(now_ms), now_ms).await;
+    history.missing = coverage.missing_from_holes(history.known_times());
+    Ok(Json(history))
+}
+
+/// A node has no lag for the time that it was not the coordinator, so only its uptime tells what it has lost.
+async fn uptimes(session: &Session, steps: Steps, now_ms: i64) -> Coverage {
+    let query = stats::Query::Overview {
+        from_ms: now_ms,
+        step_ms: steps.step_ms,
+        viewer: None,
+    };
+    let mut coverage = Coverage::new(steps);
+    for (node, answer) in session.ask_nodes(query).await {
+        let started_ms = match answer {
+            Ok(Answer::Overview(it)) => {
+                Some(now_ms.saturating_sub_unsigned(it.summary.uptime_seconds.saturating_mul(1000)))
+            }
+            _ => None,
+        };
+        coverage.add_since(node.0, started_ms);
+    }
+    coverage
 }
 
 /// Asks every node, since the partitions may have had other leaders.
@@ -60,20 +86,26 @@ async fn topic_throughput(
             "there is no such topic; the list of topics shows what there is",
         ));
     }
+    let now_ms = TimestampMs::now().0;
+    let mut coverage = Coverage::new(Steps::of_topic(now_ms));
     let (mut points, mut errors) = (Vec::new(), Vec::new());
     for (node, answer) in session
         .ask_nodes(stats::Query::TopicTraffic { topic })
         .await
     {
-        match answer {
-            Ok(Answer::TopicTraffic(more)) => points.extend(more),
+        let more = match answer {
+            Ok(Answer::TopicTraffic(more)) => more,
             other => {
                 let reason = other.err().unwrap_or_else(wrong_answer);
                 errors.push(format!("the traffic of node {node} is missing: {reason}"));
+                Vec::new()
             }
-        }
+        };
+        coverage.add(node.0, more.iter().map(|it| it.time_ms));
+        points.extend(more);
     }
-    let mut history = TopicHistory::merge(points, TimestampMs::now().0);
+    let mut history = TopicHistory::merge(points, now_ms);
+    history.missing = coverage.missing_from_sum();
     history.errors = errors;
     Ok(Json(history))
 }

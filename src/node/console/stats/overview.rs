@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Steps};
+use super::missing::Coverage;
 use super::problems;
 use super::{require_cluster, wrong_answer};
 use crate::console::{ApiError, Json, Query, Session};
@@ -113,10 +114,15 @@ fn summarize(session: &Session, mut reports: Reports, steps: Steps, node: Option
     }
     let may_see = |resource, name: &str| session.may(Operation::Describe, resource, name);
     let problems = problems::find(&image, &cluster, &reports, &may_see);
-    let answered = || {
-        let wanted = (reports.iter()).filter(|(id, _)| node.is_none_or(|it| it == **id));
-        wanted.filter_map(|(_, it)| it.as_deref().ok())
-    };
+    let wanted = || (reports.iter()).filter(|(id, _)| node.is_none_or(|it| it == **id));
+    let answered = || wanted().filter_map(|(_, it)| it.as_deref().ok());
+    let mut coverage = Coverage::new(steps);
+    for (id, report) in wanted() {
+        let traffic = report.iter().flat_map(|it| &it.traffic);
+        coverage.add(*id, traffic.map(|it| it.time_ms));
+    }
+    let mut history = History::merge(steps, &latency_bounds_seconds(), answered());
+    history.missing = coverage.missing_from_sum();
     Overview {
         cluster_id: image.cluster_id().to_string(),
         health: match problems.iter().map(|it| it.severity).min() {
@@ -133,7 +139,7 @@ fn summarize(session: &Session, mut reports: Reports, steps: Steps, node: Option
             .into_iter()
             .chain(problems::read_only_notice(&reports))
             .collect(),
-        history: History::merge(steps, &latency_bounds_seconds(), answered()),
+        history,
         hot_topics: hot_topics(answered(), |topic| {
             image.topic(topic).is_some() && may_see(ResourceType::Topic, topic)
         }),
