@@ -3,8 +3,10 @@
 //! A scan fetches from all partitions in rounds and offers the matching records to a [`Page`], which keeps those that
 //! come first. It leaves a partition as soon as that has nothing more to offer. `forward` reads on from a [`Cursor`],
 //! and `latest` reads backwards from the end. `decoding` adds the text of keys and values that have a schema.
+//! `export` reads chosen records whole, without a page.
 
 mod decoding;
+mod export;
 mod forward;
 mod latest;
 mod page;
@@ -27,6 +29,7 @@ use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
 pub use decoding::{Decode, Decoded};
+pub use export::ExportError;
 pub use forward::Cursor;
 pub use page::{Field, ScannedRecord};
 
@@ -65,6 +68,7 @@ pub struct Scan<'a> {
     page: Page,
     budget: Budget,
     scanned: u64,
+    exported_bytes: usize,
     errors: BTreeMap<i32, String>,
     local_starts: Option<PerTopic<(i64, i64)>>,
 }
@@ -136,6 +140,7 @@ impl<'a> Scan<'a> {
                 has_progress: false,
             },
             scanned: 0,
+            exported_bytes: 0,
             errors: BTreeMap::new(),
             local_starts: None,
         })

@@ -15,9 +15,14 @@ use crate::support::calls::{create_topic, describe_topic};
 use crate::support::certificates::Authority;
 use crate::support::{Broker, Settings};
 
+const EXPORT: &str = "/v1/topics/orders/records/export";
 const RECORDS: &str = "/v1/topics/orders/records";
 const AUTHORIZER: &str =
     "authorizer.class.name = 'org.apache.kafka.metadata.authorizer.StandardAuthorizer'";
+
+fn first_record() -> Value {
+    json!({"records": [{"partition": 0, "offset": 0}]})
+}
 
 fn record() -> Value {
     json!({"key": null, "value": "hello"})
@@ -88,6 +93,8 @@ fn without_authentication_other_sites_get_nothing_and_other_hosts_no_records() {
         remote.get(RECORDS),
         remote.post(RECORDS, record()),
         remote.delete("/v1/topics/orders"),
+        remote.delete(RECORDS),
+        remote.post(EXPORT, first_record()),
         http.with("forwarded", "for=127.0.0.1").get(RECORDS),
     ] {
         assert_mentions(
@@ -202,7 +209,11 @@ fn other_sites_are_refused(http: &Http) {
         ("sec-fetch-site", "same-site"),
     ] {
         let other = http.with(name, value);
-        for refused in [other.get(RECORDS), other.delete("/v1/topics/orders")] {
+        for refused in [
+            other.get(RECORDS),
+            other.delete("/v1/topics/orders"),
+            other.delete(RECORDS),
+        ] {
             assert_eq!(refused.error(403)["code"], "cross_origin", "{value}");
         }
     }
@@ -313,6 +324,8 @@ fn strangers_get_nothing(http: &Http) {
     }
     http.post(RECORDS, record()).error(401);
     http.delete("/v1/topics/orders").error(401);
+    http.delete(RECORDS).error(401);
+    http.post(EXPORT, first_record()).error(401);
     let session = http.get("/v1/session").ok();
     assert_eq!(
         (&session["login"], &session["principal"]),

@@ -193,6 +193,10 @@ fn a_user_sees_what_the_acls_allow() {
     app.send("PATCH", "/v1/topics/mine", Some(json!({"partitions": 2})))
         .error(403);
     app.delete("/v1/topics/mine").error(403);
+    app.delete("/v1/topics/mine/records").error(403);
+    let first = json!({"records": [{"partition": 0, "offset": 0}]});
+    app.post("/v1/topics/written/records/export", first)
+        .error(403);
     for (group, topic) in [("theirs", "mine"), ("ours", "written")] {
         let body = json!({"topic": topic, "to": "latest", "execute": true});
         app.post(&format!("/v1/group/reset?id={group}"), body)

@@ -7,10 +7,14 @@ use ringmain_engine::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub(super) fn refuse(name: &str, action: &str) -> Result<(), ApiError> {
     match [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
         false => Ok(()),
-        true => Err(ApiError::bad_request(format!(
-            "cannot {action} `{name}`: it is an internal topic, which the brokers manage; choose another topic"
-        ))),
+        true => Err(refusal(name, action)),
     }
+}
+
+pub(super) fn refusal(name: &str, action: &str) -> ApiError {
+    ApiError::bad_request(format!(
+        "cannot {action} `{name}`: it is an internal topic, which the brokers manage; choose another topic"
+    ))
 }
 
 /// Until it is true there is no group, and asking for a group's coordinator would create a topic.

@@ -7,6 +7,8 @@ mod clients;
 mod configs;
 mod cursor;
 mod disks;
+mod emptying;
+mod export;
 mod group_list;
 mod groups;
 mod internal_topics;
@@ -47,8 +49,11 @@ pub(super) fn routes() -> Router<Console> {
         )
         .route(
             "/v1/topics/{name}/records",
-            get(records::read).post(produce::produce),
+            get(records::read)
+                .post(produce::produce)
+                .delete(emptying::empty),
         )
+        .route("/v1/topics/{name}/records/export", post(export::export))
         .route("/v1/groups", get(group_list::list))
         .route("/v1/group", get(groups::describe).delete(groups::delete))
         .route("/v1/group/reset", post(offset_reset::reset))

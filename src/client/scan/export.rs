@@ -1,0 +1,139 @@
+//! Reads chosen records whole, as the JSON lines of `consume --json`. It gives all of them or fails.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::{SCAN_TIME_MAX, Scan, Span, Visitor};
+use crate::ClientError;
+use crate::record_json::PrintedRecord;
+use ringmain_protocol::contents::RecordContents;
+
+const EXPORT_TIME_MAX: Duration = Duration::from_secs(20);
+/// No further record is taken once the lines have this size.
+const EXPORT_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("partition {partition} cannot be read: {reason}")]
+    Unreadable { partition: i32, reason: String },
+    #[error(
+        "partition {partition} has no committed record at offset {offset}; it may have been deleted or compacted, so read the records again"
+    )]
+    Gone { partition: i32, offset: i64 },
+    #[error(
+        "the records exceed {} MiB as JSON; export fewer, or use `ringmain consume --json`", EXPORT_BYTES_MAX >> 20
+    )]
+    TooLarge,
+    #[error(
+        "the records were not read within {EXPORT_TIME_MAX:?}; export fewer, or use `ringmain consume --json`"
+    )]
+    TooSlow,
+}
+
+/// One partition's part of an export.
+struct Export {
+    span: Span,
+    /// The offsets that have no line yet.
+    wanted: BTreeSet<i64>,
+    lines: Vec<(i64, Vec<u8>)>,
+}
+
+impl Visitor for Export {
+    fn span(&mut self) -> &mut Span {
+        &mut self.span
+    }
+
+    fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
+        if scan.exported_bytes >= EXPORT_BYTES_MAX {
+            return false;
+        }
+        if self.wanted.remove(&record.offset.0) {
+            let printed =
+                PrintedRecord::new(&scan.topic.name, self.span.position.partition, record);
+            let mut line = serde_json::to_vec(&printed).expect("any record can be JSON");
+            line.push(b'\n');
+            scan.exported_bytes += line.len();
+            self.lines.push((record.offset.0, line));
+        }
+        true
+    }
+}
+
+impl Scan<'_> {
+    /// A line for each partition and offset, in their order. One that is repeated counts once. The filter does not apply.
+    pub fn export(mut self, records: &[(i32, i64)]) -> Result<Vec<u8>, ExportError> {
+        let deadline = Instant::now() + EXPORT_TIME_MAX;
+        let mut pending = self.plan_export(records)?;
+        let mut lines = BTreeMap::new();
+        while !pending.is_empty() {
+            if self.exported_bytes >= EXPORT_BYTES_MAX {
+                return Err(ExportError::TooLarge);
+            }
+            if Instant::now() >= deadline {
+                return Err(ExportError::TooSlow);
+            }
+            // The limits of a page apply to each round.
+            (self.budget.bytes, self.budget.deadline) = (0, Instant::now() + SCAN_TIME_MAX);
+            self.round(&mut pending)?;
+            for export in &mut pending {
+                let partition = export.span.position.partition;
+                let taken = export.lines.drain(..);
+                lines.extend(taken.map(|(offset, line)| ((partition, offset), line)));
+                self.skip_to_next(export)?;
+            }
+            pending.retain(|it| !it.wanted.is_empty());
+        }
+        let mut all = Vec::with_capacity(self.exported_bytes);
+        for line in records.iter().filter_map(|it| lines.remove(it)) {
+            all.extend_from_slice(&line);
+        }
+        Ok(all)
+    }
+
+    fn plan_export(&mut self, records: &[(i32, i64)]) -> Result<Vec<Export>, ExportError> {
+        let ranges = self.ranges();
+        let mut exports: BTreeMap<i32, Export> = BTreeMap::new();
+        for &(partition, offset) in records {
+            let partitions = &self.topic.partitions;
+            let place = partitions.binary_search_by_key(&partition, |it| it.index);
+            let has_offset = |place: &usize| matches!(ranges.get(*place), Some(Some((start, end))) if (*start..*end).contains(&offset));
+            let Some(place) = place.ok().filter(has_offset) else {
+                return Err(self.why_missing(partition, offset));
+            };
+            let export = exports.entry(partition).or_insert_with(|| Export {
+                span: self.span(place, offset, offset),
+                wanted: BTreeSet::new(),
+                lines: Vec::new(),
+            });
+            export.wanted.insert(offset);
+            export.span.position.offset = export.span.position.offset.min(offset);
+            export.span.end = export.span.end.max(offset + 1);
+        }
+        Ok(exports.into_values().collect())
+    }
+
+    /// Fails if the last round has passed a wanted offset, or could not read the partition.
+    fn skip_to_next(&mut self, export: &mut Export) -> Result<(), ExportError> {
+        let span = &mut export.span;
+        let Some(&next) = export.wanted.first() else {
+            return Ok(());
+        };
+        let partition = span.position.partition;
+        if next < span.position.offset || (span.is_closed && self.errors.contains_key(&partition)) {
+            return Err(self.why_missing(partition, next));
+        }
+        if next > span.position.offset {
+            *span = self.span(span.place, next, span.end);
+        }
+        Ok(())
+    }
+
+    fn why_missing(&mut self, partition: i32, offset: i64) -> ExportError {
+        match self.errors.remove(&partition) {
+            Some(reason) => ExportError::Unreadable { partition, reason },
+            None => ExportError::Gone { partition, offset },
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Deletes all current records of a topic, as `ringmain topic delete-records --before end` does.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use axum::http::StatusCode;
+use kafka_protocol::ResponseError::PolicyViolation;
+use serde::Serialize;
+
+use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
+use crate::console::{ApiError, Json, Need, Path, Session};
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
+use ringmain_base::text::{counted, listed};
+use ringmain_client::survey::Survey;
+use ringmain_client::{ClientError, Cluster, TopicInfo};
+use ringmain_security::acl::{Operation, ResourceType};
+
+/// Partitions that an error names.
+const NAMED_MAX: usize = 10;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Emptied {
+    name: String,
+    /// Counts offsets, so it includes transaction markers and gaps from compaction.
+    deleted: u64,
+}
+
+pub(super) async fn empty(
+    session: Session,
+    Path(name): Path<String>,
+) -> Result<Json<Emptied>, ApiError> {
+    check_topic_name(&name)?;
+    session.require_changes()?;
+    // An empty topic takes no request that a broker could refuse.
+    session.require(Operation::Delete, ResourceType::Topic, &name)?;
+    if name == SCHEMAS_TOPIC {
+        return Err(ApiError::bad_request(format!(
+            "cannot empty `{name}`: it is an internal topic, which holds the schema registry; delete subjects instead"
+        )));
+    }
+    let image = session.state().image();
+    let is_mirror =
+        (image.topic(&name)).is_some_and(|it| image.links().unpromoted(it.id).is_some());
+    let need = Need::Change(format!("delete records of topic {name}"));
+    let empty = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let topic = find_topic(cluster, &name)?;
+        if topic.is_internal {
+            return Err(internal_topics::refusal(&name, "empty"));
+        }
+        if is_mirror {
+            return Err(ApiError::bad_request(format!(
+                "cannot empty `{name}`: a link copies it from another cluster; delete the records there, or promote the link first"
+            )));
+        }
+        let outcome = delete_all(cluster, &topic)?;
+        match outcome.failure {
+            Some(error) if outcome.deleted == 0 => Err(error),
+            // The audit log must have a partial deletion too.
+            _ => Ok((name, outcome)),
+        }
+    };
+    let (name, outcome) = session.kafka(need, empty).await?;
+    let Outcome {
+        deleted,
+        left,
+        failure,
+    } = outcome;
+    let Some(failure) = failure else {
+        return Ok(Json(Emptied { name, deleted }));
+    };
+    let message = format!(
+        "`{name}` is only partly emptied: deleted {}, but {} may still have records ({}): {}",
+        counted(deleted, "record"),
+        counted(left.len() as u64, "partition"),
+        listed(left.iter().take(NAMED_MAX), left.len()),
+        failure.message
+    );
+    Err(ApiError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "partly_emptied",
+        message,
+    ))
+}
+
+struct Outcome {
+    deleted: u64,
+    /// The partitions that are not known to be emptied.
+    left: Vec<i32>,
+    /// Why one of them is not.
+    failure: Option<ApiError>,
+}
+
+/// Goes on without the partitions that are offline.
+fn delete_all(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Outcome, ApiError> {
+    let found = Survey::new(cluster)?.ranges(slice::from_ref(topic), false);
+    let ranges: Vec<_> = found.into_values().flatten().collect();
+    let (mut ends, mut starts) = (BTreeMap::new(), BTreeMap::new());
+    for (partition, range) in &ranges {
+        ends.extend(
+            range
+                .iter()
+                .filter(|it| it.0 < it.1)
+                .map(|it| (*partition, it.1)),
+        );
+    }
+    let result = cluster.delete_records(topic, &ends, CHANGE_TIMEOUT_MS, &mut starts);
+    let mut outcome = Outcome {
+        deleted: 0,
+        left: Vec::new(),
+        failure: result.err().map(|it| refusal(&topic.name, it)),
+    };
+    for (partition, range) in ranges {
+        match range {
+            Ok((start, end)) if start == end || starts.contains_key(&partition) => {
+                outcome.deleted = outcome.deleted.saturating_add(end.abs_diff(start));
+            }
+            Ok(_) => outcome.left.push(partition),
+            Err(gap) => {
+                outcome.left.push(partition);
+                let message = format!("cannot empty partition {partition}: {gap}");
+                outcome
+                    .failure
+                    .get_or_insert(ApiError::unavailable(message));
+            }
+        }
+    }
+    Ok(outcome)
+}
+
+fn refusal(name: &str, error: ClientError) -> ApiError {
+    let is_compacted =
+        matches!(error, ClientError::Refused { code, .. } if code == PolicyViolation.code());
+    let mut refusal = ApiError::from(error);
+    if is_compacted {
+        refusal.message = format!(
+            "cannot empty `{name}`: it is only compacted. Set its `cleanup.policy` to `compact,delete`, empty it, and set the policy back, or retention will apply"
+        );
+    }
+    refusal
+}
