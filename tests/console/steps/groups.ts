@@ -75,7 +75,7 @@ export const groups: Steps = {
     await tab.see("Skips 55");
     await tab.dialog.getByRole("checkbox").check();
     await tab.click("Reset 1 offset");
-    await tab.see("Set 1 offset");
+    await tab.see(/^Set 1 offset/);
     assert.equal(JSON.parse(await cluster.ringmain("group", "describe", "workers", "--json")).lag, 0);
 
     await tab.click("Delete group");
