@@ -4,6 +4,7 @@ import { parseArgs } from "node:util";
 import type { Browser } from "playwright-core";
 import { administration } from "./steps/administration";
 import { clients } from "./steps/clients";
+import { exportAndEmpty } from "./steps/export";
 import { failures } from "./steps/failures";
 import { groups } from "./steps/groups";
 import { login, securedSettings } from "./steps/login";
@@ -66,6 +67,7 @@ async function main(): Promise<void> {
     ...administration,
     ...shell,
     ...operations,
+    ...exportAndEmpty,
     ...failures,
   });
   stopAll();

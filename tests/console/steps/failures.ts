@@ -1,7 +1,18 @@
+import assert from "node:assert/strict";
+import type { Overview } from "../../../src/node/console/web/src/types";
+import { eventually } from "../support/processes";
 import type { Steps } from "../support/step";
+import { confirmEmptying, produce } from "./export";
 
 export const failures: Steps = {
   async "with a node killed, the pages say so and go on working"(tab, cluster) {
+    // Each node has the only copy of one partition.
+    await cluster.ringmain("topic", "create", "spread", "-p", "3", "-r", "1", "--config", "min.insync.replicas=1");
+    await produce(
+      cluster,
+      "spread",
+      [0, 1, 2].map((partition) => JSON.stringify({ partition, value: "v" })).join("\n"),
+    );
     await tab.go("/");
     await tab.see("3 of 3");
     cluster.nodes[2]?.kill();
@@ -31,6 +42,33 @@ export const failures: Steps = {
     await tab.see("No hanging transactions");
     await tab.go("/reassignments");
     await tab.see("No replica is moving");
+  },
+
+  async "emptying a topic names the partitions that it could not empty"(tab, cluster) {
+    await tab.go("/topics/spread");
+    await tab.see("3 partitions · 1 replica");
+    await confirmEmptying(tab, "spread");
+    await tab.see(/only partly emptied: deleted 2 records, but 1 partition may still have records/, tab.dialog);
+    await tab.click("Cancel");
+    await cluster.ringmain("topic", "delete", "spread");
+  },
+
+  async "charts mark the time for which a node is down, or has lost its history"(tab, cluster) {
+    const chart = (name: string) => tab.page.getByRole("region", { name, exact: true });
+    const marked = /No data from .*nodes? [\d–, ]*3 from \d\d:\d\d:\d\d to /;
+    await tab.go("/topics/orders?tab=throughput");
+    for (const name of ["Throughput", "Records produced"]) await tab.see(marked, chart(name));
+
+    cluster.nodes[2]?.restart();
+    await eventually(async () => {
+      const { history } = await tab.api<Overview>("/v1/overview?window_seconds=300");
+      const [lost] = history.missing.filter((it) => it.node_id === 3);
+      assert.equal(lost?.from_ms, history.time_ms[0]);
+      assert(lost && lost.to_ms < (history.time_ms.at(-5) ?? 0), "the mark ends where the node has returned");
+    });
+    await tab.go("/?window=300");
+    for (const name of ["Throughput", "Produce latency"]) await tab.see(marked, chart(name));
+    await tab.screenshot("overview-restarted");
   },
 
   async "with its own node killed, the page marks its data as stale"(tab, cluster) {

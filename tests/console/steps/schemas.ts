@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import type { Tab } from "../support/browser";
 import type { Steps } from "../support/step";
 import { kcat, markup } from "../support/workload";
+import { exported, produce, stored } from "./export";
 
 export const registrySettings = { "ringmain.schema.registry.listen": "127.0.0.1:0" };
 
@@ -62,6 +63,15 @@ export const schemas: Steps = {
     await tab.see('"Order"', region(tab, "Schema"));
     await tab.follow("avro-value");
     await tab.see("1 version · Compatibility BACKWARD (inherited)");
+  },
+
+  async "a record that is shown decoded is exported as it is stored"(tab, cluster) {
+    await tab.go("/topics/avro?tab=records&from=start");
+    await tab.see('"paid"', tab.rows("Records"));
+    await post(tab, "/v1/topics", { name: "avro-copy", partitions: 1 });
+    await produce(cluster, "avro-copy", await exported(tab));
+    assert.ok(stored(cluster, "avro-copy", 0).includes("\0\0\0\0\x01\x08paid\n"));
+    assert.equal(stored(cluster, "avro-copy", 0), stored(cluster, "avro", 0));
   },
 
   async "a refused schema names the field and the rule, and a new version shows its changes"(tab) {

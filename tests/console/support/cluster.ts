@@ -12,6 +12,8 @@ export interface Node {
   admin: string;
   dataDir: string;
   kill(): void;
+  /** After `kill`. It does not wait until the node is ready. */
+  restart(): void;
 }
 
 export interface Cluster {
@@ -84,15 +86,22 @@ export async function startCluster(
       ...settings,
     };
     const overrides = Object.entries(config).flatMap(([name, value]) => ["--override", `${name}=${value}`]);
-    const child = start(binary, ["serve", "--cores", twoCores(), ...overrides]);
-    child.stdout.resume();
-    child.stderr.pipe(createWriteStream(`${dataDir}.log`));
+    const serve = () => {
+      const child = start(binary, ["serve", "--cores", twoCores(), ...overrides]);
+      child.stdout.resume();
+      child.stderr.pipe(createWriteStream(`${dataDir}.log`, { flags: "a" }));
+      return child;
+    };
+    let child = serve();
     return {
       id,
       port: port(id, 0),
       admin: `${certificate ? "https" : "http"}://${address(id, 3)}`,
       dataDir,
       kill: () => child.kill("SIGKILL"),
+      restart: () => {
+        child = serve();
+      },
     };
   }) as Cluster["nodes"];
 

@@ -19,6 +19,13 @@ export interface Session {
   restricted: string | null;
 }
 
+/** A time for which a series lacks a node's history. `to_ms` is the end of the last such step. */
+export interface MissingRange {
+  node_id: number;
+  from_ms: number;
+  to_ms: number;
+}
+
 /** Columns of equal length. Null is a gap. */
 export interface History {
   time_ms: number[];
@@ -27,6 +34,7 @@ export interface History {
   in_records_per_second: (number | null)[];
   produce_p50_seconds: (number | null)[];
   produce_p99_seconds: (number | null)[];
+  missing: MissingRange[];
 }
 
 export interface Problem {
@@ -242,6 +250,7 @@ export interface TopicHistory extends Incomplete {
   in_bytes_per_second: (number | null)[];
   out_bytes_per_second: (number | null)[];
   in_records_per_second: (number | null)[];
+  missing: MissingRange[];
 }
 
 /** The first bytes of a key, value or header value. Null stands for Kafka's null. */
@@ -279,6 +288,8 @@ export interface KafkaRecord {
  * records, or an offset) or `from_time_ms` or `cursor`, `filter` (a substring of key, value or header), `limit` (default
  * 50, at most 500) and `wait_ms` (at most 5000, to follow).
  * POST {partition?, key, value, headers?: {key, value}[], encoding?: "text" | "base64" | "schema"} answers {partition, offset}.
+ * DELETE empties the topic, and answers {name, deleted}.
+ * POST to records/export with {topic_id?, records: {partition, offset}[]} answers those records as JSON lines.
  */
 export interface Records {
   /** Oldest first. */
@@ -331,6 +342,7 @@ export interface Group extends Incomplete {
 export interface LagHistory {
   time_ms: number[];
   lag: (number | null)[];
+  missing: MissingRange[];
 }
 
 /** POST /v1/group/reset?id=ID. Nothing changes unless `execute` is true. */

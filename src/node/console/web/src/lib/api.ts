@@ -21,7 +21,11 @@ export const asApiError = (error: unknown) => (error instanceof ApiError ? error
 /** Counts the responses that asked for a log-in. */
 export const loginDemands = createStore(0);
 
-async function request<T>(path: string, init: RequestInit): Promise<T> {
+async function request<T>(
+  path: string,
+  init: RequestInit,
+  read = (it: Response): Promise<unknown> => it.json(),
+): Promise<T> {
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
   const signal = init.signal ? AbortSignal.any([init.signal, timeout]) : timeout;
   // The node then ignores a Basic password that the browser has cached, which would outlast a log-out.
@@ -32,7 +36,7 @@ async function request<T>(path: string, init: RequestInit): Promise<T> {
   } catch {
     throw new ApiError(0, "This node does not respond. Check that it runs, or open the console on another node.");
   }
-  const body: unknown = await response.json().catch(() => undefined);
+  const body: unknown = await (response.ok ? read(response) : response.json()).catch(() => undefined);
   if (response.ok && body !== undefined) return body as T;
   if (response.status === 401 && path !== "/v1/session") loginDemands.set(loginDemands.get() + 1);
   const { message, code } = (body as Partial<ApiFailure> | null | undefined)?.error ?? {};
@@ -41,6 +45,16 @@ async function request<T>(path: string, init: RequestInit): Promise<T> {
 
 export const get = <T>(path: string, signal: AbortSignal) => request<T>(path, { signal });
 
+const withJson = (method: string, body?: object): RequestInit => ({
+  method,
+  headers: { "Content-Type": "application/json" },
+  body: JSON.stringify(body),
+});
+
 export function send<T = unknown>(method: "POST" | "PATCH" | "DELETE", path: string, body?: object): Promise<T> {
-  return request<T>(path, { method, headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+  return request<T>(path, withJson(method, body));
 }
+
+/** For a response that is saved as it is. */
+export const postForBlob = (path: string, body: object) =>
+  request<Blob>(path, withJson("POST", body), (it) => it.blob());

@@ -4,7 +4,9 @@ import { clock, type Format } from "../lib/format";
 import { latest } from "../lib/series";
 import { useTheme } from "../lib/theme";
 import { useWidth } from "../lib/useWidth";
+import type { MissingRange } from "../types";
 import { Card } from "./Card";
+import { type Band, describeBands, drawBands, toBands } from "./chartBands";
 import { CHART_HEIGHT, chartOptions, PALETTES } from "./chartOptions";
 
 interface Props {
@@ -12,24 +14,35 @@ interface Props {
   times: number[];
   /** One or two. */
   series: { label: string; values: (number | null)[] }[];
+  /** These times are hatched, and named below the chart. */
+  missing: MissingRange[];
   format: Format;
   /** Shown while there is nothing to draw. */
   empty?: string;
 }
 
 /** Lines over time. The legend shows the values under the pointer, or the newest. */
-export function ChartCard({ title, times, series, format, empty = "Collecting samples…" }: Props) {
+export function ChartCard({ title, times, series, missing, format, empty = "Collecting samples…" }: Props) {
   const theme = useTheme();
   const [ref, width] = useWidth();
   const plot = useRef<uPlot>();
   const [pointed, setPointed] = useState<number | null>(null);
+  const bands = useRef<Band[]>([]);
+  bands.current = toBands(missing);
   const lines = series.length;
   const drawable = times.length > 1 && series.some(({ values }) => values.some((value) => value !== null));
 
   useEffect(() => {
     if (!ref.current || width === 0 || !drawable) return;
-    const hooks = { setCursor: [(self: uPlot) => setPointed(self.cursor.idx ?? null)] };
-    plot.current = new uPlot({ ...chartOptions(theme, lines, format), width, hooks }, undefined, ref.current);
+    const hooks = {
+      setCursor: [(self: uPlot) => setPointed(self.cursor.idx ?? null)],
+      drawAxes: [(self: uPlot) => drawBands(self, bands.current, PALETTES[theme].text)],
+    };
+    // A band can lie before the first value, as when the node that had those values is down.
+    const range: uPlot.Range.Function = (_plot, min, max) => [Math.min(min, bands.current[0]?.from ?? min), max];
+    const options = chartOptions(theme, lines, format);
+    const scales = { ...options.scales, x: { range } };
+    plot.current = new uPlot({ ...options, scales, width, hooks }, undefined, ref.current);
     return () => {
       plot.current?.destroy();
       plot.current = undefined;
@@ -57,6 +70,12 @@ export function ChartCard({ title, times, series, format, empty = "Collecting sa
         <div ref={ref} role="img" aria-label={`Chart: ${title}`} />
         {!drawable && <p>{empty}</p>}
       </div>
+      {missing.length > 0 && (
+        <p class="chart-missing">
+          <i />
+          {describeBands(bands.current)}
+        </p>
+      )}
     </Card>
   );
 }

@@ -23,6 +23,7 @@ const PATHS = {
   lock: "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7",
   empty: "M2 9l2-6h8l2 6v4H2zM2 9h3.5l1 1.5h3l1-1.5H14",
   copy: "M5.5 5.5h8v8h-8zM10.5 3V2.5h-8v8H3",
+  download: "M8 2v8.5L4.5 7M8 10.5L11.5 7M2.5 13.5h11",
   play: "M4.5 3l8 5-8 5z",
   pause: "M5.5 3v10m5-10v10",
   refresh: "M13.5 8a5.5 5.5 0 1 1-1.8-4L13.5 6m0-3.5V6H10",

@@ -20,7 +20,7 @@ export function chartOptions(theme: Theme, series: number, format: Format): Omit
   return {
     height: CHART_HEIGHT,
     ms: 1,
-    padding: [10, 28, 0, 0],
+    padding: [16, 28, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 } },
     scales: { y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.1 : 1] } },

@@ -48,6 +48,7 @@ function LagChart({ id }: { id: string }) {
     <ChartCard
       title="Lag over time"
       times={current?.time_ms ?? []}
+      missing={current?.missing ?? []}
       series={[{ label: "Records", values: current?.lag ?? [] }]}
       format={compact}
       empty={error?.message}

@@ -8,6 +8,7 @@ export function Charts({ history }: { history: History }) {
       <ChartCard
         title="Throughput"
         times={history.time_ms}
+        missing={history.missing}
         format={rate}
         series={[
           { label: "In", values: history.in_bytes_per_second },
@@ -17,6 +18,7 @@ export function Charts({ history }: { history: History }) {
       <ChartCard
         title="Produce latency"
         times={history.time_ms}
+        missing={history.missing}
         format={latency}
         empty="No produce requests in this period"
         series={[

@@ -47,7 +47,7 @@ export function RecordBrowser({ topic }: { topic: Topic }) {
           Follow
         </Button>
       </div>
-      <RecordList key={JSON.stringify(query)} query={query} follow={follow} format={format} />
+      <RecordList key={JSON.stringify([topic.id, query])} topic={topic} query={query} follow={follow} format={format} />
     </>
   );
 }

@@ -1,11 +1,13 @@
 import { count, plural } from "../../lib/format";
-import type { Records } from "../../types";
+import { useSubmit } from "../../lib/useSubmit";
+import type { Records, Topic } from "../../types";
 import { Button } from "../../ui/Button";
 import { Card } from "../../ui/Card";
 import { Loaded } from "../../ui/Loaded";
 import { Missing } from "../../ui/Missing";
 import { Empty, Notice } from "../../ui/Notice";
 import { Prose } from "../../ui/Prose";
+import { exportRecords } from "./exportRecords";
 import type { PayloadFormat } from "./Payload";
 import type { RecordQuery } from "./query";
 import { RecordTable } from "./RecordTable";
@@ -23,8 +25,16 @@ function summary({ records, scanned, limited, at_end }: Records, query: RecordQu
   return facts.filter(Boolean).join(" · ");
 }
 
-export function RecordList({ query, follow, format }: { query: RecordQuery; follow: boolean; format: PayloadFormat }) {
+interface Props {
+  topic: Topic;
+  query: RecordQuery;
+  follow: boolean;
+  format: PayloadFormat;
+}
+
+export function RecordList({ topic, query, follow, format }: Props) {
   const feed = useRecords(query, follow);
+  const saving = useSubmit(() => exportRecords(topic, feed.data?.records ?? []));
   const newestFirst = query.from === "latest";
   return (
     <Loaded resource={feed}>
@@ -37,9 +47,25 @@ export function RecordList({ query, follow, format }: { query: RecordQuery; foll
               <Prose value={data.decoding_problem} />
             </Notice>
           )}
+          {saving.error && (
+            <Notice tone="critical">
+              <strong>Nothing was exported.</strong> <Prose value={saving.error} />
+            </Notice>
+          )}
           <Card>
             <div class="card-status">
               <span class={follow ? "live" : undefined}>{summary(data, query, follow)}</span>
+              {data.records.length > 0 && (
+                <Button
+                  kind="quiet"
+                  icon="download"
+                  title="Save these records as JSON lines for ringmain produce --json"
+                  aria-disabled={saving.busy}
+                  onClick={saving.submit}
+                >
+                  Export
+                </Button>
+              )}
               {!follow && (
                 <Button kind="quiet" icon="refresh" aria-disabled={feed.busy} onClick={feed.reload}>
                   Refresh

@@ -17,6 +17,7 @@ export function Throughput({ name }: { name: string }) {
             <ChartCard
               title="Throughput"
               times={history.time_ms}
+              missing={history.missing}
               format={rate}
               series={[
                 { label: "In", values: history.in_bytes_per_second },
@@ -26,6 +27,7 @@ export function Throughput({ name }: { name: string }) {
             <ChartCard
               title="Records produced"
               times={history.time_ms}
+              missing={history.missing}
               format={compact}
               series={[{ label: "Per second", values: history.in_records_per_second }]}
             />

@@ -1,3 +1,4 @@
+import { useState } from "preact/hooks";
 import { plural, size } from "../../lib/format";
 import { choiceParam, useRoute } from "../../lib/router";
 import { sum } from "../../lib/series";
@@ -18,6 +19,7 @@ import { TopicSubjects } from "../schemas/SubjectList";
 import { AddPartitions } from "./AddPartitions";
 import { Consumers } from "./Consumers";
 import { DeleteTopic } from "./DeleteTopic";
+import { EmptyTopic } from "./EmptyTopic";
 import { Partitions } from "./Partitions";
 import { Throughput } from "./Throughput";
 import { TopicCores } from "./TopicCores";
@@ -44,11 +46,17 @@ function describe({ id, partitions: { total, items } }: Topic): string {
   return facts.filter(Boolean).join(" · ");
 }
 
-function Actions({ topic, onChange }: { topic: Topic; onChange(): void }) {
+function Actions({ topic, onChange, onEmptied }: { topic: Topic; onChange(): void; onEmptied(): void }) {
   return (
     <>
       <ChangeButton kind="danger" dialog={(close) => <DeleteTopic name={topic.name} onClose={close} />}>
         Delete topic
+      </ChangeButton>
+      <ChangeButton
+        kind="danger"
+        dialog={(close) => <EmptyTopic name={topic.name} onChange={onEmptied} onClose={close} />}
+      >
+        Empty topic
       </ChangeButton>
       <ChangeButton dialog={(close) => <AddPartitions topic={topic} onChange={onChange} onClose={close} />}>
         Add partitions
@@ -88,10 +96,16 @@ export function TopicPage({ name }: { name: string }) {
     3000,
   );
   const { data, reload } = resource;
+  // The record browser starts anew whenever this changes.
+  const [timesEmptied, setTimesEmptied] = useState(0);
+  function onEmptied() {
+    setTimesEmptied((times) => times + 1);
+    reload();
+  }
   return (
     <>
       <PageHeader title={name} parent={{ title: "Topics", href: "#/topics" }} note={data ? describe(data) : "\u00a0"}>
-        {data && !data.is_internal && <Actions topic={data} onChange={reload} />}
+        {data && !data.is_internal && <Actions topic={data} onChange={reload} onEmptied={onEmptied} />}
       </PageHeader>
       <Tabs
         current={tab}
@@ -101,7 +115,7 @@ export function TopicPage({ name }: { name: string }) {
         {(topic) => (
           <>
             {tab === "partitions" && <Partitions topic={topic} />}
-            {tab === "records" && <RecordBrowser topic={topic} />}
+            {tab === "records" && <RecordBrowser key={timesEmptied} topic={topic} />}
             {tab === "schemas" && <TopicSubjects name={topic.name} />}
             {tab === "consumers" && <Consumers name={topic.name} />}
             {tab === "throughput" && <Throughput name={topic.name} />}
