@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use crate::controllers::ControllerArgs;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::counted;
 use ringmain_client::{Client, ClientError, Cluster};
@@ -21,6 +22,7 @@ Examples:
   ringmain acl add --allow User:bob --consumer --topic orders --group billing
   ringmain acl list --topic orders
   ringmain acl remove --principal User:bob
+  ringmain acl list --bootstrap-controller 10.0.0.1:9093
 
 The brokers need an authorizer.class.name.")]
 pub(super) struct AclArgs {
@@ -57,6 +59,8 @@ struct CommonArgs {
     json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    controllers: ControllerArgs,
 }
 
 #[derive(Debug, Args)]
@@ -98,13 +102,14 @@ pub(super) fn run(args: AclArgs) -> Result<(), Failure> {
 }
 
 fn list(args: &FilterArgs) -> Result<(), Failure> {
-    let acls = find(&mut args.common.connect.connect()?, args, true)?;
+    let mut cluster = args.common.controllers.connect(&args.common.connect)?;
+    let acls = find(&mut cluster, args, true)?;
     print_result(args.common.json, &acls, || table(&acls))
 }
 
 fn add(args: &CommonArgs) -> Result<(), Failure> {
     let acls = Vec::from_iter(args.selection.to_add().map_err(Failure::usage)?);
-    let mut cluster = args.connect.connect()?;
+    let mut cluster = args.controllers.connect(&args.connect)?;
     let (added, outcome) = cluster.change_acls(&acls, "cannot add ACLs", Client::create_acls);
     cluster.await_acls(&added, true);
     report(args, "added", &added, outcome)
@@ -117,7 +122,7 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
             "give a principal or a resource, such as --principal User:alice or --topic orders; `ringmain acl list` shows what there is",
         ));
     }
-    let mut cluster = common.connect.connect()?;
+    let mut cluster = common.controllers.connect(&common.connect)?;
     let acls = find(&mut cluster, &args.filter, false)?;
     if acls.is_empty() {
         return Err(Failure::run(

@@ -33,6 +33,8 @@ mod cores;
 mod dedicated;
 mod dev;
 mod disks;
+mod elections;
+mod features;
 mod placement;
 mod reassignments;
 mod rebuild_metadata;
@@ -67,6 +69,8 @@ enum ClusterCommand {
     #[command(after_help = "Examples:\n  ringmain cluster unregister 4")]
     Unregister(scaling::MembershipArgs),
     Reassignments(reassignments::ReassignmentsArgs),
+    ElectLeaders(elections::ElectArgs),
+    Features(features::FeaturesArgs),
     Dev(dev::DevArgs),
     /// Make a running node a voter of the metadata quorum.
     AddVoter(voters::VoterArgs),
@@ -124,6 +128,8 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
         ClusterCommand::Recommission(args) => scaling::recommission(&args),
         ClusterCommand::Unregister(args) => scaling::unregister(&args),
         ClusterCommand::Reassignments(args) => reassignments::run(&args),
+        ClusterCommand::ElectLeaders(args) => elections::run(&args),
+        ClusterCommand::Features(args) => features::run(&args),
         ClusterCommand::Dev(args) => dev::run(&args),
         ClusterCommand::AddVoter(args) => voters::set_voter(&args, true),
         ClusterCommand::RemoveVoter(args) => voters::set_voter(&args, false),

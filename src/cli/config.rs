@@ -1,4 +1,4 @@
-//! `ringmain config`: the settings of running brokers.
+//! `ringmain config`: the settings of running brokers, and of groups.
 
 mod client_metrics;
 mod get;
@@ -8,9 +8,11 @@ pub(super) mod surprises;
 
 use std::collections::BTreeMap;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::controllers::ControllerArgs;
 use super::topic::joined;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::broker_configs::Scope;
@@ -18,11 +20,12 @@ use ringmain_client::configs::{ConfigChange, ConfigSource};
 use ringmain_client::{BrokerInfo, Cluster};
 use ringmain_config::families::identity;
 use ringmain_config::per_core::node_wide_key;
+use ringmain_config::units::plain_broker_value;
 use ringmain_tools::command::options::{ConnectArgs, distinct, parse_broker_setting};
 use ringmain_tools::command::{Failure, tell};
 use ringmain_tools::output::{print_json, print_line};
 
-/// Show and change the settings of running brokers.
+/// Show and change the settings of running brokers, and of groups.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -30,6 +33,7 @@ Examples:
   ringmain config get log.retention.ms
   ringmain config set log.retention.ms=1d          # the default for all brokers
   ringmain config set max.connections=5000 --broker 2
+  ringmain config set share.record.lock.duration.ms=45s --group workers
   ringmain config unset log.retention.ms
   ringmain config log-level ringmain.storage=debug
   ringmain config client-metrics all --metrics '*' # have clients push their metrics
@@ -50,7 +54,7 @@ enum ConfigCommand {
     ClientMetrics(client_metrics::ClientMetricsArgs),
 }
 
-/// Change dynamic settings of one broker, or the default for all brokers.
+/// Change dynamic settings of one broker or group, or the default for all brokers.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -58,6 +62,7 @@ Examples:
   ringmain config set max.connections=5000 --broker 2
   ringmain config set ringmain.core.0-3.poll.us=50 --broker 2
   ringmain config set ringmain.pool.fast.cores=2-3 ringmain.pool.fast.listeners=FAST
+  ringmain config set consumer.session.timeout.ms=55s --group billing
 
 The changes apply together, without a restart, and are stored in the cluster's metadata. Sizes and
 times take units. `ringmain.core.LIST.` can precede poll.us, tail.cache.bytes, direct.bytes,
@@ -70,12 +75,14 @@ struct SetArgs {
     target: TargetArgs,
 }
 
-/// Remove dynamic settings of one broker, or the default for all brokers.
+/// Remove dynamic settings of one broker or group, or the default for all brokers.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain config unset log.retention.ms
-  ringmain config unset max.connections --broker 2")]
+  ringmain config unset max.connections --broker 2
+  ringmain config unset consumer.session.timeout.ms --group billing
+  ringmain config unset max.connections --broker 2 --bootstrap-controller 10.0.0.1:9093")]
 struct UnsetArgs {
     /// Settings to remove
     #[arg(required = true, value_name = "NAME")]
@@ -89,16 +96,24 @@ struct TargetArgs {
     /// Change only this broker [default: the cluster default]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
+    /// Change this consumer group or share group, which need not exist yet
+    #[arg(long, conflicts_with = "broker", value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    controllers: ControllerArgs,
 }
 
 pub(super) fn run(args: ConfigArgs) -> Result<(), Failure> {
     match args.command {
         ConfigCommand::Get(args) => get::run(&args),
+        ConfigCommand::Set(args) if args.target.group.is_some() => {
+            alter(&args.target, &plain_group_values(&args.settings)?, &[])
+        }
         ConfigCommand::Set(args) => alter(&args.target, &args.settings, &[]),
         ConfigCommand::Unset(args) => alter(&args.target, &[], &distinct(&args.names)),
         ConfigCommand::LogLevel(args) => log_level::run(&args),
@@ -106,37 +121,82 @@ pub(super) fn run(args: ConfigArgs) -> Result<(), Failure> {
     }
 }
 
-/// The live brokers, or the one with this id.
+/// A group's setting takes the units of the broker setting that it overrides.
+fn plain_group_values(settings: &[(String, String)]) -> Result<Vec<(String, String)>, Failure> {
+    let plain = |(name, value): &(String, String)| {
+        let plain = plain_broker_value(&format!("group.{name}"), value).map_err(|it| {
+            Failure::usage(format!("invalid value '{name}={value}': {}", it.reason))
+        })?;
+        Ok((name.clone(), plain))
+    };
+    settings.iter().map(plain).collect()
+}
+
+/// The live brokers, or the one with this id. With `--bootstrap-controller`, the same of the voters.
 fn select_brokers(cluster: &mut Cluster, id: Option<i32>) -> Result<Vec<BrokerInfo>, Failure> {
     let mut brokers = cluster.live_brokers()?;
     if let Some(id) = id {
         let live: Vec<i32> = brokers.iter().map(|it| it.id).collect();
         if !live.contains(&id) {
-            return Err(Failure::run(format!(
-                "broker {id} is unknown or not running; the live brokers are {}",
-                joined(&live)
-            )));
+            let live = joined(&live);
+            return Err(Failure::run(match cluster.uses_controllers() {
+                true => format!(
+                    "node {id} is none of the voters ({live}), so only it can show its settings; use --bootstrap"
+                ),
+                false => {
+                    format!("broker {id} is unknown or not running; the live brokers are {live}")
+                }
+            }));
         }
         brokers.retain(|it| it.id == id);
+    }
+    // Controllers also list the voters that are down.
+    if cluster.uses_controllers() {
+        let mut live = Vec::new();
+        for voter in brokers {
+            match cluster.broker(&voter.address) {
+                Ok(_) => live.push(voter),
+                Err(error) if id.is_some() => return Err(error.into()),
+                Err(_) => tell(&format!(
+                    "voter {} at {} is unreachable, and is left out",
+                    voter.id, voter.address
+                )),
+            }
+        }
+        return Ok(live);
     }
     Ok(brokers)
 }
 
 fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<(), Failure> {
-    let mut cluster = args.connect.connect()?;
-    let brokers = select_brokers(&mut cluster, args.broker)?;
-    let own = brokers.iter().find(|it| Some(it.id) == args.broker);
-    let scope = own.map_or(Scope::ClusterDefault, Scope::Broker);
-    let target = match args.broker {
-        Some(id) => format!("for broker {id}"),
-        None => "as cluster default".to_owned(),
+    let mut cluster = args.controllers.connect(&args.connect)?;
+    // The active controller takes changes for any node, whether or not it runs.
+    let brokers = match cluster.uses_controllers() {
+        true => Vec::new(),
+        false => select_brokers(&mut cluster, args.broker)?,
+    };
+    let own = args.broker.map(|id| {
+        brokers.first().cloned().unwrap_or_else(|| BrokerInfo {
+            id,
+            address: cluster.home().address().to_owned(),
+            rack: None,
+        })
+    });
+    let (scope, target) = match (&own, &args.group) {
+        (Some(own), _) => (Scope::Broker(own), format!("for broker {}", own.id)),
+        (None, Some(group)) => (Scope::Group(group), format!("for group `{group}`")),
+        (None, None) => (Scope::ClusterDefault, "as cluster default".to_owned()),
     };
     // Brokers accept the removal of any name, so a typo would look like a success.
-    let stored = cluster.broker_configs(scope)?;
+    let stored = match cluster.uses_controllers() && own.is_some() {
+        true => None,
+        false => Some(cluster.broker_configs(scope)?),
+    };
     let is_stored = |name: &str| {
-        stored
-            .iter()
-            .any(|it| identity(&it.name) == identity(name) && it.source == scope.source())
+        stored.as_ref().is_none_or(|stored| {
+            (stored.iter())
+                .any(|it| identity(&it.name) == identity(name) && it.source == scope.source())
+        })
     };
     let (removed, absent): (Vec<&str>, Vec<&str>) = unset.iter().partition(|it| is_stored(it));
 
@@ -150,23 +210,33 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
         )
         .collect();
     let altered = cluster.alter_broker_configs(scope, &changes);
-    surprises::warn_of_broker_settings(&mut cluster, set, altered.is_ok());
+    match scope {
+        Scope::Group(_) => surprises::warn_of_group_settings(&mut cluster, set),
+        _ => surprises::warn_of_broker_settings(&mut cluster, set, altered.is_ok()),
+    }
     altered?;
     cluster.await_broker_configs(scope, &brokers, &changes);
 
+    let option = (args.group.as_ref()).map_or(String::new(), |it| format!(" --group {it}"));
     for name in absent {
         tell(&format!(
-            "`{name}` was not set {target}; `ringmain config get` shows where each value comes from"
+            "`{name}` was not set {target}; `ringmain config get{option}` shows where each value comes from"
         ));
     }
+    if stored.is_none() && !unset.is_empty() {
+        tell("a controller does not tell whether a name was set, so check its spelling");
+    }
     let names: Vec<&str> = set.iter().map(|(name, _)| name.as_str()).collect();
-    if !names.is_empty() {
+    if !names.is_empty() && !brokers.is_empty() && args.group.is_none() {
         warn_of_overrides(&mut cluster, &brokers, &names, scope);
         placement::warn_of_brokers(&mut cluster, &brokers, &names);
     }
     if args.json {
         let set: BTreeMap<_, _> = set.iter().cloned().collect_compact();
-        return print_json(&json!({ "broker": args.broker, "set": set, "unset": removed }));
+        return print_json(&match &args.group {
+            Some(group) => json!({ "group": group, "set": set, "unset": removed }),
+            None => json!({ "broker": args.broker, "set": set, "unset": removed }),
+        });
     }
     print_line(&match (names.is_empty(), removed.is_empty()) {
         (false, _) => format!("set `{}` {target}", names.join("`, `")),

@@ -3,6 +3,8 @@
 mod drain;
 mod forget;
 mod list;
+mod move_replicas;
+mod mover;
 
 use std::path::Path;
 
@@ -14,11 +16,12 @@ use ringmain_client::{BrokerInfo, ClientError, Cluster};
 use ringmain_config::dir_moves::CORDONED_DIRS;
 use ringmain_tools::command::{Failure, tell};
 
-/// List the brokers' disks, move replicas off a disk, or give up a failed one.
+/// List the brokers' disks, move replicas between them, or give up a failed one.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain disk list
+  ringmain disk move orders --partition 0 --to /mnt/b --node 2
   ringmain disk drain /mnt/b --node 2 --dry-run
   ringmain disk drain /mnt/b --node 2 --throttle 100MB
   ringmain disk forget /mnt/b --dry-run")]
@@ -31,6 +34,7 @@ pub struct DiskArgs {
 enum DiskCommand {
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
+    Move(move_replicas::MoveArgs),
     Drain(drain::DrainArgs),
     Forget(forget::ForgetArgs),
 }
@@ -38,6 +42,7 @@ enum DiskCommand {
 pub fn run(args: DiskArgs) -> Result<(), Failure> {
     match args.command {
         DiskCommand::List(args) => list::run(&args),
+        DiskCommand::Move(args) => move_replicas::run(&args),
         DiskCommand::Drain(args) => drain::run(&args),
         DiskCommand::Forget(args) => forget::run(&args),
     }

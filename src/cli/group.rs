@@ -4,18 +4,19 @@ mod delete_offsets;
 mod describe;
 mod list;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 
 use ringmain_base::text::counted;
 use ringmain_client::Cluster;
+use ringmain_client::groups::GroupOffsets;
 use ringmain_client::groups::description::DescribedGroup;
 use ringmain_client::groups::share::Positions;
 use ringmain_client::offset_reset::{self, PlanError, Reset, Target};
 use ringmain_tools::command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions,
 };
-use ringmain_tools::command::{Column, Failure, Listing};
+use ringmain_tools::command::{Column, Failure, Listing, tell};
 use ringmain_tools::output::{confirm, print_json, print_line, print_result};
 use ringmain_tools::when::{When, parse_when};
 
@@ -27,7 +28,9 @@ Examples:
   ringmain group describe billing
   ringmain group reset-offsets billing --topic orders --to -1h
   ringmain group delete-offsets billing --topic orders
-  ringmain group delete billing")]
+  ringmain group delete billing
+
+For a group's settings, see `ringmain config get --group GROUP --all`.")]
 pub struct GroupArgs {
     #[command(subcommand)]
     command: GroupCommand,
@@ -50,17 +53,25 @@ enum GroupCommand {
 Examples:
   ringmain group reset-offsets billing --to start
   ringmain group reset-offsets billing --to -1h --dry-run      # only show what would change
+  ringmain group reset-offsets billing --shift-by -100         # read 100 offsets again
   ringmain group reset-offsets billing --topic orders --partition 3 --to 1200 --yes
 
 WHERE is start, end, an offset, -10 (10 records before the end), or a time such as -1h or
 2026-12-01T10:00, as for `ringmain consume --from`. On a terminal, asks for confirmation unless
---yes is set.")]
+--yes is set.
+
+--shift-by counts from each committed offset, or from a share group's start offset, and stops at the
+partition's start and end. It skips partitions that have no such offset.")]
+#[command(group = ArgGroup::new("target").required(true).args(["to", "shift_by"]))]
 struct ResetArgs {
     /// Consumer group ID
     group: String,
     /// New position
     #[arg(long, value_name = "WHERE", value_parser = parse_when, allow_hyphen_values = true)]
-    to: When,
+    to: Option<When>,
+    /// Move forward by this many offsets, or back if it is negative
+    #[arg(long, value_name = "COUNT", value_parser = parse_shift, allow_hyphen_values = true)]
+    shift_by: Option<i64>,
     /// Only this topic; can be repeated [default: all topics with committed offsets]
     #[arg(long)]
     topic: Vec<String>,
@@ -143,10 +154,14 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             args.group
         )));
     }
-    let (mut resets, to) = (Vec::new(), Target::Place(args.to));
+    let to = (args.to).map_or(Target::Shift(args.shift_by.unwrap_or(0)), Target::Place);
+    let mut resets = Vec::new();
     for name in &topics {
         let topic = cluster.topic(name)?;
-        let partitions = select_partitions(&topic, args.partition.as_ref())?;
+        let mut partitions = select_partitions(&topic, args.partition.as_ref())?;
+        if args.shift_by.is_some() {
+            partitions = shiftable(name, partitions, &offsets);
+        }
         let planned = offset_reset::plan(&mut cluster, &topic, &partitions, &offsets, &to);
         resets.extend(planned.map_err(|error| match error {
             PlanError::Unavailable(error) => Failure::run(format!(
@@ -154,6 +169,11 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             )),
             PlanError::Place(error) => error.into(),
         })?);
+    }
+    if args.shift_by.is_some() && resets.is_empty() {
+        return Err(Failure::run(format!(
+            "group `{group}` has no offset to shift in these partitions; set one with --to"
+        )));
     }
     let printed = print_result(args.json, &resets, || resets_text(&resets));
     if args.dry_run {
@@ -176,6 +196,24 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             counted(count as u64, "offset")
         ))),
     }
+}
+
+/// Those that have an offset. Where the group would begin in the others depends on its consumers' settings.
+fn shiftable(topic: &str, partitions: Vec<i32>, offsets: &GroupOffsets) -> Vec<i32> {
+    let has_offset = |it: &i32| offsets.contains_key(&(topic.to_owned(), *it));
+    let (shiftable, skipped): (Vec<i32>, Vec<i32>) = partitions.into_iter().partition(has_offset);
+    if !skipped.is_empty() {
+        tell(&format!(
+            "skipping {} of `{topic}` without a committed offset",
+            counted(skipped.len() as u64, "partition")
+        ));
+    }
+    shiftable
+}
+
+fn parse_shift(text: &str) -> Result<i64, &'static str> {
+    let advice = "give a number of offsets, such as 5 or -100, or for a time use `--to -1h`";
+    text.parse().map_err(|_| advice)
 }
 
 fn resets_text(resets: &[Reset]) -> String {

@@ -1,7 +1,7 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
-//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
+//! [`config`], [`user`], `token`, [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
 //! This crate is never optimised. Work for each record belongs in [`ringmain_tools`].
@@ -16,6 +16,7 @@ pub mod txn;
 
 mod acl;
 mod config;
+mod controllers;
 mod disk;
 mod generate;
 mod link;
@@ -23,6 +24,7 @@ mod quota;
 mod reassign;
 mod schema;
 mod tier;
+mod token;
 mod tuning;
 mod user;
 
@@ -67,6 +69,7 @@ enum Command {
     Schema(schema::SchemaArgs),
     Config(config::ConfigArgs),
     User(user::UserArgs),
+    Token(token::TokenArgs),
     Acl(acl::AclArgs),
     Quota(quota::QuotaArgs),
     Cluster(cluster::ClusterArgs),
@@ -113,6 +116,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Schema(args) => schema::run(args),
             Command::Config(args) => config::run(args),
             Command::User(args) => user::run(args),
+            Command::Token(args) => token::run(args),
             Command::Acl(args) => acl::run(args),
             Command::Quota(args) => quota::run(args),
             Command::Cluster(args) => cluster::run(args),

@@ -15,7 +15,9 @@ use report::Report;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::text::counted;
 use ringmain_client::Cluster;
-use ringmain_client::reassignments::{PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition};
+use ringmain_client::reassignments::{
+    Election, PARTITIONS_PER_REQUEST_MAX, Reassignments, TopicPartition,
+};
 use ringmain_tools::command::{Failure, tell};
 use snapshot::Snapshot;
 use throttle::Rate;
@@ -111,13 +113,11 @@ pub(super) fn submit(
     Ok(())
 }
 
-/// Returns how many leaders changed.
+/// Returns how many leaders changed. A preferred replica that is not in sync is skipped.
 pub(super) fn elect(
     cluster: &mut Cluster,
     partitions: &[TopicPartition],
 ) -> Result<usize, Failure> {
-    partitions
-        .chunks(PARTITIONS_PER_REQUEST_MAX)
-        .map(|chunk| Ok(cluster.with_failover(|it| it.home().elect_preferred_leaders(chunk))?))
-        .sum()
+    let codes = cluster.elect_leaders(partitions, Election::Preferred)?;
+    Ok(codes.iter().filter(|(_, code)| *code == 0).count())
 }

@@ -93,7 +93,7 @@ impl Client {
         status.check(WHAT, &[])?;
         let acls: Option<Vec<Acl>> = resources.into_iter().flatten().collect();
         acls.ok_or_else(|| {
-            let reason = "one is of a kind that this version does not know; use kafka-acls";
+            let reason = "one is of a kind that this version does not know; use a newer `ringmain`";
             ClientError::refused(WHAT, ResponseError::UnsupportedVersion.code(), Some(reason))
         })
     }

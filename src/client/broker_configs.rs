@@ -1,4 +1,4 @@
-//! Broker settings across a cluster: each broker's own, and the cluster-wide defaults.
+//! Broker settings across a cluster: each broker's own, the cluster-wide defaults, and a group's overrides.
 
 use super::cluster::{Cluster, PROPAGATION_WAIT_MAX};
 use super::configs::{ConfigChange, ConfigSource, DescribedConfig, Resource};
@@ -17,14 +17,17 @@ pub enum Scope<'a> {
     ClusterDefault,
     /// A broker's log levels.
     Loggers(&'a BrokerInfo),
+    /// A group's overrides of the brokers' `group.*` settings.
+    Group(&'a str),
 }
 
-impl Scope<'_> {
-    pub fn resource(self) -> Resource<'static> {
+impl<'a> Scope<'a> {
+    pub fn resource(self) -> Resource<'a> {
         match self {
             Self::Broker(broker) => Resource::Broker(broker.id),
             Self::ClusterDefault => Resource::BrokerDefault,
             Self::Loggers(broker) => Resource::Loggers(broker.id),
+            Self::Group(name) => Resource::Group(name),
         }
     }
 
@@ -34,6 +37,7 @@ impl Scope<'_> {
             Self::Broker(_) => ConfigSource::Broker,
             Self::ClusterDefault => ConfigSource::ClusterDefault,
             Self::Loggers(_) => ConfigSource::Unknown,
+            Self::Group(_) => ConfigSource::Group,
         }
     }
 }
@@ -65,8 +69,12 @@ impl Cluster {
     ) -> Result<(), ClientError> {
         let what = format!("cannot change settings of {}", scope.resource());
         self.with_failover(|it| {
-            it.client_for(scope)?
-                .alter_configs(scope.resource(), changes, &what)
+            let client = match scope {
+                // The active controller takes the changes for every node.
+                Scope::Broker(_) if it.uses_controllers() => it.home(),
+                _ => it.client_for(scope)?,
+            };
+            client.alter_configs(scope.resource(), changes, &what)
         })
     }
 
@@ -106,7 +114,7 @@ impl Cluster {
     fn client_for(&mut self, scope: Scope<'_>) -> Result<&mut Client, ClientError> {
         match scope {
             Scope::Broker(broker) | Scope::Loggers(broker) => self.broker(&broker.address),
-            Scope::ClusterDefault => Ok(self.home()),
+            Scope::ClusterDefault | Scope::Group(_) => Ok(self.home()),
         }
     }
 }

@@ -1,12 +1,16 @@
-//! Brokers' registrations and dynamic settings.
+//! The registrations of brokers and controllers, and brokers' dynamic settings.
 
-use kafka_protocol::ResponseError::{BrokerIdNotRegistered, InvalidRequest};
+use kafka_protocol::ResponseError::{
+    BrokerIdNotRegistered, InvalidRequest, MismatchedEndpointType,
+};
 use kafka_protocol::messages::{ApiKey, BrokerId, DescribeClusterRequest, UnregisterBrokerRequest};
 
 use super::configs::{ConfigChange, Resource};
 use super::connection::Client;
 use super::error::ClientError;
+use super::metadata::{BrokerInfo, ClusterInfo, address};
 use super::responses::Status;
+use ringmain_base::compact::SortCompact;
 use ringmain_config::cluster::CORDONED;
 
 #[derive(Debug, Clone)]
@@ -21,29 +25,54 @@ impl Client {
     #[doc(hidden)]
     pub fn registered_brokers(&mut self) -> Result<Vec<RegisteredBroker>, ClientError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-        let (status, brokers) =
-            self.call_and_read(ApiKey::DescribeCluster, 2, &request, |reader| {
-                let status = Status::read(reader)?;
-                reader.read_i8()?; // endpoint type
-                reader.read_string(true)?; // cluster id
-                reader.read_i32()?; // controller
-                let mut brokers = Vec::new();
-                for _ in 0..reader.read_count(true, 12)? {
-                    let id = reader.read_i32()?;
-                    reader.read_string(true)?; // host
-                    reader.read_i32()?; // port
-                    let rack = reader.read_nullable_string(true)?.map(str::to_owned);
-                    brokers.push(RegisteredBroker {
-                        id,
-                        rack,
-                        is_fenced: reader.read_bool()?,
-                    });
-                    reader.skip_tagged_fields(true)?;
-                }
-                Ok((status, brokers))
-            })?;
-        status.check("cannot list the brokers", &[])?;
+        let (_, brokers) = self.describe_cluster(2, &request, "cannot list the brokers")?;
         Ok(brokers)
+    }
+
+    /// From a controller listener: the voters as `brokers`, whether or not they run, and the active one as `controller`.
+    pub(super) fn controllers(&mut self) -> Result<ClusterInfo, ClientError> {
+        const CONTROLLERS: i8 = 2;
+        if self.offers(ApiKey::Metadata) {
+            let what = format!("cannot use {}", self.address());
+            let reason = "it is a broker's client listener; give it as --bootstrap";
+            let code = MismatchedEndpointType.code();
+            return Err(ClientError::refused(what, code, Some(reason)));
+        }
+        let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLERS);
+        let (info, _) = self.describe_cluster(1, &request, "cannot list the controllers")?;
+        Ok(info)
+    }
+
+    /// DescribeCluster 1 or 2. Both results have the same nodes.
+    fn describe_cluster(
+        &mut self,
+        version: i16,
+        request: &DescribeClusterRequest,
+        what: &str,
+    ) -> Result<(ClusterInfo, Vec<RegisteredBroker>), ClientError> {
+        let (mut info, mut registered) = (ClusterInfo::default(), Vec::new());
+        let status = self.call_and_read(ApiKey::DescribeCluster, version, request, |reader| {
+            let status = Status::read(reader)?;
+            reader.read_i8()?; // endpoint type
+            info.cluster_id = Some(reader.read_string(true)?.to_owned());
+            info.controller = Some(reader.read_i32()?).filter(|it| *it >= 0);
+            for _ in 0..reader.read_count(true, 11)? {
+                let id = reader.read_i32()?;
+                let address = address(reader.read_string(true)?, reader.read_i32()?);
+                let rack = reader.read_nullable_string(true)?.map(str::to_owned);
+                registered.push(RegisteredBroker {
+                    id,
+                    rack: rack.clone(),
+                    is_fenced: version >= 2 && reader.read_bool()?,
+                });
+                info.brokers.push(BrokerInfo { id, address, rack });
+                reader.skip_tagged_fields(true)?;
+            }
+            Ok(status)
+        })?;
+        status.check(what, &[])?;
+        info.brokers.sort_compact_by_key(|it| it.id);
+        Ok((info, registered))
     }
 
     /// Succeeds if the broker is not registered, so that it can be retried.

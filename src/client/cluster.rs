@@ -32,6 +32,8 @@ pub struct Cluster {
     others: BTreeMap<String, Client>,
     /// The brokers that the cluster last listed; one of them replaces a lost `home`.
     known: Vec<String>,
+    /// Whether the nodes are controllers instead of brokers (KIP-919). Then `home` is the active one.
+    uses_controllers: bool,
 }
 
 /// As in Kafka's clients, an address may start with a listener's name, which says nothing about the protocol.
@@ -83,6 +85,7 @@ impl Cluster {
                         home,
                         others: BTreeMap::new(),
                         known: Vec::new(),
+                        uses_controllers: false,
                     });
                 }
                 Err(error) if error.is_security_failure() => return Err(error),
@@ -90,6 +93,35 @@ impl Cluster {
             }
         }
         Err(failure.unwrap_or_else(|| ClientError::Address(bootstrap.to_owned())))
+    }
+
+    /// Connects to controller listeners. The voters take the place of the brokers, and there are no topics.
+    #[doc(hidden)]
+    pub fn connect_to_controllers(
+        bootstrap: &str,
+        connector: &Connector,
+    ) -> Result<Self, ClientError> {
+        let mut cluster = Self::connect_with(bootstrap, connector)?;
+        cluster.uses_controllers = true;
+        cluster.patiently(Self::find_active_controller)?;
+        Ok(cluster)
+    }
+
+    #[doc(hidden)]
+    pub fn uses_controllers(&self) -> bool {
+        self.uses_controllers
+    }
+
+    /// Makes it `home`, because Kafka's other controllers refuse changes.
+    fn find_active_controller(&mut self) -> Result<(), ClientError> {
+        let info = self.metadata(Some(&[]))?;
+        if let Some(active) = info.controller.and_then(|id| info.broker(id))
+            && active.address != self.home.address()
+        {
+            let client = self.connector.connect(&active.address);
+            self.home = client.map_err(ClientError::of_advertised)?;
+        }
+        Ok(())
     }
 
     /// The broker that was connected to first, for what every broker can answer.
@@ -197,6 +229,9 @@ impl Cluster {
             Self::connect_avoiding(&addresses.join(","), self.home.address(), &self.connector)?
                 .home;
         self.others.clear();
+        if self.uses_controllers {
+            self.find_active_controller()?;
+        }
         Ok(())
     }
 
@@ -230,7 +265,10 @@ impl Cluster {
     /// Asks `home` once, and remembers the brokers.
     #[doc(hidden)]
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<ClusterInfo, ClientError> {
-        let info = self.home.metadata(topics)?;
+        let info = match self.uses_controllers {
+            true => self.home.controllers()?,
+            false => self.home.metadata(topics)?,
+        };
         self.known = info.brokers.iter().map(|it| it.address.clone()).collect();
         Ok(info)
     }

@@ -23,6 +23,7 @@ pub enum Resource<'a> {
     Loggers(i32),
     BrokerDefault,
     ClientMetrics(&'a str),
+    Group(&'a str),
 }
 
 impl Resource<'_> {
@@ -31,17 +32,19 @@ impl Resource<'_> {
         const BROKER: i8 = 4;
         const BROKER_LOGGER: i8 = 8;
         const CLIENT_METRICS: i8 = 16;
+        const GROUP: i8 = 32;
         match self {
             Self::Topic(_) => TOPIC,
             Self::Broker(_) | Self::BrokerDefault => BROKER,
             Self::Loggers(_) => BROKER_LOGGER,
             Self::ClientMetrics(_) => CLIENT_METRICS,
+            Self::Group(_) => GROUP,
         }
     }
 
     fn name(self) -> StrBytes {
         match self {
-            Self::Topic(name) | Self::ClientMetrics(name) => text(name),
+            Self::Topic(name) | Self::ClientMetrics(name) | Self::Group(name) => text(name),
             Self::Broker(id) | Self::Loggers(id) => text(&id.to_string()),
             Self::BrokerDefault => text(""),
         }
@@ -56,6 +59,7 @@ impl fmt::Display for Resource<'_> {
             Self::Loggers(id) => write!(f, "the loggers of node {id}"),
             Self::BrokerDefault => f.write_str("the cluster"),
             Self::ClientMetrics(name) => write!(f, "subscription `{name}`"),
+            Self::Group(name) => write!(f, "group `{name}`"),
         }
     }
 }
@@ -85,6 +89,7 @@ pub struct DescribedConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigSource {
     Topic,
+    Group,
     Broker,
     ClusterDefault,
     /// The broker's configuration file or command line.
@@ -101,6 +106,7 @@ impl ConfigSource {
             3 => Self::ClusterDefault,
             4 => Self::Static,
             5 => Self::Default,
+            8 => Self::Group,
             _ => Self::Unknown,
         }
     }

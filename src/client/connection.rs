@@ -133,9 +133,7 @@ impl Client {
 
     /// Gives the error code, and keeps the versions if there were any.
     fn learn_versions(&mut self, version: i16) -> Result<i16, ClientError> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(StrBytes::from_static_str("ringmain"))
-            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+        let request = api_versions_request();
         let (code, versions) =
             self.query(ApiKey::ApiVersions, version, &request, read_api_versions)?;
         if code != 0 && (code != UNSUPPORTED_VERSION || version == 0) {
@@ -453,6 +451,12 @@ impl Client {
     pub fn client_id(&self) -> &str {
         &self.connector.options.client_id
     }
+}
+
+pub(super) fn api_versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("ringmain"))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
 }
 
 /// Appends a message of `kafka-protocol` to a frame.

@@ -316,6 +316,28 @@ fn explain(code: i16) -> (&'static str, &'static str) {
             "the credentials were refused",
             "check the credentials in --command-config",
         ),
+        61 => (
+            "delegation tokens are turned off",
+            "set delegation.token.secret.key on all brokers",
+        ),
+        62 => (
+            "there is no such token",
+            "`ringmain token list` shows what there is",
+        ),
+        63 => (DENIED, "log in as the token's owner or a renewer"),
+        64 => (
+            "this connection is anonymous, or has logged in with a token",
+            "give --command-config with a user's own log-in",
+        ),
+        65 => (
+            DENIED,
+            "it needs the ACL CreateTokens on the owner, see `ringmain acl`",
+        ),
+        66 => (
+            "the token has expired",
+            "make another with `ringmain token create`",
+        ),
+        67 => ("a principal is no user", "give User:NAME"),
         68 => ("the group has members", "stop its consumers first"),
         69 => (
             "there is no such group",

@@ -5,7 +5,7 @@
 //! behind one value), then records: [`producer`] with [`partitioner`] and [`produced`],
 //! [`consumer`] with [`fetched`], and consumer groups: [`groups`] (from outside), [`member`], `share_member`.
 //! [`transactions`] are seen from outside only. `connector` and `stream` add TLS and SASL; `users`,
-//! `acls` and `quotas` administer security. `retry` has the deadline and backoff of every retry loop.
+//! `acls`, `quotas` and `tokens` administer security. `retry` has the deadline and backoff of every retry loop.
 //!
 //! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description` and
 //! `reassignment_progress`. `survey` asks all brokers at once without retries, and `scan` reads pages of records.
@@ -30,6 +30,7 @@ pub mod consumer;
 mod deletions;
 pub mod disks;
 pub mod error;
+pub mod features;
 pub mod fetched;
 pub mod groups;
 pub mod hanging;
@@ -53,6 +54,7 @@ mod single_record;
 pub mod source;
 pub mod stream;
 pub mod survey;
+pub mod tokens;
 pub mod topic_description;
 pub mod topics;
 pub mod transactions;

@@ -1,10 +1,10 @@
-//! Partition reassignments (KIP-455) and preferred leader elections.
+//! Partition reassignments (KIP-455) and leader elections.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError::{
-    ElectionNotNeeded, NoReassignmentInProgress, PreferredLeaderNotAvailable,
-    UnknownTopicOrPartition,
+    ElectionNotNeeded, EligibleLeadersNotAvailable, NoReassignmentInProgress,
+    PreferredLeaderNotAvailable, UnknownTopicOrPartition,
 };
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest,
 };
 
+use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::metadata::read_brokers;
@@ -40,6 +41,30 @@ impl Reassignment {
             .iter()
             .copied()
             .filter(|it| !self.original.contains(it))
+    }
+}
+
+/// With the protocol's codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Election {
+    Preferred = 0,
+    Unclean = 1,
+}
+
+impl Cluster {
+    /// Returns each partition's error code: 0, or that it needs no election, has no candidate or does not exist.
+    /// Any other code fails the call.
+    #[doc(hidden)]
+    pub fn elect_leaders(
+        &mut self,
+        partitions: &[TopicPartition],
+        election: Election,
+    ) -> Result<Vec<(TopicPartition, i16)>, ClientError> {
+        let mut codes = Vec::new();
+        for chunk in partitions.chunks(PARTITIONS_PER_REQUEST_MAX) {
+            codes.extend(self.with_failover(|it| it.home().elect_leaders(chunk, election))?);
+        }
+        Ok(codes)
     }
 }
 
@@ -91,32 +116,34 @@ impl Client {
         })
     }
 
-    /// Returns how many leaders changed. A preferred replica that is not in sync is skipped.
-    #[doc(hidden)]
-    pub fn elect_preferred_leaders(
+    fn elect_leaders(
         &mut self,
         partitions: &[TopicPartition],
-    ) -> Result<usize, ClientError> {
+        election: Election,
+    ) -> Result<Vec<(TopicPartition, i16)>, ClientError> {
         let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|topic| {
             TopicPartitions::default()
                 .with_topic(topic_name(&topic[0].0))
                 .with_partitions(topic.iter().map(|it| it.1).collect())
         });
-        let request = ElectLeadersRequest::default().with_topic_partitions(Some(topics.collect()));
+        let request = ElectLeadersRequest::default()
+            .with_election_type(election as i8)
+            .with_topic_partitions(Some(topics.collect()));
         let (code, results) = self.call_and_read(ApiKey::ElectLeaders, 2, &request, |reader| {
             Ok((reader.read_i16()?, read_partitions(reader, Status::read)?))
         })?;
         for status in results.values().chain([&Status(code, None)]) {
             status.check(
-                "cannot elect the preferred leaders",
+                "cannot elect leaders",
                 &[
                     UnknownTopicOrPartition,
                     ElectionNotNeeded,
                     PreferredLeaderNotAvailable,
+                    EligibleLeadersNotAvailable,
                 ],
             )?;
         }
-        Ok(results.values().filter(|it| it.0 == 0).count())
+        Ok(results.into_iter().map(|(name, it)| (name, it.0)).collect())
     }
 }
 

@@ -11,6 +11,7 @@ mod confine;
 #[allow(dead_code)] // its faults
 mod network;
 
+mod admin;
 mod bench;
 mod bench_all;
 mod bench_limits;

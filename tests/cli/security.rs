@@ -92,6 +92,49 @@ fn assert_fails(ended: Ended, code: i32, expected: &str) {
 }
 
 #[test]
+fn a_token_logs_in_until_it_is_expired_and_its_hmac_is_printed_only_on_request() {
+    let secured = Secured::start("delegation.token.secret.key = \"a long random text\"");
+    let create = "token create --renewer User:scheduler --max-lifetime 2h --json";
+    let created = secured.as_admin(create, "").json();
+    let id = created["id"].as_str().unwrap();
+    let [issued_ms, until_ms] =
+        ["issued_at_ms", "renewable_until_ms"].map(|key| created[key].as_i64().unwrap());
+    assert_eq!(until_ms - issued_ms, 7_200_000);
+    assert_eq!(created["owner"], "User:admin");
+    assert_eq!(created["renewers"], json!(["User:scheduler"]));
+    let list = |options: &str| secured.as_admin(&format!("token list {options}"), "");
+    assert_eq!(list("--json").json(), json!([created]));
+    assert_eq!(list("--owner User:other --json").json(), json!([]));
+    let shown = list(&format!("{id} --show-hmac --json")).json();
+    let hmac = shown[0]["hmac"].as_str().unwrap();
+    assert!(created.get("hmac").is_none() && !list(id).text().contains(hmac));
+    assert!(list("--show-hmac").text().contains(hmac));
+
+    let jaas = format!(r#"{SCRAM_MODULE} username="{id}" password="{hmac}" tokenauth="true";"#);
+    let login = secured.login(id, hmac, &format!("sasl.jaas.config={jaas}"));
+    succeeded(secured.run(&login, "topic create t", ""));
+    assert_fails(secured.run(&login, "token create", ""), 1, "own log-in");
+
+    let expiry_ms = |line: String| {
+        let changed = secured.as_admin(&format!("token {line} --json"), "").json();
+        assert_eq!(
+            list("--json").json()[0]["expires_at_ms"],
+            changed["expires_at_ms"]
+        );
+        changed["expires_at_ms"].as_i64().unwrap()
+    };
+    let shortened_ms = expiry_ms(format!("expire {id} --in 30m"));
+    let renewed_ms = expiry_ms(format!("renew {id} --for 1h"));
+    assert!(shortened_ms + 1_800_000 <= renewed_ms && renewed_ms < until_ms);
+    assert_eq!(expiry_ms(format!("renew {id}")), until_ms);
+
+    secured.as_admin(&format!("token expire {id}"), "");
+    assert_fails(secured.run(&login, "topic list", ""), 1, "credentials");
+    let again = secured.run(&secured.admin, &format!("token renew {id}"), "");
+    assert_fails(again, 1, "`ringmain token list`");
+}
+
+#[test]
 fn the_schema_registry_takes_the_clusters_tls_and_password() {
     let (_port, address) = reserve_port();
     let secured = Secured::start(&format!("ringmain.schema.registry.listen = \"{address}\""));

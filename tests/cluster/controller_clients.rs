@@ -100,6 +100,54 @@ fn a_default_must_fit_the_dynamic_settings_of_a_controller() {
 }
 
 #[test]
+#[ignore = "gate"]
+fn commands_reach_the_controllers_while_the_broker_and_a_voter_are_down() {
+    let mut cluster = Cluster::configure(4, None, &[]);
+    cluster.dedicate_controllers(1);
+    for id in 1..=4 {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        cluster[id].set("authorizer.class.name", authorizer);
+        cluster[id].set("super.users", "User:ANONYMOUS");
+    }
+    cluster.revive();
+    cluster.run(&format!("config set {BYTES_MAX}=10 --broker 1"));
+    let wrong = format!("acl list --bootstrap-controller {}", cluster.bootstrap());
+    let refusal = cluster.command(&wrong).output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("give it as --bootstrap"));
+    let active = cluster.controller();
+    let followers = Vec::from_iter((2..=4).filter(|it| *it != active));
+    cluster[1].stop();
+    cluster[followers[0]].stop();
+
+    let address = cluster[followers[1]].address(CONTROLLER_PORT);
+    let ask = |line: &str| cluster.json(&format!("{line} --bootstrap-controller {address}"));
+    ask(&format!("config unset {BYTES_MAX} --broker 1"));
+    ask(&format!("config set {BYTES_MAX}=2MiB"));
+    let row = &ask(&format!("config get {BYTES_MAX}"))[0];
+    let live = [active.min(followers[1]), active.max(followers[1])];
+    assert_eq!(
+        (&row["value"], &row["brokers"]),
+        (&json!("2097152"), &json!(live))
+    );
+    ask("config set share.delivery.count.limit=3 --group g");
+    assert_eq!(ask("config get --group g")[0]["value"], "3");
+    let levels = ask(&format!("config log-level root=warn --broker {active}"));
+    let level = json!({"logger": "root", "level": "WARN", "brokers": [active]});
+    assert!(levels.as_array().unwrap().contains(&level), "{levels}");
+    let kept = ask("acl add --allow User:a --operation read --topic t");
+    ask("acl add --allow User:b --operation read --topic t");
+    ask("acl remove --principal User:b");
+    assert_eq!(ask("acl list"), kept);
+    let features = ask("cluster features share.version=1 --yes");
+
+    cluster[1].start();
+    assert_eq!(bytes_max_of(&mut cluster[1].wire(), "1"), "2097152");
+    assert_eq!(cluster.json("config get --group g")[0]["value"], "3");
+    assert_eq!(cluster.json("acl list"), kept);
+    assert_eq!(cluster.json("cluster features"), features);
+}
+
+#[test]
 fn the_tls_settings_of_a_broker_can_be_deleted_while_it_is_down() {
     let mut cluster = start_pair();
     let key = "listener.name.internal.ssl.keystore.location";

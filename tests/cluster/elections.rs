@@ -1,5 +1,7 @@
 //! Who may lead, and what becomes of the other replicas' logs.
 
+use serde_json::json;
+
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::NO_LEADER;
 use crate::harness::{Cluster, wait_equal, wait_for};
@@ -89,6 +91,37 @@ fn wiping_each_node_in_turn_loses_nothing() {
     }
     assert_eq!(cluster.read("t").len(), 9);
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_command_holds_an_unclean_election_only_with_consent_and_then_a_preferred_one() {
+    let mut cluster = lose_the_leader("1", -1, true);
+    cluster.wait_state("t", NO_LEADER, &[]);
+    let assert_fails = |cluster: &Cluster, line, code, expected: &str| {
+        let output = cluster.command(line).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(text.contains(expected), "{text}");
+    };
+    let preferred = "cluster elect-leaders --topic t";
+    let unclean = "cluster elect-leaders --topic t -p 0 --unclean";
+    assert_fails(&cluster, preferred, 1, "preferred replica is down");
+    assert_fails(&cluster, unclean, 2, "give --yes");
+    let planned = cluster.json(&format!("{unclean} --dry-run"));
+    assert_eq!(planned[0]["replicas"], json!([1, 2]));
+    cluster.wait_state("t", NO_LEADER, &[]);
+
+    assert_eq!(cluster.json(&format!("{unclean} --yes"))[0]["leader"], 2);
+    assert_eq!(cluster.read("t"), ["shared"]);
+    cluster.revive();
+    cluster.wait_state("t", 2, &[1, 2]);
+    assert_eq!(
+        cluster.json("cluster elect-leaders"),
+        json!([{"topic": "t", "partition": 0, "replicas": [1, 2], "old_leader": 2, "leader": 1, "error": null}])
+    );
+    assert_eq!(cluster.leader("t").id, 1);
+    assert_eq!(cluster.json(preferred), json!([]));
 }
 
 #[test]

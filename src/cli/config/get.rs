@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
 
 use super::select_brokers;
+use crate::controllers::ControllerArgs;
 use crate::topic::joined;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::broker_configs::Scope;
@@ -18,18 +20,19 @@ use ringmain_tools::output::{print_json, print_line, print_lines};
 /// How similar a known name must be to be suggested for an unknown one (Jaro-Winkler).
 const SIMILARITY_MIN: f64 = 0.9;
 
-/// Show the brokers' settings and where each value comes from.
+/// Show the settings of the brokers or of a group, and where each value comes from.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain config get                              # all settings that are not at their default
   ringmain config get --all --broker 2
   ringmain config get --cluster-default
+  ringmain config get --group workers --all
   ringmain config get message.max.bytes --json | jq -r '.[0].value'
 
-Brokers with the same value share a row. SOURCE is broker or cluster-default for a dynamic value,
-static for the configuration file and command line, default, or overridden if the same setting in
-milliseconds is in effect. DYNAMIC says whether `ringmain config set` can change the setting.")]
+Brokers with the same value share a row. SOURCE is group, broker or cluster-default for a dynamic
+value, static for the configuration file and command line, default, or overridden if the same setting
+in milliseconds is in effect. DYNAMIC says whether `ringmain config set` can change the setting.")]
 pub(super) struct GetArgs {
     /// Settings to show [default: those that are not at their default]
     #[arg(value_name = "NAME")]
@@ -43,11 +46,16 @@ pub(super) struct GetArgs {
     /// Show the stored cluster defaults instead of the values in effect
     #[arg(long, conflicts_with = "broker")]
     cluster_default: bool,
+    /// Show the settings of this consumer group or share group
+    #[arg(long, conflicts_with_all = ["broker", "cluster_default"], value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    controllers: ControllerArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -58,7 +66,7 @@ struct Row<'a> {
     source: &'static str,
     is_dynamic: bool,
     is_sensitive: bool,
-    /// Empty with `--cluster-default`.
+    /// Empty with `--cluster-default` and `--group`.
     brokers: &'a [i32],
 }
 
@@ -102,6 +110,13 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
             false => "all settings have their defaults; --all shows them",
         });
     }
+    if args.group.is_some() {
+        let mut listing = Listing::new(&["NAME", "SOURCE", "VALUE"].map(Column::Text));
+        for row in rows {
+            listing.row([row.name, row.source, row.value.unwrap_or("-")]);
+        }
+        return print_lines(&listing.text());
+    }
     // The value is last because it can be long.
     let mut listing =
         Listing::new(&["NAME", "BROKERS", "SOURCE", "DYNAMIC", "VALUE"].map(Column::Text));
@@ -120,9 +135,10 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
 }
 
 fn describe(args: &GetArgs) -> Result<Settings, Failure> {
-    let mut cluster = args.connect.connect()?;
-    if args.cluster_default {
-        let configs = cluster.broker_configs(Scope::ClusterDefault)?;
+    let mut cluster = args.controllers.connect(&args.connect)?;
+    let group = args.group.as_deref().map(Scope::Group);
+    if let Some(scope) = group.or(args.cluster_default.then_some(Scope::ClusterDefault)) {
+        let configs = cluster.broker_configs(scope)?;
         return Ok(configs
             .into_iter()
             .map(|it| (it, Vec::new()))
@@ -153,14 +169,15 @@ fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {
         .map(|it| (strsim::jaro_winkler(&it.name, name), &it.name))
         .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .max_by(|a, b| a.0.total_cmp(&b.0));
-    match nearest {
-        Some((_, nearest)) => {
-            format!("there is no broker setting `{name}`; did you mean `{nearest}`?")
-        }
-        None => {
-            format!("there is no broker setting `{name}`; `ringmain config get --all` lists them")
-        }
-    }
+    let (kind, option) = match &args.group {
+        Some(group) => ("group", format!("--group {group} ")),
+        None => ("broker", String::new()),
+    };
+    let advice = match nearest {
+        Some((_, nearest)) => format!("did you mean `{nearest}`?"),
+        None => format!("`ringmain config get {option}--all` lists them"),
+    };
+    format!("there is no {kind} setting `{name}`; {advice}")
 }
 
 /// With a dynamic `log.retention.ms`, Ringmain reports its source for `log.retention.hours` too, beside
@@ -179,6 +196,7 @@ fn source_name(config: &DescribedConfig) -> &'static str {
     match config.source {
         _ if is_overridden(config) => "overridden",
         ConfigSource::Topic => "topic",
+        ConfigSource::Group => "group",
         ConfigSource::Broker => "broker",
         ConfigSource::ClusterDefault => "cluster-default",
         ConfigSource::Static => "static",

@@ -6,6 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::select_brokers;
+use crate::controllers::ControllerArgs;
 use crate::topic::joined;
 use ringmain_client::broker_configs::Scope;
 use ringmain_client::configs::ConfigChange;
@@ -37,6 +38,8 @@ pub(super) struct LogLevelArgs {
     json: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+    #[command(flatten)]
+    controllers: ControllerArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -52,7 +55,7 @@ pub(super) fn run(args: &LogLevelArgs) -> Result<(), Failure> {
     let unset = distinct(&args.unset).into_iter().map(str::to_owned);
     let changes: Vec<ConfigChange> = set.chain(unset.map(ConfigChange::Unset)).collect();
 
-    let mut cluster = args.connect.connect()?;
+    let mut cluster = args.controllers.connect(&args.connect)?;
     let mut levels = BTreeMap::<_, Vec<i32>>::new();
     for broker in select_brokers(&mut cluster, args.broker)? {
         if !changes.is_empty() {

@@ -18,6 +18,13 @@ pub(super) fn warn_of_broker_settings(
     }
 }
 
+/// A group's setting has no effect if the broker setting that it overrides has none.
+pub(super) fn warn_of_group_settings(cluster: &mut Cluster, settings: &[(String, String)]) {
+    warn_of_inert(cluster, settings, |key| {
+        families::setting_of(&format!("group.{key}"))
+    });
+}
+
 pub(crate) fn warn_of_topic_settings(cluster: &mut Cluster, settings: &[(String, String)]) {
     warn_of_inert(cluster, settings, topic_setting);
     warn_of_flush(settings);

@@ -3,27 +3,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{Break, Continue};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use kafka_protocol::ResponseError;
 use serde::Serialize;
 
-use super::{Disk, DiskSelection, Node};
+use super::mover::{self, Move, Mover, Plan, Progress, move_of, running, total_bytes};
+use super::{Disk, DiskSelection};
 use crate::reassign::throttle::{self, Rate};
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
-use ringmain_client::configs::{ConfigSource, Resource};
-use ringmain_client::reassignments::{PARTITIONS_PER_REQUEST_MAX, TopicPartition};
-use ringmain_client::{ClientError, Cluster};
-use ringmain_config::dir_moves::{CORDONED_DIRS, MOVE_RATE};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell, watch};
-use ringmain_tools::output::{print_json, print_line, print_lines};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Between the lines of progress where there is no terminal for a bar.
-const LINE_INTERVAL: Duration = Duration::from_secs(5);
+use ringmain_config::dir_moves::CORDONED_DIRS;
+use ringmain_tools::command::{ConnectArgs, Failure, tell, watch};
+use ringmain_tools::output::{print_json, print_line};
 
 const DETACHED: &str = "submitted moves go on, and the cordon and a throttle stay; run the command again to watch them, or with --cancel";
 
@@ -51,17 +43,6 @@ pub(super) struct DrainArgs {
     connect: ConnectArgs,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Move {
-    topic: String,
-    partition: i32,
-    bytes: u64,
-    to: String,
-}
-
-/// By replica.
-type Plan = BTreeMap<TopicPartition, Move>;
-
 #[derive(Serialize)]
 struct Report<'a> {
     node: i32,
@@ -82,8 +63,12 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     };
     if !args.dry_run {
         let mut drain = Drain {
-            cluster,
-            node: &node,
+            mover: Mover {
+                cluster,
+                node: &node,
+                connect: &args.connect,
+                throttle: args.throttle,
+            },
             path: &disk.dir.path,
             args,
         };
@@ -103,30 +88,6 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
     match args.json {
         true => print_json(&report),
         false => print(&report, disk),
-    }
-}
-
-fn total_bytes(plan: &Plan) -> u64 {
-    plan.values()
-        .fold(0, |sum, it| it.bytes.saturating_add(sum))
-}
-
-/// The moves off the disk that are in progress.
-fn running(disks: &[Disk], source: usize) -> Plan {
-    let replicas = disks[source].dir.replicas.iter();
-    let moves = replicas.filter_map(|(name, bytes)| {
-        let target = disks.iter().find(|it| it.dir.futures.contains_key(name))?;
-        Some((name.clone(), move_of(name, *bytes, target)))
-    });
-    moves.collect()
-}
-
-fn move_of(name: &TopicPartition, bytes: u64, target: &Disk) -> Move {
-    Move {
-        topic: name.0.clone(),
-        partition: name.1,
-        bytes,
-        to: target.dir.path.clone(),
     }
 }
 
@@ -188,9 +149,7 @@ fn plan(disks: &[Disk], source: usize, allowed: &[String]) -> Result<Plan, Strin
 }
 
 struct Drain<'a> {
-    cluster: Cluster,
-    /// As it was at the beginning.
-    node: &'a Node,
+    mover: Mover<'a>,
     path: &'a str,
     args: &'a DrainArgs,
 }
@@ -199,17 +158,12 @@ impl Drain<'_> {
     /// Adds to the plan the replicas that reached the disk before its cordon did.
     fn execute(&mut self, plan: &mut Plan) -> Result<(), Failure> {
         self.set_cordoned(true)?;
-        let former_rate = self.set_throttle()?;
-        if !self.args.json && !plan.is_empty() {
-            let (count, bytes) = (counted(plan.len() as u64, "replica"), total_bytes(plan));
-            tell(&format!("moving {count}, {}", show_bytes(bytes)));
-        }
-        let watched = self.submit(plan.iter().map(|(name, it)| (name, &*it.to)));
+        let former_rate = self.mover.begin(plan, self.args.json)?;
+        let watched = self
+            .mover
+            .submit(plan.iter().map(|(name, it)| (name, &*it.to)));
         let left = (watched.and_then(|()| self.watch(plan))).inspect_err(|_| tell(DETACHED))?;
-        if let Some(rate) = former_rate {
-            self.set(MOVE_RATE, rate.as_deref())?;
-        }
-        self.mention_throttle()?;
+        self.mover.end(former_rate)?;
         let failed = left.dir.details.iter().flat_map(|it| &it.failed_moves);
         match (left.replica_count(), failed.into_iter().next()) {
             (0, _) => Ok(()),
@@ -228,37 +182,18 @@ impl Drain<'_> {
 
     fn cancel(&mut self, running: &Plan) -> Result<(), Failure> {
         self.set_cordoned(false)?;
-        self.set_throttle()?;
+        self.mover.set_throttle()?;
         let path = self.path;
-        self.submit(running.keys().map(|name| (name, path)))?;
-        self.mention_throttle()
-    }
-
-    /// One that an interrupted drain has left cannot be told from the operator's own.
-    fn mention_throttle(&mut self) -> Result<(), Failure> {
-        if let Some(rate) = self.own_throttle()?.and_then(|it| it.parse().ok()) {
-            tell(&format!(
-                "the node's moves between disks stay throttled to {}/s; add `--throttle off` to end that",
-                show_bytes(rate)
-            ));
-        }
-        Ok(())
-    }
-
-    fn own_throttle(&mut self) -> Result<Option<String>, Failure> {
-        let broker = &self.node.broker;
-        let client = self.cluster.broker(&broker.address)?;
-        let mut found = client.describe_configs(Resource::Broker(broker.id), Some(&[MOVE_RATE]))?;
-        let own = found.pop().filter(|it| it.source == ConfigSource::Broker);
-        Ok(own.and_then(|it| it.value))
+        self.mover.submit(running.keys().map(|name| (name, path)))?;
+        self.mover.mention_throttle()
     }
 
     /// Returns the disk when nothing moves off it or to it any more.
     fn watch(&mut self, planned: &mut Plan) -> Result<Disk, Failure> {
-        let mut told_at = Instant::now();
+        let mut progress = Progress::new();
         watch(DETACHED, |bar| {
-            let started = Instant::now();
-            let mut disks = self.describe()?;
+            progress.begin_poll();
+            let mut disks = self.mover.describe()?;
             let source = disks.iter().position(|it| it.dir.path == self.path);
             let source = source.ok_or_else(|| Failure::run("the disk has left log.dirs"))?;
             let running = running(&disks, source);
@@ -273,120 +208,34 @@ impl Drain<'_> {
                     return Ok(Break(disks.swap_remove(source)));
                 }
                 let more = plan(&disks, source, &self.args.to).map_err(Failure::run)?;
-                self.submit(more.iter().map(|(name, it)| (name, &*it.to)))?;
+                self.mover
+                    .submit(more.iter().map(|(name, it)| (name, &*it.to)))?;
                 planned.extend(more);
                 return Ok(Continue(Duration::ZERO));
             }
-            let copied = |name| disks.iter().find_map(|it| it.dir.futures.get(name));
-            let missing = running.iter().fold(0, |sum, (name, it)| {
-                let missing = it.bytes.saturating_sub(copied(name).copied().unwrap_or(0));
-                missing.saturating_add(sum)
-            });
+            let missing = mover::missing_bytes(&disks, &running);
             planned.extend(running.clone());
-            let (total, left) = (
-                total_bytes(planned),
-                counted((running.len() + arriving) as u64, "replica"),
-            );
-            let done = total.saturating_sub(missing);
-            if bar.is_hidden() && told_at.elapsed() >= LINE_INTERVAL {
-                told_at = Instant::now();
-                let (done, total) = (show_bytes(done), show_bytes(total));
-                tell(&format!("{done} of {total} copied, {left} left"));
-            }
-            bar.set_length(total);
-            bar.set_position(done);
-            bar.set_message(left);
-            // A broker with many partitions is asked less often.
-            let pause = (4 * started.elapsed()).clamp(POLL_INTERVAL, LINE_INTERVAL);
+            let left = running.len() + arriving;
+            let pause = progress.show(bar, total_bytes(planned), missing, left);
             Ok(Continue(pause))
         })
     }
 
-    /// Waits for a broker that restarts, up to the timeout.
-    fn describe(&mut self) -> Result<Vec<Disk>, Failure> {
-        let started = Instant::now();
-        loop {
-            match Node::describe(&mut self.cluster, self.node.broker.clone()) {
-                Ok(node) => return Ok(node.disks),
-                Err(error) if started.elapsed() >= self.args.connect.timeout => {
-                    return Err(error.into());
-                }
-                Err(_) => {
-                    std::thread::sleep(POLL_INTERVAL);
-                    if let Ok(cluster) = self.args.connect.connect() {
-                        self.cluster = cluster;
-                    }
-                }
-            }
-        }
-    }
-
-    fn submit<'m>(
-        &mut self,
-        moves: impl Iterator<Item = (&'m TopicPartition, &'m str)>,
-    ) -> Result<(), Failure> {
-        use ResponseError::{ReplicaNotAvailable, UnknownTopicOrPartition};
-        let mut by_target: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
-        for (name, to) in moves {
-            by_target.entry(to).or_default().push(name);
-        }
-        let client = self.cluster.broker(&self.node.broker.address)?;
-        // It was deleted or reassigned meanwhile.
-        let gone = [ReplicaNotAvailable.code(), UnknownTopicOrPartition.code()];
-        for (to, replicas) in by_target {
-            for chunk in replicas.chunks(PARTITIONS_PER_REQUEST_MAX) {
-                let mut refusals = client.move_to_dir(to, chunk)?.into_iter();
-                if let Some(((topic, partition), code)) = refusals.find(|it| !gone.contains(&it.1))
-                {
-                    let what = format!("cannot move {topic}-{partition} to {to}");
-                    return Err(ClientError::refused(what, code, None).into());
-                }
-            }
-        }
-        Ok(())
-    }
-
     fn set_cordoned(&mut self, is_cordoned: bool) -> Result<(), Failure> {
-        let disks = self.node.disks.iter();
+        let disks = self.mover.node.disks.iter();
         let cordoned = disks.filter(|it| match it.dir.path == self.path {
             true => is_cordoned,
             false => it.is_cordoned,
         });
         let paths: Vec<&str> = cordoned.map(|it| it.dir.path.as_str()).collect();
         // An empty list, not none: that would bring back the value of the broker's file.
-        self.set(CORDONED_DIRS, Some(&paths.join(",")))
-    }
-
-    /// Returns the broker's own former value if `--throttle` has replaced it.
-    fn set_throttle(&mut self) -> Result<Option<Option<String>>, Failure> {
-        let Some(rate) = self.args.throttle else {
-            return Ok(None);
-        };
-        let former = self.own_throttle()?;
-        let value = rate.bytes_per_second().map(|it| it.to_string());
-        self.set(MOVE_RATE, value.as_deref())?;
-        // `off` is for good, and the same rate is that of an earlier, interrupted drain.
-        Ok(Some(
-            former.filter(|it| value.as_ref().is_some_and(|new| new != it)),
-        ))
-    }
-
-    fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), Failure> {
-        let broker = &self.node.broker;
-        let client = self.cluster.broker(&broker.address)?;
-        Ok(client.set_config(Resource::Broker(broker.id), name, value)?)
+        self.mover.set(CORDONED_DIRS, Some(&paths.join(",")))
     }
 }
 
 fn print(report: &Report<'_>, disk: &Disk) -> Result<(), Failure> {
-    use Column::{Number, Text};
-    if report.dry_run && !report.moves.is_empty() {
-        let mut listing = Listing::new(&[Text("PARTITION"), Number("SIZE"), Text("TO")]);
-        for it in &report.moves {
-            let partition = format!("{}-{}", it.topic, it.partition);
-            listing.row([partition, show_bytes(it.bytes), it.to.clone()]);
-        }
-        print_lines(&listing.text())?;
+    if report.dry_run {
+        mover::print_moves(&report.moves)?;
     }
     let name = format!("{} of node {}", report.path, report.node);
     let count = report.moves.len() as u64;

@@ -25,6 +25,7 @@ impl From<DescribedConfig> for Config {
     fn from(it: DescribedConfig) -> Self {
         let source = match it.source {
             ConfigSource::Topic => "topic",
+            ConfigSource::Group => "group",
             ConfigSource::Broker => "broker",
             ConfigSource::ClusterDefault => "cluster",
             ConfigSource::Static => "file",
