@@ -87,7 +87,7 @@ pub fn of_disks(
         let cores = dir.shards.iter().map(|it| layout.cores[usize::from(it.0)]);
         let text = format!(
             "`{}-{}` cannot follow the pools and pins, because only the cores {} serve its directory {}; move it with \
-             kafka-reassign-partitions and `log_dirs`, or give each pool and the other topics a core of that disk",
+             `ringmain disk move`, or give each pool and the other topics a core of that disk",
             topic.name,
             key.partition,
             format_cores(&cores.collect::<Vec<_>>()),

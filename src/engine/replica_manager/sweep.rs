@@ -216,7 +216,7 @@ pub(crate) fn reconcile<F: Folders>(
         if dir.failure().is_none() && copies.iter().all(|(at, _)| *at != home) && is_required() {
             return Err(format!(
                 "{} belongs in {}, whose commit log may have its newest records. No partition was changed; move the \
-                 folder back, and then use kafka-reassign-partitions with `log_dirs`, or `ringmain disk drain`",
+                 folder back, and then use `ringmain disk move` or `ringmain disk drain`",
                 copies[0].1.display(),
                 dir.path.display()
             ));

@@ -26,7 +26,7 @@ const ALWAYS: [(&str, &str); 3] = [
     ),
     (
         "broker and group configs",
-        "set those that you need with `ringmain config set` and kafka-configs.sh",
+        "set those that you need with `ringmain config set`, with --group for those of a group",
     ),
     (
         "other log-ins",
