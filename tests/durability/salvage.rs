@@ -195,6 +195,24 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
 }
 
 #[test]
+fn a_damaged_leader_epoch_is_corrected_and_costs_no_record() {
+    let Some(mut broker) = start() else { return };
+    let data = &broker.data_dir().to_owned();
+    write(&broker, &["a", "b", "c"], 600_000);
+    broker.stop();
+    let segments = [0, 1, 2].map(|base| segment(data, base));
+    let intact = segments.each_ref().map(|it| fs::read(it).unwrap());
+    for (path, epoch) in [(&segments[0], -7_i32), (&segments[2], 1 << 20)] {
+        let file = fs::File::options().write(true).open(path).unwrap();
+        file.write_all_at(&epoch.to_be_bytes(), 12).unwrap();
+    }
+    assert_eq!(salvage(data, ""), []);
+    assert!(segments.map(|it| fs::read(it).unwrap()) == intact);
+    broker.start_again();
+    assert_serves(&broker, &[(0, "a"), (1, "b"), (2, "c")], 3);
+}
+
+#[test]
 #[ignore = "gate, release"]
 fn an_emptied_active_segment_is_named_takes_writes_and_is_salvaged() {
     let Some(mut broker) = start() else { return };

@@ -29,12 +29,14 @@ impl<D: Disk> Salvage<D> {
             Ok(survey) => survey,
             Err(finding) => return Ok(Some(*finding)),
         };
+        let high_watermark = self.evidence.high_watermarks.get(&replica.key);
         survey.check_segments();
+        survey.correct_epochs(high_watermark);
         let is_damaged = !survey.causes.is_empty();
         if !is_damaged && !survey.is_end_uncertain {
             return Ok(None);
         }
-        let end = survey.known_end(self.evidence.high_watermarks.get(&replica.key), is_damaged);
+        let end = survey.known_end(high_watermark, is_damaged);
         if end > survey.log_start.plus(OFFSETS_MAX) {
             return Err(io::Error::other(format!(
                 "the name of a file in {} or its copies says that it ends at offset {end}, which cannot be",
@@ -193,6 +195,30 @@ impl Survey {
         self.causes.extend(causes);
     }
 
+    /// Compares the segments' leader epochs with `leader-epoch-checkpoint`, as far as both are flushed.
+    fn correct_epochs(&mut self, high_watermark: Option<&SavedOffset>) {
+        let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
+        let mut following = None;
+        for piece in self.pieces[..self.own_piece_count].iter_mut().rev() {
+            if let Some(file) = self.segments.get_mut(piece.source)
+                && flushed.is_some_and(|it| piece.offsets.end <= it)
+            {
+                let saved = high_watermark.filter(|it| it.offset >= piece.offsets.end);
+                let ceiling = following.or(saved.map(|it| it.epoch_before));
+                if let Some(epoch) = self.epochs.correction(piece, ceiling) {
+                    if !std::mem::replace(&mut file.has_wrong_epoch, true) {
+                        let (name, at) = (file_name(file.base, FileKind::Log), piece.bytes.start);
+                        (self.causes).push(format!("{name} has a wrong leader epoch at byte {at}"));
+                    }
+                    piece.epoch = epoch;
+                }
+            }
+            if piece.source < self.segments.len() {
+                following = Some(piece.epoch);
+            }
+        }
+    }
+
     /// Behind all offsets that any file knows of.
     fn known_end(&self, high_watermark: Option<&SavedOffset>, is_damaged: bool) -> Offset {
         let pieces = self.pieces.iter().filter(|it| !it.offsets.is_empty());
@@ -284,6 +310,7 @@ impl Survey {
             if scanned.clean_end > log_start.max(*base)
                 && kept.last().is_none_or(|it| it.offsets.end <= *base)
                 && (!scanned.has_rest || is_torn)
+                && !file.has_wrong_epoch
             {
                 kept.push(KeptSegment {
                     offsets: *base..scanned.clean_end,

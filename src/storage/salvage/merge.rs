@@ -67,6 +67,21 @@ impl Epochs {
         piece.offsets = piece.offsets.start.max(allowed.start)..piece.offsets.end.min(allowed.end);
     }
 
+    /// The right epoch of a piece in a segment, if its own is impossible. No checksum covers that field.
+    ///
+    /// The file may lack the newest entries, so only `ceiling`, the epoch of a later record, limits the last one.
+    pub fn correction(&self, piece: &Piece, ceiling: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
+        let last_offset = piece.offsets.end.plus(-1);
+        let (first, last) = (self.at(piece.offsets.start)?, self.at(last_offset)?);
+        let highest = match self.end_at(last_offset) {
+            Offset(i64::MAX) => ceiling.filter(|it| *it >= last),
+            _ => Some(last),
+        };
+        let is_possible = piece.epoch == LeaderEpoch::UNKNOWN
+            || (piece.epoch >= first && highest.is_none_or(|it| piece.epoch <= it));
+        (!is_possible).then_some(last)
+    }
+
     /// Makes the entries cover `offsets`, and agree with the parts that end above `known_below`.
     pub fn update(&mut self, parts: &[Piece], known_below: Offset, offsets: Range<Offset>) {
         for part in parts.iter().filter(|it| it.offsets.end > known_below) {
@@ -115,6 +130,29 @@ mod tests {
         let expected = [(0, 2..4), (1, 4..6), (0, 6..7), (1, 7..9)];
         assert_eq!(parts, expected.map(|(source, it)| piece(source, 0, it)));
         assert_eq!(holes, [Offset(0)..Offset(2), Offset(9)..Offset(12)]);
+    }
+
+    #[test]
+    fn only_an_impossible_epoch_is_corrected() {
+        let entries = [(2, 10), (5, 20)].map(|(epoch, at)| (LeaderEpoch(epoch), Offset(at)));
+        for (epoch, offsets, ceiling, expected) in [
+            (2, 10..20, None, None),
+            (3, 10..20, None, Some(2)),
+            (1, 10..20, None, Some(2)),
+            (-1, 10..20, None, None),
+            (9, 0..10, None, None),
+            (2, 15..25, None, None),
+            (5, 15..25, None, None),
+            (4, 20..30, None, Some(5)),
+            (6, 20..30, None, None),
+            (6, 20..30, Some(6), None),
+            (6, 20..30, Some(5), Some(5)),
+            (5, 20..30, Some(4), None),
+        ] {
+            let piece = piece(0, epoch, offsets);
+            let found = Epochs(entries.into()).correction(&piece, ceiling.map(LeaderEpoch));
+            assert_eq!(found, expected.map(LeaderEpoch), "{piece:?} {ceiling:?}");
+        }
     }
 
     #[test]

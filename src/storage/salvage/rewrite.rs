@@ -21,6 +21,7 @@ use crate::partition_files::{
     replace_file,
 };
 use crate::truncation::{PENDING_TRUNCATION, SET_ASIDE, STAGED_SUFFIX, Truncation, finish_pending};
+use ringmain_base::limits::BATCH_HEADER_BYTES;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_protocol::batch::assign;
@@ -257,7 +258,10 @@ impl<D: Disk> Salvage<D> {
                     let copy = async |batch: &Bytes, offsets: Range<Offset>| {
                         output.put(&layout.fillers(next..offsets.start)).await?;
                         next = offsets.end;
-                        output.put(batch).await
+                        let mut header = batch[..BATCH_HEADER_BYTES].to_vec();
+                        assign(&mut header, offsets.start, part.epoch);
+                        output.put(&header).await?;
+                        output.put(&batch[BATCH_HEADER_BYTES..]).await
                     };
                     self.visit_part(layout, part, copy).await?;
                 }

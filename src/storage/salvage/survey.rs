@@ -66,6 +66,8 @@ pub(super) struct SegmentFile {
     pub size_bytes: u64,
     /// Where its last run in the backlog ends.
     pub runs_end: u64,
+    /// A batch's leader epoch is damaged. Its piece has the right one.
+    pub has_wrong_epoch: bool,
     pub scanned: Scanned,
 }
 
@@ -348,6 +350,7 @@ impl<D: Disk> Salvage<D> {
                 next_base,
                 size_bytes,
                 runs_end,
+                has_wrong_epoch: false,
                 scanned,
             });
         }
