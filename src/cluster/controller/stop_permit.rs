@@ -125,6 +125,16 @@ mod tests {
         MetadataImage::empty("c").with_entries(&entries).unwrap()
     }
 
+    #[test]
+    fn a_stored_permit_is_read_and_written_alike() {
+        let stored = include_str!("../../../tests/fixtures/stop-permit.json").trim_end();
+        let image = cluster("ringmain.stop.permit", stored);
+        let permit = StopPermit::last_in(&image).unwrap();
+        assert_eq!(permit.node, NodeId(2));
+        assert!(permit.holds(&image, 59 * SECOND) && !permit.holds(&image, 60 * SECOND));
+        assert_eq!(serde_json::to_string(&permit).unwrap(), stored);
+    }
+
     fn request(checked: &MetadataImage, node: i32) -> PermitRequest {
         PermitRequest::new(checked, NodeId(node), 60).unwrap()
     }
