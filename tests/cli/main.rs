@@ -26,6 +26,7 @@ mod data_directory;
 mod escaping;
 mod generated;
 mod groups;
+mod guides;
 mod kafka_config;
 mod links;
 mod pools;
