@@ -25,8 +25,11 @@ Examples:
   ringmain cluster elect-leaders --topic orders --dry-run
   ringmain cluster elect-leaders --unclean --topic orders --partition 3
 
-A partition's preferred replica is its first. An unclean election asks for confirmation, and needs
---yes without a terminal. The exit code is 1 if an election fails.")]
+A partition's preferred replica is its first. The exit code is 1 if an election fails.
+
+An unclean election asks for confirmation, and needs --yes without a terminal. It does not compare
+the replicas' logs; on Ringmain, the topic setting unclean.leader.election.enable=true elects the
+longest.")]
 pub(super) struct ElectArgs {
     /// Only this topic [default: all]
     #[arg(long)]
