@@ -18,6 +18,7 @@ use ringmain_client::connector::Connector;
 use ringmain_cluster::links::{LinkSpec, NameFilter};
 use ringmain_config::client::{ClientProperties, SentProperties};
 use ringmain_services::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
+use ringmain_tools::command::options::split_patterns;
 use ringmain_tools::command::options::{ConnectArgs, parse_address};
 use ringmain_tools::output::{Consent, confirm, print_json, print_result};
 
@@ -398,17 +399,10 @@ impl Selection {
 impl FilterArgs {
     /// For topics and for groups; `None` where no option is given.
     fn filters(&self) -> (Option<NameFilter>, Option<NameFilter>) {
-        // A comma in braces is part of a repetition.
-        let split = |values: &[String]| -> Vec<String> {
-            let parts = values
-                .iter()
-                .flat_map(|it| it.splitn(if it.contains('{') { 1 } else { usize::MAX }, ','));
-            parts.map(|it| it.trim().to_owned()).collect()
-        };
         let filter = |include: &[String], exclude: &[String]| {
             (!include.is_empty() || !exclude.is_empty()).then(|| NameFilter {
-                include: split(include),
-                exclude: split(exclude),
+                include: split_patterns(include),
+                exclude: split_patterns(exclude),
             })
         };
         (

@@ -21,11 +21,13 @@ use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
 use ringmain_config::pools::TOPIC_POOL;
 use ringmain_config::tier::ENABLE;
 use ringmain_tools::command::options::{ConnectArgs, distinct, parse_topic_setting};
+use ringmain_tools::command::topic_selection::PatternArgs;
 use ringmain_tools::command::{Column, Failure, Listing};
 use ringmain_tools::output::{confirm, print_json, print_line, print_lines};
 use ringmain_tools::when::ranges;
 
 mod delete_records;
+mod list;
 mod replication_factor;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -49,7 +51,7 @@ pub struct TopicArgs {
 enum TopicCommand {
     Create(CreateArgs),
     #[command(visible_alias = "ls")]
-    List(ListArgs),
+    List(list::ListArgs),
     Describe(DescribeArgs),
     Alter(AlterArgs),
     #[command(visible_alias = "rm")]
@@ -88,37 +90,19 @@ struct CreateArgs {
     connect: ConnectArgs,
 }
 
-/// List topics.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  ringmain topic list
-  ringmain topic list --names | grep orders
-  ringmain topic list --json | jq -r '.[] | select(.partition_count > 10) | .name'")]
-struct ListArgs {
-    /// Include internal topics, such as __consumer_offsets
-    #[arg(long)]
-    internal: bool,
-    /// Print names only, one per line
-    #[arg(long, conflicts_with = "json")]
-    names: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
 /// Show a topic's partitions, their cores, and the settings that differ from the defaults.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain topic describe orders
   ringmain topic describe orders --all      # every setting, with its value
+  ringmain topic describe --regex 'orders.*'    # with --json, an array
   ringmain topic describe orders --json | jq '[.partitions[].end_offset] | add'")]
 struct DescribeArgs {
     /// Name of the topic
     topic: String,
+    #[command(flatten)]
+    patterns: PatternArgs,
     /// Show all settings, including defaults
     #[arg(long)]
     all: bool,
@@ -194,7 +178,7 @@ struct DeleteArgs {
 pub fn run(args: TopicArgs) -> Result<(), Failure> {
     match args.command {
         TopicCommand::Create(args) => create(&args),
-        TopicCommand::List(args) => list(&args),
+        TopicCommand::List(args) => list::run(&args),
         TopicCommand::Describe(args) => describe(&args),
         TopicCommand::Alter(args) => alter(&args),
         TopicCommand::Delete(args) => delete(&args),
@@ -262,76 +246,47 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
     })
 }
 
-fn list(args: &ListArgs) -> Result<(), Failure> {
-    let mut topics = args.connect.connect()?.info()?.topics;
-    let hidden = topics.iter().filter(|topic| topic.is_internal).count();
-    if !args.internal {
-        topics.retain(|topic| !topic.is_internal);
+fn describe(args: &DescribeArgs) -> Result<(), Failure> {
+    let selection = args.patterns.selection(std::slice::from_ref(&args.topic))?;
+    let mut cluster = args.connect.connect()?;
+    let mut objects = Vec::new();
+    for (index, topic) in selection.require(&mut cluster)?.iter().enumerate() {
+        match description(args, &mut cluster, topic)? {
+            Description::Json(object) => objects.push(object),
+            Description::Text(text) if index == 0 => print_lines(&text)?,
+            Description::Text(text) => print_lines(&format!("\n{text}"))?,
+        }
     }
-    if args.json {
-        let topics: Vec<Summary<'_>> = topics.iter().map(Summary::new).collect();
-        return print_json(&topics);
+    match &objects[..] {
+        [] => Ok(()),
+        [object] if !args.patterns.regex => print_json(object),
+        _ => print_json(&objects),
     }
-    if args.names {
-        let names: Vec<String> = topics.iter().map(|topic| printable(&topic.name)).collect();
-        return match names.is_empty() {
-            true => Ok(()),
-            false => print_lines(&names.join("\n")),
-        };
-    }
-    if topics.is_empty() {
-        let also = match hidden {
-            0 => String::new(),
-            _ if args.internal => String::new(),
-            _ => " but internal ones (--internal shows them)".to_owned(),
-        };
-        return print_line(&format!(
-            "there are no topics{also}; create one with `ringmain topic create NAME`"
-        ));
-    }
-    let mut listing = Listing::new(&[
-        Column::Text("TOPIC"),
-        Column::Number("PARTITIONS"),
-        Column::Number("REPLICAS"),
-    ]);
-    for topic in &topics {
-        let summary = Summary::new(topic);
-        listing.row([
-            topic.name.clone(),
-            summary.partition_count.to_string(),
-            summary.replication_factor.to_string(),
-        ]);
-    }
-    print_lines(&listing.text())
 }
 
-fn describe(args: &DescribeArgs) -> Result<(), Failure> {
-    let mut cluster = args.connect.connect()?;
-    let topic = cluster.topic(&args.topic)?;
-    let partitions = describe_partitions(&mut cluster, &topic)?;
+enum Description {
+    Json(Value),
+    Text(String),
+}
+
+fn description(
+    args: &DescribeArgs,
+    cluster: &mut Cluster,
+    topic: &TopicInfo,
+) -> Result<Description, Failure> {
+    let partitions = describe_partitions(cluster, topic)?;
     let mut configs = cluster.home().topic_configs(&topic.name, None)?;
     // Other brokers, and earlier releases, do not tell their cores.
     let cores = match args.admin.is_some() || configs.iter().any(|it| it.name == TOPIC_POOL) {
-        true => TopicCores::ask(
-            &mut cluster,
-            args.admin.as_deref(),
-            &args.connect,
-            &topic.name,
-        )?,
+        true => TopicCores::ask(cluster, args.admin.as_deref(), &args.connect, &topic.name)?,
         false => TopicCores::default(),
     };
     let is_tiered = |it: &ConfigEntry| it.name == ENABLE && it.value.as_deref() == Some("true");
-    let tier = (configs.iter().any(is_tiered)).then(|| {
-        super::tier::of_topic(
-            &mut cluster,
-            args.admin.as_deref(),
-            &args.connect,
-            &topic.name,
-        )
-    });
+    let tier = (configs.iter().any(is_tiered))
+        .then(|| super::tier::of_topic(cluster, args.admin.as_deref(), &args.connect, &topic.name));
     configs.retain(|config| args.all || config.is_own);
     if args.json {
-        let mut object = json!(Summary::new(&topic));
+        let mut object = json!(Summary::new(topic));
         if let Some(tier) = &tier {
             object["tier"] = json!(tier.as_ref().ok().map(|it| &it.partitions));
         }
@@ -339,15 +294,15 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
         object["configs"] = configs_json(&configs);
         object["cores"] = json!(cores.cores);
         object["core_warnings"] = json!(cores.warnings);
-        return print_json(&object);
+        return Ok(Description::Json(object));
     }
-    let mut text = describe_text(&topic, &partitions, &cores, &configs, args.all);
+    let mut text = describe_text(topic, &partitions, &cores, &configs, args.all);
     match tier {
         Some(Ok(status)) => text += &format!("\n\n{}", super::tier::status_text(&status)),
         Some(Err(reason)) => text += &format!("\n\nno remote sizes: {}", printable(&reason)),
         None => {}
     }
-    print_lines(&text)
+    Ok(Description::Text(text))
 }
 
 fn configs_json(configs: &[ConfigEntry]) -> Value {

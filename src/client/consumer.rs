@@ -5,8 +5,8 @@
 //! thread more for each further leader. All have ended when all stretches are read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -119,6 +119,8 @@ pub enum Next {
 pub struct Consumer {
     events: Receiver<TopicEvent>,
     topic_index: usize,
+    /// Tells threads that have nothing to send when the consumer is dropped.
+    _alive: Arc<()>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -138,6 +140,7 @@ impl Consumer {
         options: ConsumerOptions,
     ) -> Result<Self, ClientError> {
         let (sender, events) = sync_channel(BATCHES_AHEAD_MAX);
+        let alive = Arc::new(());
         let addresses = cluster.patiently(Cluster::addresses)?;
         for (topic_index, (topic, stretches)) in topics.iter().enumerate() {
             let reader = Arc::new(Reader {
@@ -157,12 +160,14 @@ impl Consumer {
             let events = Events {
                 topic_index,
                 sender: sender.clone(),
+                consumer: Arc::downgrade(&alive),
             };
             reader.spread(topic, &open, reader.new_retry(), &events);
         }
         Ok(Self {
             events,
             topic_index: 0,
+            _alive: alive,
         })
     }
 
@@ -192,9 +197,14 @@ type TopicEvent = (usize, Result<Event, ClientError>);
 struct Events {
     topic_index: usize,
     sender: SyncSender<TopicEvent>,
+    consumer: Weak<()>,
 }
 
 impl Events {
+    fn are_wanted(&self) -> bool {
+        self.consumer.strong_count() > 0
+    }
+
     fn send(&self, event: Result<Event, ClientError>) -> Result<(), Stop> {
         self.sender
             .send((self.topic_index, event))
@@ -263,7 +273,7 @@ impl Reader {
             Err(Stop::Failed(error)) => error,
         };
         loop {
-            if !failure.is_passing() || retry.is_expired() {
+            if !failure.is_passing() || retry.is_expired() || !events.are_wanted() {
                 // Nobody listens any more, or it was told.
                 let _ = events.send(Err(failure));
                 return;
@@ -302,7 +312,7 @@ impl Reader {
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
         let version = client.version(ApiKey::Fetch, 4, LEADER_FETCH_VERSION)?;
         let mut empty_fetches = 0;
-        while !stretches.is_empty() {
+        while !stretches.is_empty() && events.are_wanted() {
             let request = self.request(stretches);
             let body = client.call(ApiKey::Fetch, version, &request)?;
             let answer = read_fetch_answer(&body, version)

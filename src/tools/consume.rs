@@ -3,6 +3,7 @@
 mod decoding;
 mod format;
 mod group;
+mod pattern;
 mod printing;
 mod share;
 
@@ -11,13 +12,15 @@ use clap::Args;
 use self::decoding::Decoding;
 use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
+use self::pattern::TopicWatch;
 use self::printing::Printing;
 use super::when::{When, offsets_at, parse_when, ranges};
-use crate::command::Failure;
 use crate::command::options::{
-    ConnectArgs, PartitionList, distinct, parse_partitions, parse_separator, select_partitions,
+    ConnectArgs, PartitionList, parse_partitions, parse_separator, select_partitions,
 };
 use crate::command::registry::RegistryOption;
+use crate::command::topic_selection::{PatternArgs, TopicSelection};
+use crate::command::{Failure, tell};
 use ringmain_client::consumer::{Consumer, ConsumerOptions, Stretch};
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
@@ -36,6 +39,7 @@ Examples:
   ringmain consume orders --partition 3 --from 1200 --count 1
   ringmain consume orders --format '{time} {key} {value}'
   ringmain consume orders refunds --format '{topic} {value}'
+  ringmain consume --regex 'orders.*' -f --format '{topic} {value}'
   ringmain consume orders --json | jq .value
   ringmain consume orders --registry localhost:8081    # Avro, Protobuf or JSON Schema as JSON
   ringmain consume orders --group billing          # resume from the group's committed offsets
@@ -47,6 +51,9 @@ milliseconds.
 
 TEMPLATE can contain {topic} {partition} {offset} {timestamp} (milliseconds) {time} {key} {value}
 {headers} {size} and the escapes \\n, \\t and \\0. A newline follows each record.
+
+With --regex and --follow, topics that are created later are read from their start, and deleted
+ones are dropped. A share group keeps the topics that match at first.
 
 With --group, offsets of printed records are committed at least every five seconds and on exit.
 --from applies only to partitions without a committed offset.
@@ -60,8 +67,10 @@ accepts the same format. For such a copy, give --read-committed: aborted records
 become committed ones.")]
 pub struct ConsumeArgs {
     /// Topics to read, separated by spaces or commas
-    #[arg(required = true, value_name = "TOPIC", value_delimiter = ',')]
+    #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
+    #[command(flatten)]
+    patterns: PatternArgs,
     /// Start position [default: start]
     #[arg(long, value_name = "WHERE", value_parser = parse_when, allow_hyphen_values = true)]
     from: Option<When>,
@@ -128,8 +137,10 @@ impl ConsumeArgs {
 
 pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let registry = args.registry.client(&args.connect, false)?;
+    let selection = args.patterns.selection(&args.topics)?;
     let mut cluster = args.connect.connect()?;
-    let names = distinct(&args.topics);
+    let (names, watch) = select(&args, selection, &mut cluster)?;
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
     // A member of a share group works on the partitions that have a leader.
     let wanted: Option<&[i32]> = match args.share_group {
@@ -142,9 +153,10 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     })?;
     let format = args.format();
     let decoding = registry.map(|it| Decoding::new(it, format.shows_key_and_value()));
-    let mut printing = Printing::new(&names, &format, decoding, args.count, args.read_committed)?;
+    let mut printing = Printing::new(&format, decoding, args.count, args.read_committed)?;
+    printing.set_topics(&topics);
     if let Some(group) = &args.group {
-        return read_in_group(&args, group, &mut cluster, &names, &mut printing);
+        return read_in_group(&args, group, &mut cluster, &names, watch, &mut printing);
     }
     if let Some(group) = &args.share_group {
         return share::read_in_share_group(&args, group, &mut cluster, topics, &mut printing);
@@ -157,13 +169,39 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
             stretches_of(&args, args.from, &mut cluster, topic, &partitions)?,
         ));
     }
-    let mut consumer = Consumer::start_topics(&mut cluster, &reads, args.options())?;
     printing.show_progress(&reads);
+    if let Some(watch) = watch {
+        return pattern::follow(&args, &mut cluster, watch, &reads, &mut printing);
+    }
+    let mut consumer = Consumer::start_topics(&mut cluster, &reads, args.options())?;
     while printing.turn(&mut consumer)? {}
     printing.finish(&format!(
         "no records there in `{}`; --follow waits for new ones",
         names.join("`, `")
     ))
+}
+
+/// The topics to begin with, and a watch if they can change.
+fn select(
+    args: &ConsumeArgs,
+    selection: TopicSelection,
+    cluster: &mut Cluster,
+) -> Result<(Vec<String>, Option<TopicWatch>), Failure> {
+    let names = |topics: &[TopicInfo]| topics.iter().map(|it| it.name.clone()).collect();
+    match selection {
+        TopicSelection::Names(names) => Ok((names, None)),
+        TopicSelection::Patterns(patterns) if args.follows() && args.share_group.is_none() => {
+            let topics = patterns.find(cluster)?;
+            if topics.is_empty() {
+                tell(&format!("waiting, because {}", patterns.no_match(cluster)));
+            }
+            Ok((
+                names(&topics),
+                Some(TopicWatch::start(args, patterns, topics)?),
+            ))
+        }
+        selection => Ok((names(&selection.require(cluster)?), None)),
+    }
 }
 
 /// [`Cluster::led_topic`] for each name, in order.

@@ -1,6 +1,6 @@
 //! What `cli` shares with the engines below it. Standard output is not here: only `cli` prints results.
 //!
-//! Reading order: this file (how a command fails), [`options`] with [`client_config`] (TLS and SASL),
+//! Reading order: this file (how a command fails), [`options`] with [`client_config`] (TLS and SASL), [`topic_selection`] (names and patterns),
 //! [`admin_client`] (admin HTTP), [`registry`] (schemas), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
 
 mod admin_client;
@@ -10,6 +10,7 @@ mod listing;
 pub mod options;
 pub mod progress;
 pub mod registry;
+pub mod topic_selection;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -186,6 +186,14 @@ pub fn select_partitions(
     }
 }
 
+/// Splits lists of names or patterns at commas. A value with a brace stays whole: its comma is part of a repetition.
+pub fn split_patterns(values: &[String]) -> Vec<String> {
+    let parts = values
+        .iter()
+        .flat_map(|it| it.splitn(if it.contains('{') { 1 } else { usize::MAX }, ','));
+    parts.map(|it| it.trim().to_owned()).collect()
+}
+
 /// The names in their order, without repetitions.
 pub fn distinct(names: &[String]) -> Vec<&str> {
     let mut seen = BTreeSet::new();

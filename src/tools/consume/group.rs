@@ -6,6 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::pattern::TopicWatch;
 use super::printing::Printing;
 use super::{ConsumeArgs, led_topics, stretches_of};
 use crate::command::Failure;
@@ -25,25 +26,45 @@ pub fn read_in_group(
     group: &str,
     cluster: &mut Cluster,
     names: &[&str],
+    mut watch: Option<TopicWatch>,
     printing: &mut Printing,
 ) -> Result<(), Failure> {
     let mut member_id = String::new();
     loop {
+        let matched = watch.as_ref().map(|it| it.topics.clone());
+        let names: Vec<&str> = match &matched {
+            Some(topics) => topics.iter().map(|it| it.name.as_str()).collect(),
+            None => names.to_vec(),
+        };
         // Partitions may have come since.
-        let topics = &cluster.patiently(|it| led_topics(it, names, None))?;
+        let topics = &match cluster.patiently(|it| led_topics(it, &names, None)) {
+            Ok(topics) => topics,
+            Err(error) => {
+                excuse(watch.as_mut(), cluster, error.into())?;
+                continue;
+            }
+        };
         // The others may take minutes to come.
-        let joining = || Membership::join_topics(cluster, group, names, &member_id);
+        let joining = || Membership::join_topics(cluster, group, &names, &member_id);
         let membership = printing.interruptibly(joining)?;
         member_id = membership.member_id().to_owned();
-        printing.positions.clear();
-        let end = read_while_stable(args, group, cluster, topics, printing, &membership);
+        printing.set_topics(topics);
+        let mut round = Round {
+            group,
+            topics,
+            membership: &membership,
+            watch: watch.as_mut(),
+        };
+        let end = read_while_stable(args, cluster, &mut round, printing).or_else(|failure| {
+            excuse(round.watch.as_deref_mut(), cluster, failure).map(|()| false)
+        });
         let committed = match end {
-            Ok(_) | Err(Failure::Signal(_)) => commit(cluster, topics, printing, &membership),
+            Ok(_) | Err(Failure::Signal(_)) => commit(cluster, &round, printing),
             // Nobody knows what was written.
             Err(_) => Ok(()),
         };
         if let Ok(false) = end {
-            committed?;
+            committed.or_else(|failure| excuse(watch.as_mut(), cluster, failure))?;
             continue;
         }
         // The others get our partitions at once; without a word they would wait.
@@ -58,15 +79,33 @@ pub fn read_in_group(
     }
 }
 
-/// False when the group rebalances, true when all is printed that was asked for.
+/// What holds from one join to the next.
+struct Round<'a> {
+    group: &'a str,
+    topics: &'a [TopicInfo],
+    membership: &'a Membership,
+    watch: Option<&'a mut TopicWatch>,
+}
+
+fn excuse(
+    watch: Option<&mut TopicWatch>,
+    cluster: &mut Cluster,
+    failure: Failure,
+) -> Result<(), Failure> {
+    match watch {
+        Some(watch) => watch.excuse(cluster, failure),
+        None => Err(failure),
+    }
+}
+
+/// False when the group rebalances or the topics change, true when all is printed that was asked for.
 fn read_while_stable(
     args: &ConsumeArgs,
-    group: &str,
     cluster: &mut Cluster,
-    topics: &[TopicInfo],
+    round: &mut Round<'_>,
     printing: &mut Printing,
-    membership: &Membership,
 ) -> Result<bool, Failure> {
+    let (group, topics, membership) = (round.group, round.topics, round.membership);
     let committed = cluster.ask_coordinator(group, |it| it.group_offsets(group))?;
     let mut reads = Vec::new();
     for (index, topic) in topics.iter().enumerate() {
@@ -76,12 +115,14 @@ fn read_while_stable(
             .map(|(_, partition)| *partition);
         let next = |partition| committed.get(&(topic.name.clone(), partition)).copied();
         let (known, new): (Vec<i32>, Vec<i32>) = own.partition(|it| next(*it).is_some());
-        let mut stretches = stretches_of(args, args.from, cluster, topic, &new)?;
-        if args.from.is_some() {
+        let is_new = round.watch.as_ref().is_some_and(|it| it.is_new(topic));
+        let from = args.from.filter(|_| !is_new);
+        let mut stretches = stretches_of(args, from, cluster, topic, &new)?;
+        if from.is_some() {
             // The group's place from now on: after a rebalance, `--from end` would be another one.
             let begun = stretches.iter().map(|it| ((index, it.partition), it.next));
             printing.positions.extend(begun);
-            commit(cluster, topics, printing, membership)?;
+            commit(cluster, round, printing)?;
         }
         for stretch in stretches_of(args, None, cluster, topic, &known)? {
             let next = next(stretch.partition).unwrap_or(stretch.next);
@@ -95,7 +136,7 @@ fn read_while_stable(
     // Without a partition there is nothing to read until the group changes.
     let waits = reads.iter().all(|(_, it)| it.is_empty()) && args.follows();
     while printing.turn(&mut consumer)? || (waits && !printing.has_enough()) {
-        if !membership.is_stable() {
+        if !membership.is_stable() || round.watch.as_mut().is_some_and(|it| it.poll(cluster)) {
             return Ok(false);
         }
         if waits {
@@ -103,7 +144,7 @@ fn read_while_stable(
             thread::sleep(LOOK_AROUND);
         }
         if committed_at.elapsed() >= COMMIT_EVERY {
-            commit(cluster, topics, printing, membership)?;
+            commit(cluster, round, printing)?;
             committed_at = Instant::now();
         }
     }
@@ -112,12 +153,17 @@ fn read_while_stable(
 
 fn commit(
     cluster: &mut Cluster,
-    topics: &[TopicInfo],
+    round: &Round<'_>,
     printing: &mut Printing,
-    membership: &Membership,
 ) -> Result<(), Failure> {
+    let (topics, membership) = (round.topics, round.membership);
     printing.flush()?;
-    let positions = std::mem::take(&mut printing.positions);
+    let mut positions = std::mem::take(&mut printing.positions);
+    if let Some(watch) = round.watch.as_ref().filter(|_| !positions.is_empty()) {
+        // The offset of a deleted topic would be refused, or count for a new topic of its name.
+        let exists = watch.survivors(cluster, topics)?;
+        positions.retain(|(index, _), _| exists[*index]);
+    }
     let offsets: GroupOffsets = positions
         .into_iter()
         .map(|((index, partition), next)| ((topics[index].name.clone(), partition), next))

@@ -28,6 +28,7 @@ const UNCOMMITTED_WARNING: &str = "these records may include aborted or open tra
 pub struct Printing {
     /// One for each topic, in the order in which the consumer has them.
     printers: Vec<Printer>,
+    format: RecordFormat,
     decoding: Option<Decoding>,
     output: Output,
     is_terminal: bool,
@@ -48,7 +49,6 @@ pub struct Printing {
 
 impl Printing {
     pub fn new(
-        topics: &[&str],
         format: &RecordFormat,
         decoding: Option<Decoding>,
         count: Option<u64>,
@@ -63,10 +63,8 @@ impl Printing {
         })?;
         let is_terminal = io::stdout().is_terminal();
         Ok(Self {
-            printers: topics
-                .iter()
-                .map(|topic| Printer::new(topic, format.clone(), is_terminal))
-                .collect(),
+            printers: Vec::new(),
+            format: format.clone(),
             decoding,
             output: Output::new(),
             is_terminal,
@@ -81,6 +79,14 @@ impl Printing {
             may_die,
             bar: ProgressBar::hidden(),
         })
+    }
+
+    /// Names the topics of the next consumer, and forgets the positions of the last.
+    pub fn set_topics(&mut self, topics: &[TopicInfo]) {
+        let printer =
+            |it: &TopicInfo| Printer::new(&it.name, self.format.clone(), self.is_terminal);
+        self.printers = topics.iter().map(printer).collect();
+        self.positions.clear();
     }
 
     /// Does what may take long while a signal ends the command at once.

@@ -1,0 +1,195 @@
+//! `consume --regex --follow`: keeps up with the topics that match.
+//!
+//! When they change, the consumer is replaced by one that starts after the last printed records.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::ConsumeArgs;
+use super::printing::Printing;
+use crate::command::Failure;
+use crate::command::topic_selection::TopicPatterns;
+use ringmain_base::TopicId;
+use ringmain_client::consumer::{Consumer, Stretch};
+use ringmain_client::retry::{BACKOFF, Retry};
+use ringmain_client::{ClientError, Cluster, TopicInfo};
+
+/// The pause between two listings of all topics is a multiple of the time that one takes, within limits.
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How long brokers may disagree on whether a topic exists.
+const PROPAGATION_TIME: Duration = Duration::from_secs(2);
+
+pub struct TopicWatch {
+    patterns: TopicPatterns,
+    initial: Vec<TopicInfo>,
+    pub topics: Vec<TopicInfo>,
+    changed_at: Instant,
+    /// From a thread of its own, so that a broker that hangs does not hold up the output.
+    listings: Receiver<Vec<TopicInfo>>,
+}
+
+impl TopicWatch {
+    pub fn start(
+        args: &ConsumeArgs,
+        patterns: TopicPatterns,
+        topics: Vec<TopicInfo>,
+    ) -> Result<Self, Failure> {
+        let (sender, listings) = sync_channel(0);
+        let (mut cluster, wanted) = (args.connect.connect()?, patterns.clone());
+        thread::spawn(move || {
+            loop {
+                let started = Instant::now();
+                // The consumer reports an outage.
+                let found = cluster.patiently(|it| wanted.find(it));
+                let pause = started.elapsed() * PAUSE_FACTOR;
+                if found.is_ok_and(|it| sender.send(it).is_err()) {
+                    return;
+                }
+                thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
+            }
+        });
+        Ok(Self {
+            patterns,
+            initial: topics.clone(),
+            topics,
+            changed_at: Instant::now(),
+            listings,
+        })
+    }
+
+    /// Whether the topic was created after the command started.
+    pub fn is_new(&self, topic: &TopicInfo) -> bool {
+        find(&self.initial, topic).is_none()
+    }
+
+    /// Whether [`Self::topics`] has just changed. Cheap enough for every batch.
+    pub fn poll(&mut self, cluster: &mut Cluster) -> bool {
+        // The listing may be older than what we know.
+        let listing = self.listings.try_recv();
+        listing.is_ok_and(|it| differs(&self.topics, &it)) && self.refresh(cluster)
+    }
+
+    /// Passes a failure on, unless the creation or deletion of a topic may have caused it.
+    pub fn excuse(&mut self, cluster: &mut Cluster, failure: Failure) -> Result<(), Failure> {
+        if !matches!(failure, Failure::Told { .. }) {
+            return Err(failure);
+        }
+        let retry = Retry::new(PROPAGATION_TIME);
+        while retry.wait() {
+            if self.refresh(cluster) || self.changed_at.elapsed() < PROPAGATION_TIME {
+                return Ok(());
+            }
+        }
+        Err(failure)
+    }
+
+    /// Whether each of `topics` still exists.
+    pub fn survivors(
+        &self,
+        cluster: &mut Cluster,
+        topics: &[TopicInfo],
+    ) -> Result<Vec<bool>, ClientError> {
+        let now = cluster.patiently(|it| self.patterns.find(it))?;
+        Ok(topics.iter().map(|it| find(&now, it).is_some()).collect())
+    }
+
+    fn refresh(&mut self, cluster: &mut Cluster) -> bool {
+        match cluster.patiently(|it| self.patterns.find(it)) {
+            Ok(topics) if differs(&self.topics, &topics) => {
+                (self.topics, self.changed_at) = (topics, Instant::now());
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
+/// `topics` is in the order of names. A topic that was deleted and created again is another one.
+fn find<'a>(topics: &'a [TopicInfo], topic: &TopicInfo) -> Option<&'a TopicInfo> {
+    let index = topics.binary_search_by(|it| it.name.cmp(&topic.name));
+    Some(&topics[index.ok()?]).filter(|it| it.id == topic.id)
+}
+
+/// A consumer follows a change of leader by itself, but not a partition that had none when it started.
+fn differs(before: &[TopicInfo], now: &[TopicInfo]) -> bool {
+    let has_news = |now: &TopicInfo| {
+        find(before, now).is_none_or(|before| {
+            let mut pairs = before.partitions.iter().zip(&now.partitions);
+            before.partitions.len() != now.partitions.len()
+                || pairs.any(|(before, now)| before.leader.is_none() && now.leader.is_some())
+        })
+    };
+    before.len() != now.len() || now.iter().any(has_news)
+}
+
+/// Follows without a group. `reads` has the start positions in the topics that exist already.
+pub fn follow(
+    args: &ConsumeArgs,
+    cluster: &mut Cluster,
+    mut watch: TopicWatch,
+    reads: &[(&TopicInfo, Vec<Stretch>)],
+    printing: &mut Printing,
+) -> Result<(), Failure> {
+    let mut positions = Positions::new();
+    for (topic, stretches) in reads {
+        let starts = stretches.iter().map(|it| (it.partition, it.next));
+        positions.insert((topic.name.clone(), topic.id), starts.collect());
+    }
+    while !printing.has_enough() {
+        let topics = watch.topics.clone();
+        let reads: Vec<_> = (topics.iter())
+            .map(|it| (it, resumed(args, it, &positions)))
+            .collect();
+        printing.set_topics(&topics);
+        if let Err(failure) = read_until_change(args, cluster, &mut watch, &reads, printing) {
+            watch.excuse(cluster, failure)?;
+        }
+        for ((index, partition), next) in std::mem::take(&mut printing.positions) {
+            let key = (topics[index].name.clone(), topics[index].id);
+            positions.entry(key).or_default().insert(partition, next);
+        }
+        // With an id, a topic that a lagging broker omits for a moment is not read twice.
+        positions.retain(|(name, id), _| {
+            *id != TopicId::ZERO || watch.topics.iter().any(|it| it.name == *name)
+        });
+    }
+    printing.finish("no records were asked for")
+}
+
+/// The next offset, by topic and partition.
+type Positions = BTreeMap<(String, TopicId), BTreeMap<i32, i64>>;
+
+fn resumed(args: &ConsumeArgs, topic: &TopicInfo, positions: &Positions) -> Vec<Stretch> {
+    let known = positions.get(&(topic.name.clone(), topic.id));
+    let indexes = topic.partitions.iter().map(|it| it.index);
+    indexes
+        .filter(|index| (args.partition.as_ref()).is_none_or(|it| it.0.contains(index)))
+        .map(|partition| Stretch {
+            partition,
+            next: known.and_then(|it| it.get(&partition)).map_or(0, |it| *it),
+            end: None,
+        })
+        .collect()
+}
+
+fn read_until_change(
+    args: &ConsumeArgs,
+    cluster: &mut Cluster,
+    watch: &mut TopicWatch,
+    reads: &[(&TopicInfo, Vec<Stretch>)],
+    printing: &mut Printing,
+) -> Result<(), Failure> {
+    let mut consumer = Consumer::start_topics(cluster, reads, args.options())?;
+    while !printing.has_enough() && !watch.poll(cluster) {
+        if !printing.turn(&mut consumer)? && !printing.has_enough() {
+            // There is no partition to read.
+            printing.flush()?;
+            thread::sleep(BACKOFF);
+        }
+    }
+    Ok(())
+}
