@@ -26,19 +26,21 @@ use ringmain_tools::command::{Column, Failure, Listing};
 use ringmain_tools::output::{confirm, print_json, print_line, print_lines};
 use ringmain_tools::when::ranges;
 
+mod analyze;
 mod delete_records;
 mod list;
 mod replication_factor;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
-/// Create, list, describe, alter and delete topics.
+/// Create, list, describe, analyze, alter and delete topics.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ringmain topic create orders --partitions 12 --config retention.ms=604800000
   ringmain topic list
   ringmain topic describe orders
+  ringmain topic analyze orders
   ringmain topic alter orders --config cleanup.policy=compact --unset retention.ms
   ringmain topic delete-records orders --before -7d
   ringmain topic delete orders")]
@@ -53,6 +55,7 @@ enum TopicCommand {
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
     Describe(DescribeArgs),
+    Analyze(analyze::AnalyzeArgs),
     Alter(AlterArgs),
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
@@ -180,6 +183,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         TopicCommand::Create(args) => create(&args),
         TopicCommand::List(args) => list::run(&args),
         TopicCommand::Describe(args) => describe(&args),
+        TopicCommand::Analyze(args) => analyze::run(&args),
         TopicCommand::Alter(args) => alter(&args),
         TopicCommand::Delete(args) => delete(&args),
         TopicCommand::DeleteRecords(args) => delete_records::run(&args),

@@ -1,9 +1,10 @@
 //! The commands that handle every record or byte, and so need an optimised build.
 //!
-//! [`produce`], [`consume`] and [`log`] are whole commands. [`mod@bench`] has the load generators, and
+//! [`produce`], [`consume`] and [`log`] are whole commands. [`mod@bench`] has the load generators, [`analyze`] samples a topic, and
 //! [`inspect`] works on a data directory without a broker. All commands share [`command`] (failures, options, tables),
 //! [`output`] (lines, JSON, closed pipes), [`when`] (offsets and times) and `record_json` (records as JSON lines).
 
+pub mod analyze;
 pub mod bench;
 pub mod command;
 pub mod consume;

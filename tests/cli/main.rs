@@ -35,5 +35,7 @@ mod runner;
 mod schemas;
 mod security;
 mod serve;
+mod topic_analyze;
+mod topic_patterns;
 mod topics;
 mod tune;
