@@ -231,6 +231,11 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
         warn_of_overrides(&mut cluster, &brokers, &names, scope);
         placement::warn_of_brokers(&mut cluster, &brokers, &names);
     }
+    if !names.is_empty() && cluster.uses_controllers() && matches!(scope, Scope::ClusterDefault) {
+        tell(
+            "a broker's own value overrides this default, and a controller does not tell which have one",
+        );
+    }
     if args.json {
         let set: BTreeMap<_, _> = set.iter().cloned().collect_compact();
         return print_json(&match &args.group {

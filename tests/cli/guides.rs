@@ -80,3 +80,21 @@ fn the_commands_for_a_dead_letter_topic_work() {
         assert_eq!(letter.payload(), Some(&b"bad"[..]));
     });
 }
+
+#[test]
+fn a_dead_letter_topic_that_would_get_nothing_is_named_with_the_remedy() {
+    let broker = Broker::start();
+    let at = broker.bootstrap();
+    let set = |topic: &str| {
+        let setting = format!("errors.deadletterqueue.topic.name={topic}");
+        run(&at, &["config", "set", "--group", "workers", &setting], b"")
+    };
+    assert!(set("dead").stderr.contains("starts with `dlq.`"));
+    create_topic(&mut broker.wire(), "dlq.plain", 1);
+    for topic in ["dlq.absent", "dlq.plain"] {
+        let warning = set(topic).stderr;
+        let remedy = warning.split('`').nth(1).expect(&warning);
+        run(&at, &Vec::from_iter(remedy.split(' ').skip(1)), b"").ok();
+        set(topic).ok();
+    }
+}

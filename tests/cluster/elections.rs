@@ -118,7 +118,7 @@ fn the_command_holds_an_unclean_election_only_with_consent_and_then_a_preferred_
     cluster.wait_state("t", 2, &[1, 2]);
     assert_eq!(
         cluster.json("cluster elect-leaders"),
-        json!([{"topic": "t", "partition": 0, "replicas": [1, 2], "old_leader": 2, "leader": 1, "error": null}])
+        json!([{"topic": "t", "partition": 0, "replicas": [1, 2], "old_leader": 2, "leader": 1, "is_elected": true, "error": null}])
     );
     assert_eq!(cluster.leader("t").id, 1);
     assert_eq!(cluster.json(preferred), json!([]));

@@ -202,6 +202,17 @@ fn a_damaged_leader_epoch_is_corrected_and_costs_no_record() {
     broker.stop();
     let segments = [0, 1, 2].map(|base| segment(data, base));
     let intact = segments.each_ref().map(|it| fs::read(it).unwrap());
+    let listed = data.join("t-0/leader-epoch-checkpoint");
+    let entries = fs::read(&listed).unwrap();
+    fs::write(&listed, "0\n1\n1 0\n").unwrap();
+    let shown = log_json("salvage --dry-run", data);
+    assert_eq!(
+        shown["partitions"],
+        json!([]),
+        "the file alone proves nothing"
+    );
+    fs::write(&listed, entries).unwrap();
+
     for (path, epoch) in [(&segments[0], -7_i32), (&segments[2], 1 << 20)] {
         let file = fs::File::options().write(true).open(path).unwrap();
         file.write_all_at(&epoch.to_be_bytes(), 12).unwrap();

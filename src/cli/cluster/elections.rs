@@ -61,6 +61,7 @@ struct Row {
     old_leader: Option<i32>,
     /// After the election. In a dry run, the same as `old_leader`.
     leader: Option<i32>,
+    is_elected: bool,
     error: Option<&'static str>,
 }
 
@@ -126,6 +127,7 @@ fn candidates(topics: &[TopicInfo], election: Election) -> Rows {
             replicas: it.replicas.clone(),
             old_leader: leader(it),
             leader: leader(it),
+            is_elected: false,
             error: None,
         };
         (name, row)
@@ -146,14 +148,14 @@ fn elect(cluster: &mut Cluster, rows: &mut Rows, election: Election) -> Result<(
     let names = Vec::from_iter(rows.keys().cloned());
     for (name, code) in cluster.elect_leaders(&names, election)? {
         if let Some(row) = rows.get_mut(&name) {
-            row.error = why_failed(code);
+            (row.is_elected, row.error) = (code == 0, why_failed(code));
         }
     }
     let mut topics = Vec::from_iter(names.iter().map(|(topic, _)| topic.as_str()));
     topics.dedup();
     cluster.await_brokers(|client| {
         let topics = client.metadata(Some(&topics))?.topics;
-        let is_elected = |name| rows.get(&name).is_some_and(|it| it.error.is_none());
+        let is_elected = |name| rows.get(&name).is_some_and(|it| it.is_elected);
         Ok(!partitions(&topics).any(|(name, it)| is_elected(name) && needs(it, election)))
     });
     let topics = cluster.patiently(|it| it.metadata(Some(&topics)))?.topics;
@@ -190,6 +192,7 @@ fn text(rows: &[Row], args: &ElectArgs) -> String {
         let result = match (row.error, row.old_leader) {
             (Some(error), _) => format!("failed: {error}"),
             _ if args.dry_run => "would hold an election".to_owned(),
+            _ if !row.is_elected => "no election was needed any more".to_owned(),
             (None, Some(old)) => format!("elected in place of {old}"),
             (None, None) => "elected".to_owned(),
         };

@@ -1,10 +1,14 @@
 //! Says where a setting does less than it seems to. The Kafka protocol cannot carry a broker's warnings, so the command
 //! takes them from its own settings table.
 
-use ringmain_client::Cluster;
+use ringmain_client::configs::Resource;
+use ringmain_client::{ClientError, Cluster};
 use ringmain_config::table::{Setting, topic_setting};
 use ringmain_config::{families, flush};
 use ringmain_tools::command::tell;
+
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+const DEAD_LETTER_OPT_IN: &str = "errors.deadletterqueue.group.enable";
 
 /// Given to brokers. `is_stored` is false if they have refused the change.
 pub(super) fn warn_of_broker_settings(
@@ -23,6 +27,32 @@ pub(super) fn warn_of_group_settings(cluster: &mut Cluster, settings: &[(String,
     warn_of_inert(cluster, settings, |key| {
         families::setting_of(&format!("group.{key}"))
     });
+    let topics = settings.iter().filter(|(key, _)| key == DEAD_LETTER_TOPIC);
+    for topic in topics.map(|(_, it)| it.trim()).filter(|it| !it.is_empty()) {
+        // The user may lack the rights to check.
+        if let Ok(Some(advice)) = dead_letter_advice(cluster, topic) {
+            tell(&format!(
+                "warning: dead letters are dropped until you {advice}"
+            ));
+        }
+    }
+}
+
+/// What it takes for brokers to write dead letters to the topic.
+fn dead_letter_advice(cluster: &mut Cluster, topic: &str) -> Result<Option<String>, ClientError> {
+    let mut setting = |name| cluster.broker_setting(name).map(|it| it?.value);
+    let prefix = setting("errors.deadletterqueue.topic.name.prefix")?.unwrap_or_default();
+    let is_created = setting("errors.deadletterqueue.auto.create.topics.enable")?;
+    let is_true = |value: Option<String>| value.is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let run = |verb| format!("run `ringmain topic {verb} {topic} -c {DEAD_LETTER_OPT_IN}=true`");
+    Ok(if !topic.starts_with(&prefix) {
+        Some(format!("name a topic that starts with `{prefix}`"))
+    } else if cluster.find_topic(topic)?.is_none() {
+        (!is_true(is_created)).then(|| run("create"))
+    } else {
+        let opt_in = (cluster.home()).config_value(Resource::Topic(topic), DEAD_LETTER_OPT_IN)?;
+        (!is_true(opt_in)).then(|| run("alter"))
+    })
 }
 
 pub(crate) fn warn_of_topic_settings(cluster: &mut Cluster, settings: &[(String, String)]) {

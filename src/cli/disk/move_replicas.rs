@@ -94,11 +94,14 @@ pub(super) fn run(args: &MoveArgs) -> Result<(), Failure> {
             throttle: args.throttle,
         };
         let former_rate = mover.begin(&plan, args.json)?;
-        let submitted = mover.submit(plan.keys().chain(cancelled.keys()).map(|it| (it, path)));
-        let disks = (submitted.and_then(|()| wait(&mut mover, &plan, path)))
+        // A move that ends before its cancellation arrives is copied back.
+        let mut all = plan.clone();
+        all.extend(cancelled.clone());
+        let submitted = mover.submit(all.keys().map(|it| (it, path)));
+        let disks = (submitted.and_then(|()| wait(&mut mover, &all, path)))
             .inspect_err(|_| tell(DETACHED))?;
         mover.end(former_rate)?;
-        verify(&disks, &plan, path).map_err(Failure::run)?;
+        verify(&disks, &all, path).map_err(Failure::run)?;
     }
     let report = Report {
         node: id,

@@ -195,27 +195,27 @@ impl Survey {
         self.causes.extend(causes);
     }
 
-    /// Compares the segments' leader epochs with `leader-epoch-checkpoint`, as far as both are flushed.
+    /// Checks the leader epochs in the segments, as far as those are flushed.
     fn correct_epochs(&mut self, high_watermark: Option<&SavedOffset>) {
         let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
-        let mut following = None;
-        for piece in self.pieces[..self.own_piece_count].iter_mut().rev() {
-            if let Some(file) = self.segments.get_mut(piece.source)
-                && flushed.is_some_and(|it| piece.offsets.end <= it)
-            {
-                let saved = high_watermark.filter(|it| it.offset >= piece.offsets.end);
-                let ceiling = following.or(saved.map(|it| it.epoch_before));
-                if let Some(epoch) = self.epochs.correction(piece, ceiling) {
-                    if !std::mem::replace(&mut file.has_wrong_epoch, true) {
-                        let (name, at) = (file_name(file.base, FileKind::Log), piece.bytes.start);
-                        (self.causes).push(format!("{name} has a wrong leader epoch at byte {at}"));
-                    }
-                    piece.epoch = epoch;
-                }
+        let in_segments = (self.pieces).partition_point(|it| it.source < self.segments.len());
+        let pieces = &mut self.pieces[..in_segments];
+        for nth in 0..in_segments {
+            let (piece, end) = (&pieces[nth], pieces[nth].offsets.end);
+            let before = nth.checked_sub(1).map(|it| pieces[it].epoch);
+            let saved = high_watermark.filter(|it| it.offset >= end);
+            let after =
+                (pieces.get(nth + 1).map(|it| it.epoch)).or(saved.map(|it| it.epoch_before));
+            let correction = self.epochs.correction(piece, before, after);
+            let Some(epoch) = correction.filter(|_| Some(end) <= flushed) else {
+                continue;
+            };
+            let file = &mut self.segments[piece.source];
+            if !std::mem::replace(&mut file.has_wrong_epoch, true) {
+                let (name, at) = (file_name(file.base, FileKind::Log), piece.bytes.start);
+                (self.causes).push(format!("{name} has a wrong leader epoch at byte {at}"));
             }
-            if piece.source < self.segments.len() {
-                following = Some(piece.epoch);
-            }
+            pieces[nth].epoch = epoch;
         }
     }
 

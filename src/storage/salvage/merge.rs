@@ -67,19 +67,24 @@ impl Epochs {
         piece.offsets = piece.offsets.start.max(allowed.start)..piece.offsets.end.min(allowed.end);
     }
 
-    /// The right epoch of a piece in a segment, if its own is impossible. No checksum covers that field.
+    /// The right epoch of a piece in a segment, if its own is damaged. `before` and `after` are those of the records around it.
     ///
-    /// The file may lack the newest entries, so only `ceiling`, the epoch of a later record, limits the last one.
-    pub fn correction(&self, piece: &Piece, ceiling: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
-        let last_offset = piece.offsets.end.plus(-1);
-        let (first, last) = (self.at(piece.offsets.start)?, self.at(last_offset)?);
-        let highest = match self.end_at(last_offset) {
-            Offset(i64::MAX) => ceiling.filter(|it| *it >= last),
-            _ => Some(last),
+    /// Neither that field nor the entries' file has a checksum, so the piece must contradict both the entries and a neighbour.
+    pub fn correction(
+        &self,
+        piece: &Piece,
+        before: Option<LeaderEpoch>,
+        after: Option<LeaderEpoch>,
+    ) -> Option<LeaderEpoch> {
+        let fits = |epoch: &LeaderEpoch| {
+            *epoch >= before.unwrap_or(LeaderEpoch(0)) && after.is_none_or(|it| *epoch <= it)
         };
-        let is_possible = piece.epoch == LeaderEpoch::UNKNOWN
-            || (piece.epoch >= first && highest.is_none_or(|it| piece.epoch <= it));
-        (!is_possible).then_some(last)
+        let listed = self.at(piece.offsets.end.plus(-1));
+        if piece.epoch == LeaderEpoch::UNKNOWN || fits(&piece.epoch) || listed == Some(piece.epoch)
+        {
+            return None;
+        }
+        before.filter(|_| before == after).or(listed).filter(fits)
     }
 
     /// Makes the entries cover `offsets`, and agree with the parts that end above `known_below`.
@@ -133,25 +138,30 @@ mod tests {
     }
 
     #[test]
-    fn only_an_impossible_epoch_is_corrected() {
+    fn an_epoch_is_corrected_only_if_it_contradicts_the_entries_and_a_neighbour() {
         let entries = [(2, 10), (5, 20)].map(|(epoch, at)| (LeaderEpoch(epoch), Offset(at)));
-        for (epoch, offsets, ceiling, expected) in [
-            (2, 10..20, None, None),
-            (3, 10..20, None, Some(2)),
-            (1, 10..20, None, Some(2)),
-            (-1, 10..20, None, None),
-            (9, 0..10, None, None),
-            (2, 15..25, None, None),
-            (5, 15..25, None, None),
-            (4, 20..30, None, Some(5)),
-            (6, 20..30, None, None),
-            (6, 20..30, Some(6), None),
-            (6, 20..30, Some(5), Some(5)),
-            (5, 20..30, Some(4), None),
+        for (offsets, before, epoch, after, expected) in [
+            (10..20, None, 9, Some(5), Some(2)),
+            (10..20, None, -7, None, Some(2)),
+            (20..30, Some(2), 1, None, Some(5)),
+            (0..10, Some(1), 9, Some(1), Some(1)),
+            // The entries may be the damaged side.
+            (10..20, None, 0, Some(0), None),
+            (10..20, Some(2), 3, Some(5), None),
+            (10..20, Some(3), 9, Some(4), None),
+            (20..30, Some(2), 6, None, None),
+            // Or the neighbour.
+            (10..20, Some(1), 2, Some(1), None),
+            (10..20, Some(2), -1, Some(2), None),
         ] {
             let piece = piece(0, epoch, offsets);
-            let found = Epochs(entries.into()).correction(&piece, ceiling.map(LeaderEpoch));
-            assert_eq!(found, expected.map(LeaderEpoch), "{piece:?} {ceiling:?}");
+            let (before, after) = (before.map(LeaderEpoch), after.map(LeaderEpoch));
+            let found = Epochs(entries.into()).correction(&piece, before, after);
+            assert_eq!(
+                found,
+                expected.map(LeaderEpoch),
+                "{piece:?} {before:?} {after:?}"
+            );
         }
     }
 
