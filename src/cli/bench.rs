@@ -5,9 +5,9 @@
 
 mod all;
 mod compare;
-mod host;
+pub(crate) mod host;
 mod page;
-mod results;
+pub(crate) mod results;
 mod scale;
 pub(crate) mod scratch;
 

@@ -1,7 +1,7 @@
 //! The command line: one file a command.
 //!
 //! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
-//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
+//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], `debug`, [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
 //! This crate is never optimised. Work for each record belongs in [`ringmain_tools`].
@@ -16,6 +16,7 @@ pub mod txn;
 
 mod acl;
 mod config;
+mod debug;
 mod disk;
 mod generate;
 mod link;
@@ -27,6 +28,7 @@ mod tuning;
 mod user;
 
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -76,6 +78,7 @@ enum Command {
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
+    Debug(debug::DebugArgs),
     Completions(generate::CompletionsArgs),
     Man(generate::ManArgs),
 }
@@ -88,8 +91,15 @@ pub fn main() -> ExitCode {
 /// Like [`main`], with the source's commit in `--version`. The binary supplies it, so that a new commit does not
 /// recompile the library.
 pub fn main_at_commit(commit: &str) -> ExitCode {
-    let version: &'static str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
-    run(Cli::command().version(version))
+    VERSION.get_or_init(|| format!("{} ({commit})", env!("CARGO_PKG_VERSION")));
+    run(Cli::command().version(version()))
+}
+
+static VERSION: OnceLock<String> = OnceLock::new();
+
+/// As `--version` prints it.
+fn version() -> &'static str {
+    VERSION.get().map_or(env!("CARGO_PKG_VERSION"), |it| it)
 }
 
 fn run(definition: clap::Command) -> ExitCode {
@@ -122,6 +132,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),
+            Command::Debug(args) => debug::run(args),
             Command::Completions(args) => generate::completions(&args, Cli::command()),
             Command::Man(args) => generate::man(&args, Cli::command()),
         });

@@ -9,6 +9,7 @@ use clap::Args;
 use ringmain_base::log::{info, warn};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
+use crate::tuning::host_report;
 use crate::tuning::sizing::{Fitted, Host};
 use ringmain_cluster::quorum::is_single_node;
 use ringmain_config::io::{IO_BACKEND, IoBackend};
@@ -186,13 +187,15 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), fitted.shards.len());
     blocks::allow_advised_huge_pages();
     let choice = choose_backend(&fitted)?;
-    let config = fitted.config.with_io_backend(choice.backend);
+    let (io_backend, backend_warning) = (choice.backend, choice.warning());
+    host_report::offer(&fitted.config, &host, &fitted.shards, choice.obstacle);
+    let config = fitted.config.with_io_backend(io_backend);
     let ended = Node::open(config, fitted.shards.clone()).and_then(|node| {
         let Some(node) = node else { return Ok(()) };
         log_sizing(&host, &fitted);
-        match choice.warning() {
+        match backend_warning {
             Some(warning) => warn!("{warning}"),
-            None => info!("using the {} I/O backend", choice.backend),
+            None => info!("using the {io_backend} I/O backend"),
         }
         ringmain_io::splice::configure(fitted.config.is_splice_enabled());
         ringmain_io::scheduler::configure(fitted.config.io_shares());
@@ -206,6 +209,7 @@ fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
     features::confine_to(&host.cores).map_err(Failure::run)?;
     logging::start_thread().map_err(Failure::run)?;
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), 1);
+    host_report::offer(config, host, &host.cores, None);
     let Some(node) = Node::open(config.clone(), Vec::new()).map_err(node_failure)? else {
         return Ok(());
     };

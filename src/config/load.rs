@@ -12,6 +12,7 @@ mod security_tests;
 mod tests;
 mod unknown;
 mod variables;
+pub mod written;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

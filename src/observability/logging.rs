@@ -1,10 +1,12 @@
 //! The log: one line for each event, on stderr.
 //!
-//! `format` writes the lines, `levels` says which are wanted, and `output` takes them to stderr.
+//! `format` writes the lines, `levels` says which are wanted, and `output` takes them to stderr. `recent` keeps the last
+//! events and warnings.
 
 mod format;
 pub mod levels;
 mod output;
+pub mod recent;
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
@@ -51,7 +53,8 @@ pub fn init_with(format: LogFormat) {
     let subscriber = tracing_subscriber::registry()
         .with(filter)
         .with(filter_fn(may_be_logged))
-        .with(lines);
+        .with(lines)
+        .with(recent::Keeper);
     if subscriber.try_init().is_err() {
         return;
     }

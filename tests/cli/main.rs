@@ -22,6 +22,7 @@ mod commands;
 mod consume_topics;
 mod core_settings;
 mod data_directory;
+mod debug_bundle;
 mod escaping;
 mod generated;
 mod groups;

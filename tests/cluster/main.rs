@@ -24,6 +24,7 @@ mod controller_clients;
 mod coordinators;
 mod cross_core;
 mod cut_off;
+mod debug_bundle;
 mod dedicated;
 mod delegation_tokens;
 mod dial_only;

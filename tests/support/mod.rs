@@ -8,6 +8,7 @@
 
 pub mod backlog;
 pub mod batch;
+pub mod bundle;
 pub mod calls;
 pub mod certificates;
 pub mod client_metrics;

@@ -1,11 +1,13 @@
 //! Finds a broker's admin HTTP server, and reads its status.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::cores::AdminStatus;
 use super::placement::CoresPage;
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
+use ringmain_client::connection::host_of;
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 
@@ -58,6 +60,17 @@ pub(crate) fn locate(
         }
     }
     Ok(None)
+}
+
+/// Where a node's `ringmain.admin.listener` can be reached from here, if it can.
+pub(crate) fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> Option<String> {
+    let (host, port) = listener.rsplit_once(':').filter(|it| it.1 != "0")?;
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    if host.is_empty() || ip.is_some_and(|it| it.is_unspecified()) {
+        return Some(format!("{}:{port}", host_of(broker).ok()?));
+    }
+    let is_private = host == "localhost" || ip.is_some_and(|it| it.is_loopback());
+    (is_loopback || !is_private).then(|| listener.to_owned())
 }
 
 pub(crate) trait StatusPages {

@@ -38,6 +38,15 @@ pub struct Directory {
     pub seen: Result<DataDir, Unseen>,
 }
 
+impl Directory {
+    pub fn look(path: PathBuf) -> Self {
+        Self {
+            seen: DataDir::look(&path),
+            path,
+        }
+    }
+}
+
 /// The points of the system, then those of each data directory, then those of the network.
 pub fn check(machine: &Machine, plan: &Plan) -> Vec<Finding> {
     let seen = Seen { machine, plan };

@@ -4,6 +4,7 @@
 //! the texts ([`process`], [`system`], [`topology`], [`disk`], [`network`]) as a [`finding`], [`apply`] (makes the
 //! changes), and [`machine`], which reads and writes the files. [`profile`] measures which settings of the
 //! broker suit the machine. [`report`] sums up the findings, and [`sizing`] fits the defaults to the host.
+//! [`host_report`] has the findings for bug reports.
 //!
 //! Deliberately absent: points of which nobody can say what they do for this broker.
 
@@ -11,6 +12,7 @@ pub(crate) mod apply;
 pub(crate) mod check;
 mod disk;
 mod finding;
+pub(crate) mod host_report;
 pub(crate) mod machine;
 mod network;
 mod points;
@@ -27,7 +29,6 @@ mod tests;
 use std::path::PathBuf;
 
 use check::{Directory, Plan};
-use machine::DataDir;
 pub(crate) use report::Report;
 use ringmain_cluster::quorum::is_single_node;
 use ringmain_config::{BrokerConfig, Overrides};
@@ -49,8 +50,17 @@ pub(crate) fn plan(
         cores,
         ..Overrides::default()
     };
-    let (mut config, _) = BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
+    let (config, _) = BrokerConfig::load_with(overrides, &Default::default(), is_single_node)
         .map_err(one_line)?;
+    plan_of(config, data_dirs, warn)
+}
+
+/// As [`plan`], for a configuration that is loaded.
+pub(crate) fn plan_of(
+    mut config: BrokerConfig,
+    data_dirs: Vec<PathBuf>,
+    warn: fn(&str),
+) -> Result<Plan, Failure> {
     if data_dirs.len() > 1 {
         // The broker sizes its commit logs by all of them.
         let texts: Vec<_> = data_dirs.iter().map(|it| it.to_string_lossy()).collect();
@@ -91,9 +101,5 @@ fn directories(paths: Vec<PathBuf>, warn: fn(&str)) -> Result<Vec<Directory>, Fa
             ));
         }
     }
-    let look = |path: PathBuf| Directory {
-        seen: DataDir::look(&path),
-        path,
-    };
-    Ok(paths.into_iter().map(look).collect())
+    Ok(paths.into_iter().map(Directory::look).collect())
 }

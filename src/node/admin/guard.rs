@@ -1,4 +1,4 @@
-//! Who gets `/metrics`, `/v1/status` and `/v1/stop-permit` of a secured admin HTTP server, and who counts as local.
+//! Who gets the routes of a secured admin HTTP server, and who counts as local.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::listener::Peer;
 use super::login::{Credentials, VIA, log_in};
-use super::{ApiError, stop_permit};
+use super::{ApiError, diagnostics, stop_permit};
 use ringmain_security::acl::{Caller, Operation};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::NodeSecurity;
@@ -33,7 +33,7 @@ pub(super) struct Guard {
     pub listener: Arc<ListenerSecurity>,
 }
 
-/// Lets a request through if its caller may describe the cluster or, for a permit to stop, alter it.
+/// Lets a request through if its caller has the route's permission on the cluster.
 pub(super) async fn guard(
     State(guard): State<Guard>,
     ConnectInfo(peer): ConnectInfo<Peer>,
@@ -61,13 +61,16 @@ pub(super) async fn guard(
     };
     let (operation, name) = match request.uri().path() {
         stop_permit::PATH => (Operation::Alter, "Alter"),
+        diagnostics::EVENTS_PATH | diagnostics::HOST_PATH => {
+            (Operation::DescribeConfigs, "DescribeConfigs")
+        }
         _ => (Operation::Describe, "Describe"),
     };
     if !guard.node.authorize_on_cluster(caller, VIA, operation) {
         let message = format!("this needs the permission {name} on the cluster");
         return match operation {
-            Operation::Alter => ApiError::forbidden(message).into_response(),
-            _ => (StatusCode::FORBIDDEN, message + "\n").into_response(),
+            Operation::Describe => (StatusCode::FORBIDDEN, message + "\n").into_response(),
+            _ => ApiError::forbidden(message).into_response(),
         };
     }
     next.run(request).await

@@ -7,10 +7,13 @@
 //! | `/metrics` | Prometheus text |
 //! | `/v1/status` | JSON: who this is, what it holds, what is wrong |
 //! | `/v1/status?stop_checks` | the same, and which nodes can be stopped safely now |
+//! | `/v1/events` | JSON: the last events and warnings of the log |
+//! | `/v1/host` | JSON: the hardware, and the findings of `tune check` |
 //! | `POST /v1/stop-permit` | JSON: whether one node can be stopped safely, in which case no other can for a while |
 //!
 //! Deliberately absent: other routes that change the broker. `console` adds its routes to this server.
 
+mod diagnostics;
 mod error;
 mod guard;
 mod listener;
@@ -19,6 +22,7 @@ mod server;
 mod stop_permit;
 pub mod tier;
 
+pub use diagnostics::set_host_report;
 pub(crate) use error::ApiError;
 pub(crate) use guard::is_local;
 pub(crate) use listener::{HttpListener, Peer};

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
 use super::login::VIA;
-use super::stop_permit;
+use super::{diagnostics, stop_permit};
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_services::admin::{AdminState, can_stop, disk_problems, schema_registry, status_json};
@@ -100,6 +100,8 @@ fn router(state: AdminState, guard: Option<Guard>) -> Router {
     let mut routes = Router::new()
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
+        .route(diagnostics::EVENTS_PATH, get(diagnostics::events))
+        .route(diagnostics::HOST_PATH, get(diagnostics::host))
         .route(stop_permit::PATH, reserve);
     if let Some(guard) = guard {
         routes = routes.route_layer(middleware::from_fn_with_state(guard, guard::guard));

@@ -51,7 +51,7 @@ pub(crate) struct Console {
 
 /// For a dedicated controller. It has neither the client listeners by which users log in, nor credentials for brokers.
 pub(crate) fn routes_without_broker() -> Router {
-    const MESSAGE: &str = "This node is a dedicated controller, and serves only /healthz, /readyz, /metrics and /v1/status. \
+    const MESSAGE: &str = "This node is a dedicated controller, and serves only /healthz, /readyz, /metrics, /v1/status, /v1/events and /v1/host. \
                            The console and its API are on the admin address of every broker.";
     Router::new()
         .route("/", axum::routing::get(async || MESSAGE))

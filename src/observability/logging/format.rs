@@ -56,10 +56,14 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let mut line = JsonLine::new(*event.metadata().level(), event.metadata().target());
-        event.record(&mut line);
-        writer.write_str(&line.finish())
+        writer.write_str(&json_line(event))
     }
+}
+
+pub(super) fn json_line(event: &Event<'_>) -> String {
+    let mut line = JsonLine::new(*event.metadata().level(), event.metadata().target());
+    event.record(&mut line);
+    line.finish()
 }
 
 pub(super) fn json_exit_line(message: &str) -> String {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
 use rustix::process::Pid;
@@ -14,6 +14,7 @@ use super::AllArgs;
 use super::evidence::{Cpus, NodeSetup, Setup};
 use super::probes::{ADMIN_TIMEOUT, Probes, scrape, shard_of};
 use super::words::nodes;
+use crate::cluster::admin::admin_address;
 use ringmain_client::configs::Resource;
 use ringmain_client::connection::host_of;
 use ringmain_client::metadata::BrokerInfo;
@@ -153,17 +154,6 @@ fn ask(client: AdminClient) -> Result<Admin, String> {
             client.address
         )),
     }
-}
-
-/// Where a node's `ringmain.admin.listener` can be reached from here, if it can.
-fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> Option<String> {
-    let (host, port) = listener.rsplit_once(':').filter(|it| it.1 != "0")?;
-    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-    if host.is_empty() || ip.is_some_and(|it| it.is_unspecified()) {
-        return Some(format!("{}:{port}", host_of(broker).ok()?));
-    }
-    let is_private = host == "localhost" || ip.is_some_and(|it| it.is_loopback());
-    (is_loopback || !is_private).then(|| listener.to_owned())
 }
 
 fn resolve(address: &str) -> Option<std::net::SocketAddr> {

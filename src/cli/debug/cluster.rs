@@ -1,0 +1,414 @@
+//! The parts that running nodes give.
+//!
+//! Metadata and `--admin` name the first nodes, and their status names the others: fenced brokers and dedicated
+//! controllers. Each of these two rounds asks its nodes at once, and together they take one timeout.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::ToSocketAddrs;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::archive::{Content, Part};
+use super::redaction::{Secrets, public_value};
+use super::{in_parallel, reason};
+use crate::cluster::admin::admin_address;
+use ringmain_client::ClusterInfo;
+use ringmain_client::configs::{ConfigSource, DescribedConfig, Resource};
+use ringmain_client::connection::host_of;
+use ringmain_config::broker::ADMIN_LISTENER;
+use ringmain_config::secrets::HIDDEN;
+use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
+use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
+
+/// Files and their routes, beside the status.
+const NODE_PAGES: [(&str, &str); 3] = [
+    ("metrics.txt", "/metrics"),
+    ("events.json", "/v1/events"),
+    ("host.json", "/v1/host"),
+];
+/// One broker gives these for all.
+const CLUSTER_PAGES: [(&str, &str); 5] = [
+    ("overview.json", "/v1/overview"),
+    ("cores.json", "/v1/cores"),
+    ("groups.json", "/v1/groups?limit=500"),
+    ("links.json", "/v1/links"),
+    ("reassignments.json", "/v1/reassignments"),
+];
+const TOPICS_PER_REQUEST: usize = 200;
+
+#[derive(Default)]
+struct Node {
+    /// Of its client listener or, on a dedicated controller, its controller listener.
+    address: Option<String>,
+    /// `None` until it is asked.
+    settings: Option<Result<Vec<DescribedConfig>, String>>,
+    admin: Option<Result<Admin, String>>,
+}
+
+struct Admin {
+    client: AdminClient,
+    status: Value,
+    is_named: bool,
+}
+
+pub fn named_admins(
+    addresses: &[String],
+    connect: &ConnectArgs,
+) -> Result<Vec<AdminClient>, Failure> {
+    let clients = addresses.iter().map(|it| AdminClient::new(it, connect));
+    clients.collect()
+}
+
+pub fn collect(connect: &ConnectArgs, named: Vec<AdminClient>, secrets: &mut Secrets) -> Vec<Part> {
+    let (mut info, mut named_admins) = (Err(String::new()), Vec::new());
+    std::thread::scope(|scope| {
+        scope.spawn(|| info = metadata(connect));
+        named_admins = in_parallel(named, |it| Admin::ask(it, true, connect.timeout));
+    });
+    let mut parts = Vec::new();
+    let mut nodes: BTreeMap<i64, Node> = BTreeMap::new();
+    let mut cluster_id = info.as_ref().ok().and_then(|it| it.0.cluster_id.clone());
+    for broker in info.iter().flat_map(|it| &it.0.brokers) {
+        nodes.entry(broker.id.into()).or_default().address = Some(broker.address.clone());
+    }
+    for (number, admin) in (1..).zip(named_admins) {
+        match admin.and_then(|it| it.of_cluster(cluster_id.as_deref())) {
+            Ok(admin) => {
+                cluster_id = cluster_id.or(admin.cluster_id().map(str::to_owned));
+                let id = admin.status["node_id"].as_i64().unwrap_or(-1);
+                nodes.entry(id).or_default().admin = Some(Ok(admin));
+            }
+            Err(reason) => parts.push(Part::new(format!("nodes/admin-{number}"), Err(reason))),
+        }
+    }
+
+    let start = Instant::now();
+    let mut round = Round {
+        connect,
+        cluster_id: cluster_id.as_deref(),
+        start,
+        time: connect.timeout / 2,
+        usual_admin: None,
+    };
+    in_parallel(&mut nodes, |(id, node)| round.reach(*id, node));
+    add_absent_nodes(&mut nodes, info.as_ref().ok().map(|it| &it.0));
+    round.time = connect.timeout;
+    round.usual_admin = nodes.values().find_map(Node::admin_settings);
+    let (mut of_cluster, mut of_nodes) = (Vec::new(), Vec::new());
+    let spokesman = spokesman(&nodes).and_then(|it| it.again(connect));
+    std::thread::scope(|scope| {
+        scope.spawn(|| of_cluster = round.pages("cluster", &CLUSTER_PAGES, &spokesman));
+        let topics = scope.spawn(|| round.topics(info.as_ref().map_err(String::clone)?));
+        of_nodes = in_parallel(&mut nodes, |(id, node)| {
+            round.reach(*id, node);
+            round.node_pages(*id, node)
+        });
+        let topics = topics.join().unwrap_or(Err("interrupted".to_owned()));
+        parts.insert(0, Part::new("cluster/metadata.json", topics));
+    });
+    if !nodes.is_empty() {
+        parts.extend(of_cluster);
+    }
+    for ((id, node), pages) in nodes.into_iter().zip(of_nodes) {
+        let unknown = "its address is unknown, because it is down or fenced";
+        let settings = node.settings.unwrap_or(Err(unknown.to_owned()));
+        let settings = settings.map(|it| Content::Json(settings_json(&it, secrets)));
+        parts.push(Part::new(format!("nodes/{id}/settings.json"), settings));
+        parts.extend(pages);
+    }
+    parts
+}
+
+/// With the address of the broker that gave it.
+fn metadata(connect: &ConnectArgs) -> Result<(ClusterInfo, String), String> {
+    let mut cluster = connect.connect().map_err(reason)?;
+    let info = cluster.info().map_err(|it| it.to_string())?;
+    Ok((info, cluster.home().address().to_owned()))
+}
+
+/// Metadata lists neither fenced brokers nor dedicated controllers.
+fn add_absent_nodes(nodes: &mut BTreeMap<i64, Node>, info: Option<&ClusterInfo>) {
+    let mut addresses = Vec::new();
+    for admin in nodes.values().filter_map(Node::admin) {
+        for list in ["brokers", "dedicated_controllers"] {
+            let listed = admin.status["cluster"][list].as_array().into_iter();
+            addresses.extend(
+                listed.flatten().filter_map(|it| {
+                    Some((it["id"].as_i64()?, it["address"].as_str()?.to_owned()))
+                }),
+            );
+        }
+    }
+    for (id, address) in addresses {
+        nodes.entry(id).or_default().address.get_or_insert(address);
+    }
+    let topics = info.iter().flat_map(|it| &it.topics);
+    let partitions = topics.flat_map(|it| &it.partitions);
+    let replicas: BTreeSet<i32> = partitions.flat_map(|it| &it.replicas).copied().collect();
+    for id in replicas {
+        nodes.entry(id.into()).or_default();
+    }
+}
+
+/// The broker that is asked about the cluster. A named one gets the credentials in any case.
+fn spokesman(nodes: &BTreeMap<i64, Node>) -> Result<&Admin, String> {
+    let admins = nodes.values().filter_map(Node::admin);
+    admins
+        .filter(|it| it.status["is_dedicated_controller"] != true)
+        .min_by_key(|it| (it.status["is_ready"] != true, !it.is_named))
+        .ok_or_else(|| "no broker's admin HTTP server was reached".to_owned())
+}
+
+impl Node {
+    fn admin(&self) -> Option<&Admin> {
+        self.admin.as_ref()?.as_ref().ok()
+    }
+
+    fn admin_settings(&self) -> Option<AdminSettings> {
+        let settings = self.settings.as_ref()?.as_ref().ok()?;
+        let value = |name| settings.iter().find(|it| it.name == name)?.value.clone();
+        Some(AdminSettings {
+            listener: value(ADMIN_LISTENER)?,
+            is_secured: value(SECURITY_LISTENER).is_some_and(|it| !it.is_empty()),
+        })
+    }
+}
+
+#[derive(Clone)]
+struct AdminSettings {
+    listener: String,
+    is_secured: bool,
+}
+
+impl Admin {
+    fn ask(client: AdminClient, is_named: bool, timeout: Duration) -> Result<Self, String> {
+        let body = client.get("/v1/status", timeout)?;
+        let status: Value = serde_json::from_slice(&body).unwrap_or_default();
+        if !status["node_id"].is_i64() || !status["cluster_id"].is_string() {
+            let address = &client.address;
+            return Err(format!("{address} is no admin address of a Ringmain node"));
+        }
+        Ok(Self {
+            client,
+            status,
+            is_named,
+        })
+    }
+
+    /// `None` while the node waits to start or to join.
+    fn cluster_id(&self) -> Option<&str> {
+        self.status["cluster_id"]
+            .as_str()
+            .filter(|it| !it.is_empty())
+    }
+
+    fn of_cluster(self, cluster_id: Option<&str>) -> Result<Self, String> {
+        match self.cluster_id().zip(cluster_id) {
+            Some((own, wanted)) if own != wanted => Err(format!(
+                "{} belongs to cluster {own}, not {wanted}; give its --bootstrap",
+                self.client.address
+            )),
+            _ => Ok(self),
+        }
+    }
+
+    /// Another client of the same server.
+    fn again(&self, connect: &ConnectArgs) -> Result<AdminClient, String> {
+        match self.is_named {
+            true => AdminClient::new(&self.client.address, connect),
+            false => AdminClient::guessed(&self.client.address, connect),
+        }
+        .map_err(reason)
+    }
+}
+
+struct Round<'a> {
+    connect: &'a ConnectArgs,
+    cluster_id: Option<&'a str>,
+    start: Instant,
+    /// From the start.
+    time: Duration,
+    /// Another node's. Its port is tried on a node that does not give its own settings.
+    usual_admin: Option<AdminSettings>,
+}
+
+impl Round<'_> {
+    /// Rounded up, since messages quote it.
+    fn time_left(&self) -> Duration {
+        let left = self.time.saturating_sub(self.start.elapsed());
+        let tenths = left.as_millis().div_ceil(100).max(1);
+        Duration::from_millis(u64::try_from(tenths * 100).unwrap_or(u64::MAX))
+    }
+
+    /// Asks for the settings and the status, unless that was tried.
+    fn reach(&self, id: i64, node: &mut Node) {
+        let Some(address) = node.address.clone() else {
+            return;
+        };
+        node.settings.get_or_insert_with(|| {
+            // Admin HTTP may respond while the cores hang, so it gets time too.
+            let connector = self.connect.connector().with_timeout(self.time_left() / 2);
+            let resource = Resource::Broker(id.try_into().unwrap_or(-1));
+            let settings = connector.connect(&address);
+            let settings = settings.and_then(|mut it| it.describe_configs(resource, None));
+            settings.map_err(|it| it.to_string())
+        });
+        let usual = self.usual_admin.clone().map(|mut it| {
+            let port = it.listener.rsplit(':').next().unwrap_or_default();
+            it.listener = format!(":{port}");
+            it
+        });
+        if node.admin.is_none() {
+            let settings = node.admin_settings().or(usual);
+            node.admin = settings.map(|it| self.find_admin(id, &address, &it));
+        }
+    }
+
+    fn find_admin(&self, id: i64, node: &str, settings: &AdminSettings) -> Result<Admin, String> {
+        let resolved = node.to_socket_addrs().ok().and_then(|mut it| it.next());
+        let is_loopback = resolved.is_some_and(|it| it.ip().is_loopback());
+        let AdminSettings { listener, .. } = settings;
+        let address = admin_address(listener, node, is_loopback).ok_or_else(|| {
+            let host = host_of(node).unwrap_or(node);
+            format!("its admin HTTP server listens on {listener} only; run this on {host}, or give a tunnel to it as --admin")
+        })?;
+        let scheme = if settings.is_secured { "" } else { "http://" };
+        let client = AdminClient::guessed(&format!("{scheme}{address}"), self.connect);
+        let admin = Admin::ask(client.map_err(reason)?, false, self.time_left());
+        let admin = admin.map_err(|it| with_login_advice(it, &address))?;
+        match admin.status["node_id"] == id {
+            true => admin.of_cluster(self.cluster_id),
+            false => Err(format!(
+                "{address} is another node's admin address; if this one runs, give its own as --admin"
+            )),
+        }
+    }
+
+    fn node_pages(&self, id: i64, node: &Node) -> Vec<Part> {
+        let unknown =
+            "its admin address is unknown; if it is a Ringmain node and runs, give that as --admin";
+        let admin = match &node.admin {
+            Some(admin) => admin.as_ref().map_err(String::clone),
+            None => Err(unknown.to_owned()),
+        };
+        let status = admin.clone().map(|it| Content::Json(it.status.clone()));
+        let (folder, client) = (
+            format!("nodes/{id}"),
+            admin.and_then(|it| it.again(self.connect)),
+        );
+        let mut parts = vec![Part::new(format!("{folder}/status.json"), status)];
+        parts.extend(self.pages(&folder, &NODE_PAGES, &client));
+        parts
+    }
+
+    fn pages(
+        &self,
+        folder: &str,
+        pages: &[(&str, &str)],
+        client: &Result<AdminClient, String>,
+    ) -> Vec<Part> {
+        let get = |name: &str, route: &str| {
+            let client = client.as_ref().map_err(String::clone)?;
+            let body = client.get(route, self.time_left());
+            let body = body.map_err(|it| page_failure(it, &client.address))?;
+            match name.ends_with(".json") {
+                true => serde_json::from_slice(&body)
+                    .map(Content::Json)
+                    .map_err(|error| format!("the response is no JSON: {error}")),
+                false => Ok(Content::Text(String::from_utf8_lossy(&body).into_owned())),
+            }
+        };
+        in_parallel(pages, |(name, route)| {
+            Part::new(format!("{folder}/{name}"), get(name, route))
+        })
+    }
+
+    /// Brokers, and topics with their partitions and own settings.
+    fn topics(&self, (info, home): &(ClusterInfo, String)) -> Result<Content, String> {
+        let names: Vec<&str> = info.topics.iter().map(|it| it.name.as_str()).collect();
+        let mut own = BTreeMap::new();
+        let connector = self.connect.connector().with_timeout(self.time_left());
+        let described = connector.connect(home).and_then(|mut client| {
+            for names in names.chunks(TOPICS_PER_REQUEST) {
+                for (topic, configs) in client.describe_topics_configs(names, None)? {
+                    own.extend(configs.ok().map(|it| (topic, own_settings(&it))));
+                }
+            }
+            Ok(())
+        });
+        let brokers = info.brokers.iter();
+        let brokers =
+            brokers.map(|it| json!({"id": it.id, "address": it.address, "rack": it.rack}));
+        let topics = info.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                format!(
+                    "{}: leader {}, replicas {:?}, isr {:?}, offline {:?}",
+                    it.index, it.leader_id, it.replicas, it.in_sync, it.offline
+                )
+            });
+            json!({
+                "name": topic.name,
+                "id": topic.id.to_string(),
+                "settings": own.get(&topic.name),
+                "partitions": Value::from_iter(partitions),
+            })
+        });
+        Ok(Content::Json(json!({
+            "cluster_id": info.cluster_id,
+            "brokers": Value::from_iter(brokers),
+            "topics": Value::from_iter(topics),
+            "settings_error": described.err().map(|it| it.to_string()),
+        })))
+    }
+}
+
+/// `error` is from [`AdminClient::get`].
+fn page_failure(error: String, address: &str) -> String {
+    let has_no_route = ["no such path", "serves only", "status: 404"]
+        .iter()
+        .any(|it| error.contains(it));
+    if has_no_route {
+        return "the node lacks this route: it runs an earlier release, or is still starting"
+            .to_owned();
+    }
+    let error = error.replacen("no status from", "no response from", 1);
+    with_login_advice(error, address)
+}
+
+fn with_login_advice(error: String, address: &str) -> String {
+    match error.contains("not sent over plain HTTP") {
+        true => format!(
+            "it requires a log-in, and has no TLS; give --admin {address} to send it the credentials of a configuration without TLS"
+        ),
+        false => error,
+    }
+}
+
+fn own_settings(configs: &[DescribedConfig]) -> Value {
+    let own = configs.iter().filter(|it| it.source == ConfigSource::Topic);
+    Value::from_iter(own.map(|it| {
+        let value = it.value.as_deref();
+        let value = value.and_then(|value| public_value(&it.name, value));
+        (it.name.as_str(), value.unwrap_or(HIDDEN))
+    }))
+}
+
+/// By source.
+fn settings_json(configs: &[DescribedConfig], secrets: &mut Secrets) -> Value {
+    let mut json = json!({});
+    for config in configs {
+        let source = match config.source {
+            ConfigSource::Broker => "broker",
+            ConfigSource::ClusterDefault => "cluster",
+            ConfigSource::Static => "file",
+            _ => "default",
+        };
+        let value = match config.value.as_deref().filter(|_| !config.is_sensitive) {
+            Some(value) => Some(secrets.shown_value(&config.name, value)),
+            None => (config.is_sensitive && source != "default").then_some(HIDDEN),
+        };
+        json[source][&config.name] = value.into();
+    }
+    json
+}
