@@ -11,6 +11,7 @@ mod confine;
 #[allow(dead_code)] // its faults
 mod network;
 
+mod admin;
 mod bench;
 mod bench_all;
 mod bench_limits;
@@ -26,6 +27,7 @@ mod debug_bundle;
 mod escaping;
 mod generated;
 mod groups;
+mod guides;
 mod kafka_config;
 mod links;
 mod pools;
