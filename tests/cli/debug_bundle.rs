@@ -202,13 +202,13 @@ plugin.api.key = "@@-plugin"
     for (path, expected) in [
         ("nodes/1/events.json", "topic_created"),
         ("nodes/1/events.json", "sasl_plaintext.ssl.key.password"),
-        ("nodes/1/metrics.txt", "topic=\"orders\""),
+        ("nodes/1/metrics.txt", "\nringmain_appended_records_total{"),
         ("cluster/metadata.json", r#""retention.ms": "86400123""#),
         ("cluster/links.json", &source_address),
         ("local/settings.txt", "  plugin.api.key=[hidden]\n"),
         ("local/settings.txt", "  ringmain.tier.s3.region=local\n"),
         ("local/serve-check.txt", "the configuration is valid"),
-        ("local/data-dir-1/files.txt", "00000000000000000000.log\n"),
+        ("local/data-dir-1/files.txt", " ./core-000/commit-0.log\n"),
         ("local/data-dir-1/state.json", "\"topic_count\""),
         ("local/log.txt", "topic created"),
     ] {
