@@ -1,11 +1,10 @@
 //! Kafka's client properties, as its tools take them with `--command-config`, and librdkafka's.
 
+mod file;
 mod librdkafka;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,10 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::kerberos::{KerberosLogin, TicketSource};
 use super::layers::Entries;
 use super::security::{SecurityProtocol, SecuritySettings, SentFiles};
-use super::{encoding, properties, table};
-
-/// Keeps a wrong path, such as a device, from filling the memory.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+use super::table;
+pub use file::ClientFile;
 
 const SECURITY_PREFIXES: [&str; 3] = ["security.", "ssl.", "sasl."];
 /// The security keys that a broker does not have.
@@ -77,26 +74,12 @@ impl SentProperties {
 impl ClientProperties {
     /// The error holds no value but that of `security.protocol`.
     pub fn read(path: &Path) -> Result<Self, String> {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-            .map_err(|error| format!("cannot read the file: {error}"))?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(format!(
-                "the file is larger than {} MiB",
-                FILE_BYTES_MAX >> 20
-            ));
-        }
-        let decoded = encoding::decode(&bytes).map_err(|it| format!("the file {it}"))?;
-        Self::parse(&decoded.text)
+        ClientFile::read(path)?.properties()
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let properties = properties::parse(&librdkafka::escape_literals(text)).map_err(|line| {
-            format!("line {line} has a malformed \\uXXXX escape; write \\\\ for a backslash")
-        })?;
         let mut entries = Entries::new();
-        for property in properties {
+        for property in file::parse(text)? {
             check_key(&property.key).map_err(|it| format!("line {}: {it}", property.line))?;
             entries.insert(property.key, property.value);
         }

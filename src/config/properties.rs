@@ -51,9 +51,13 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, usize> {
     Ok(properties)
 }
 
+/// Whether the line ends in a backslash that joins it with the next.
+pub(super) fn is_continued(line: &str) -> bool {
+    (line.len() - line.trim_end_matches('\\').len()) % 2 == 1
+}
+
 /// `lines` begin with a property's first.
 fn joined_keys(lines: &[&str]) -> Vec<String> {
-    let is_continued = |line: &str| (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
     let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let is_key = |it: &&str| {
         it.starts_with(|c: char| c.is_ascii_lowercase())

@@ -13,6 +13,7 @@ const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const KEYTAB: &str = "sasl.kerberos.keytab";
 const PRINCIPAL: &str = "sasl.kerberos.principal";
 const ISSUER_CA: &str = "https.ca.location";
+pub(super) const LITERALS: [&str; 3] = [USERNAME, PASSWORD, "sasl.oauthbearer.client.secret"];
 
 /// librdkafka's name, and Java's.
 const RENAMED: [(&str, &str); 8] = [
@@ -53,11 +54,10 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
 
 /// Doubles the backslashes in credentials, which are literal, as in all of librdkafka's files.
 pub(super) fn escape_literals(text: &str) -> String {
-    let literals = [USERNAME, PASSWORD, "sasl.oauthbearer.client.secret"];
     let lines = text
         .split_inclusive('\n')
         .map(|line| match line.split_once('=') {
-            Some((key, _)) if literals.contains(&key.trim_ascii()) => line.replace('\\', r"\\"),
+            Some((key, _)) if LITERALS.contains(&key.trim_ascii()) => line.replace('\\', r"\\"),
             _ => line.to_owned(),
         });
     lines.collect()
