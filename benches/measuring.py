@@ -21,6 +21,9 @@ TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 FOREIGN_CPU_SHARE_MAX = 0.10
 STEAL_SHARE_MAX = 0.01
 
+# Commands must not use the developer's current profile.
+os.environ["RINGMAIN_PROFILE"] = ""
+
 
 class Failed(Exception):
     """One line that says what to do."""

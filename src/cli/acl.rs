@@ -8,7 +8,7 @@ use ringmain_client::{Client, ClientError, Cluster};
 use ringmain_security::acl::Acl;
 use ringmain_security::acl::validation::parse_principal;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_lines, print_result};
+use ringmain_tools::output::{print_json, print_lines, print_result};
 use selection::Selection;
 
 mod selection;
@@ -131,7 +131,10 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         eprintln!("{}", table(&acls));
         format!("Remove {}?", counted(acls.len() as u64, "ACL"))
     };
-    confirm(args.yes, question, "nothing was removed")?;
+    common
+        .connect
+        .target(&mut cluster)
+        .confirm(args.yes, question, "nothing was removed")?;
     let (removed, outcome) = cluster.change_acls(&acls, "cannot remove ACLs", Client::delete_acls);
     cluster.await_acls(&removed, false);
     report(common, "removed", &removed, outcome)

@@ -16,7 +16,7 @@ use ringmain_tools::command::options::{
     ConnectArgs, PartitionList, distinct, parse_partitions, select_partitions,
 };
 use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_line, print_result};
+use ringmain_tools::output::{print_json, print_line, print_result};
 use ringmain_tools::when::{When, parse_when};
 
 /// List, describe, reset and delete consumer groups and share groups.
@@ -167,7 +167,9 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
         )));
     }
     let question = || format!("Set group `{}` to these offsets?", args.group);
-    confirm(args.yes, question, "no offset was changed")?;
+    args.connect
+        .target(&mut cluster)
+        .confirm(args.yes, question, "no offset was changed")?;
     let count = offset_reset::apply(&mut cluster, group, &resets)?;
     match args.json {
         true => printed,
@@ -208,7 +210,9 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
             groups.join("` and `")
         )
     };
-    confirm(args.yes, question, "nothing was deleted")?;
+    args.connect
+        .target(&mut cluster)
+        .confirm(args.yes, question, "nothing was deleted")?;
     // All are deleted, whether or not somebody still reads.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());
     let result: Result<(), Failure> = groups.into_iter().try_for_each(|group| {

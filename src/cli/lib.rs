@@ -1,6 +1,6 @@
 //! The command line: one file a command.
 //!
-//! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
+//! Reading order: the commands ([`serve`], `profile`, [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
 //! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
@@ -19,6 +19,7 @@ mod config;
 mod disk;
 mod generate;
 mod link;
+mod profile;
 mod quota;
 mod reassign;
 mod schema;
@@ -49,7 +50,8 @@ Examples:
   ringmain COMMAND --help                          # more examples, for each command
 
 Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable, and
---command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. Most also work with Apache Kafka."
+--command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. `ringmain profile` saves these
+under a name. Most commands also work with Apache Kafka."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -59,6 +61,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(serve::ServeArgs),
+    Profile(profile::ProfileArgs),
     Topic(topic::TopicArgs),
     Produce(produce::ProduceArgs),
     Consume(consume::ConsumeArgs),
@@ -105,6 +108,7 @@ fn run(definition: clap::Command) -> ExitCode {
         .map_err(bad_command_line)
         .and_then(|cli| match cli.command {
             Command::Serve(args) => serve::run(args),
+            Command::Profile(args) => profile::run(args),
             Command::Topic(args) => topic::run(args),
             Command::Produce(args) => produce::run(args),
             Command::Consume(args) => consume::run(args),

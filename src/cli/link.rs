@@ -19,7 +19,7 @@ use ringmain_cluster::links::{LinkSpec, NameFilter};
 use ringmain_config::client::{ClientProperties, SentProperties};
 use ringmain_services::mirror::api::{self, Changes, LinkStatus, Report, Request, Stage};
 use ringmain_tools::command::options::{ConnectArgs, parse_address};
-use ringmain_tools::output::{Consent, confirm, print_json, print_result};
+use ringmain_tools::output::{Consent, print_json, print_result};
 
 /// Copy a running Kafka or Ringmain cluster into this one, with every offset kept
 #[derive(Debug, Args)]
@@ -218,7 +218,7 @@ struct FilterArgs {
 /// For the commands that name both clusters. `--command-config` is the source's here.
 #[derive(Debug, Args)]
 #[command(
-    mut_arg("bootstrap", |it| it.help("Comma-separated addresses of the Ringmain cluster that is copied to [default: 127.0.0.1:9092]")),
+    mut_arg("bootstrap", |it| it.help("Comma-separated addresses of the Ringmain cluster that is copied to [default: the profile's, or else 127.0.0.1:9092]")),
     mut_arg("command_config", |it| it.long("target-config").help("Kafka client properties for TLS and SASL at that Ringmain cluster"))
 )]
 struct BothArgs {
@@ -241,7 +241,9 @@ pub fn run(args: LinkArgs) -> Result<(), Failure> {
         LinkCommand::Abort(args) => abort(&args),
         LinkCommand::Delete(args) => {
             let name = args.name.clone();
-            api::change::<Vec<String>>(&mut args.connect.connect()?, &Request::Delete { name })?;
+            let mut cluster = args.connect.connect()?;
+            args.connect.target(&mut cluster).announce();
+            api::change::<Vec<String>>(&mut cluster, &Request::Delete { name })?;
             print_result(args.json, &json!({"link": args.name}), || {
                 format!("deleted link {}", args.name)
             })
@@ -348,7 +350,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
             listed(&mirrors)
         )
     };
-    confirm(
+    args.selection.connect.target(&mut cluster).confirm(
         Consent::required_unless(args.yes || mirrors.is_empty()),
         question,
         "nothing was deleted",

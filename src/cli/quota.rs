@@ -13,7 +13,7 @@ use ringmain_client::Cluster;
 use ringmain_client::quotas::{Entity, Limits};
 use ringmain_security::quota::{QuotaEntity, QuotaKey};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_lines, print_result};
+use ringmain_tools::output::{print_json, print_lines, print_result};
 
 /// List, set and delete quotas of users, client ids and IP addresses.
 #[derive(Debug, Args)]
@@ -227,7 +227,10 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         let keys: Vec<&str> = row.quotas.keys().map(String::as_str).collect();
         format!("Delete {}?", keys.join(" and "))
     };
-    confirm(args.yes, question, "nothing was deleted")?;
+    args.common
+        .connect
+        .target(&mut cluster)
+        .confirm(args.yes, question, "nothing was deleted")?;
     apply(&mut cluster, &args.common, row, false)
 }
 

@@ -17,7 +17,7 @@ use ringmain_node::admin::tier::{
     AdoptRequest, ClaimRequest, Claimed, PartitionStatus, TierStatus, Verified, VerifyRequest,
 };
 use ringmain_tools::command::{AdminClient, Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{Consent, confirm, print_json, print_lines, print_result};
+use ringmain_tools::output::{Consent, print_json, print_lines, print_result};
 
 /// The node first waits for its store.
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -317,7 +317,9 @@ fn adopt(args: &AdoptArgs) -> Result<(), Failure> {
     let question = || {
         format!("Cluster {id} will lose the objects that this one deletes. Is it gone for good?")
     };
-    confirm(args.yes, question, "nothing was changed")?;
+    admin
+        .target(args.node.connect.timeout)
+        .confirm(args.yes, question, "nothing was changed")?;
     let request = AdoptRequest {
         cluster_id: args.cluster_id.clone(),
     };
@@ -334,7 +336,7 @@ fn claim(args: &ClaimArgs) -> Result<(), Failure> {
     let question = || {
         "What another copy of this cluster has uploaded to its partitions will be deleted. Is that copy gone for good?".to_owned()
     };
-    confirm(
+    admin.target(args.node.connect.timeout).confirm(
         Consent::required_unless(args.yes),
         question,
         "nothing was changed",

@@ -22,7 +22,7 @@ use ringmain_config::pools::TOPIC_POOL;
 use ringmain_config::tier::ENABLE;
 use ringmain_tools::command::options::{ConnectArgs, distinct, parse_topic_setting};
 use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_line, print_lines};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 use ringmain_tools::when::ranges;
 
 mod delete_records;
@@ -458,6 +458,9 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topic = cluster.topic(&args.topic)?;
     let name = &topic.name;
+    if args.partitions.is_some() {
+        args.connect.target(&mut cluster).announce();
+    }
     let mut done = Vec::new();
     if !changes.is_empty() {
         let controller = cluster.controller()?;
@@ -506,8 +509,9 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         return print_line("nothing to delete");
     }
     if !topics.is_empty() {
+        let target = args.connect.target(&mut cluster);
         let question = || question(&mut cluster, &topics);
-        confirm(args.yes, question, "nothing was deleted")?;
+        target.confirm(args.yes, question, "nothing was deleted")?;
     }
     // All are deleted, whether or not somebody still reads.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());

@@ -10,7 +10,7 @@ use ringmain_base::text::printable;
 use ringmain_client::transactions::TransactionInfo;
 use ringmain_client::{Cluster, hanging};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{confirm, print_json, print_line, print_lines, print_result};
+use ringmain_tools::output::{print_json, print_line, print_lines, print_result};
 use ringmain_tools::when::{parse_time, show_time};
 
 /// List, describe and abort transactions.
@@ -295,7 +295,9 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
                 info.state
             )
         };
-        confirm(args.yes, question, "nothing was aborted")?;
+        args.connect
+            .target(&mut cluster)
+            .confirm(args.yes, question, "nothing was aborted")?;
         cluster.fence(id)?;
         if args.json {
             let aborted = info.state == "Ongoing";
@@ -330,7 +332,9 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
             topic.name
         )
     };
-    confirm(args.yes, question, "nothing was aborted")?;
+    args.connect
+        .target(&mut cluster)
+        .confirm(args.yes, question, "nothing was aborted")?;
     cluster.abort_writer(&topic, &writer)?;
     let result = json!({
         "topic": topic.name,

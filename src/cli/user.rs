@@ -10,9 +10,9 @@ use ringmain_client::Cluster;
 use ringmain_client::users::Credentials;
 use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{confirm, print_json, print_line, print_lines};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 
-mod password;
+pub(crate) mod password;
 
 /// List, create and delete SCRAM users, and change their passwords.
 #[derive(Debug, Args)]
@@ -237,7 +237,10 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         )));
     }
     let question = || format!("Delete user `{name}` for {}?", names(&doomed));
-    confirm(args.yes, question, "nothing was deleted")?;
+    args.common
+        .connect
+        .target(&mut cluster)
+        .confirm(args.yes, question, "nothing was deleted")?;
     let mut done = Credentials::new();
     for (&mechanism, &iterations) in &doomed {
         cluster

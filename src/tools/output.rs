@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal, Stdout, Write};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
-use crate::command::{Failure, is_watched};
+use crate::command::{Failure, Target, is_watched, tell};
 use ringmain_base::text::{needs_escape, printable};
 
 /// Prints one line. Control characters in it are escaped, line breaks too.
@@ -154,7 +154,42 @@ impl From<bool> for Consent {
     }
 }
 
+impl Target {
+    /// [`confirm`], with the target above the question. Where that does not ask, this announces the target.
+    pub fn confirm(
+        &self,
+        consent: impl Into<Consent>,
+        question: impl FnOnce() -> String,
+        declined: &str,
+    ) -> Result<(), Failure> {
+        let mut has_asked = false;
+        let question = || {
+            has_asked = true;
+            let text = question();
+            let _ = writeln!(
+                io::stderr(),
+                "This changes {}.",
+                printable(&self.description)
+            );
+            text
+        };
+        confirm(consent, question, declined)?;
+        if !has_asked {
+            self.announce();
+        }
+        Ok(())
+    }
+
+    /// Names the target on standard error if a profile chose it, which the command line may not show.
+    pub fn announce(&self) {
+        if self.is_from_profile {
+            tell(&format!("changing {}", self.description));
+        }
+    }
+}
+
 /// Asks a person at a terminal, and takes only a clear yes. Any other answer fails with the message `declined`.
+/// For a change to a running cluster, use [`Target::confirm`].
 pub fn confirm(
     consent: impl Into<Consent>,
     question: impl FnOnce() -> String,

@@ -29,6 +29,7 @@ mod kafka_config;
 mod links;
 mod pools;
 mod produce_input;
+mod profiles;
 mod runner;
 mod schemas;
 mod security;

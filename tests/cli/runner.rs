@@ -38,6 +38,7 @@ pub fn command(bootstrap: &str, words: &[&str]) -> Command {
     command
         .args(words)
         .env("RINGMAIN_BOOTSTRAP", bootstrap)
+        .env("RINGMAIN_PROFILE", "")
         .env_remove("RINGMAIN_COMMAND_CONFIG")
         .env_remove("RINGMAIN_REGISTRY")
         .env("TZ", "UTC")
@@ -49,14 +50,19 @@ pub fn command(bootstrap: &str, words: &[&str]) -> Command {
 
 /// Runs a command to its end with an input.
 pub fn run(bootstrap: &str, words: &[&str], input: &[u8]) -> Ended {
-    let mut child = command(bootstrap, words).spawn().expect("it starts");
+    finish(command(bootstrap, words), input)
+}
+
+/// Like [`run`], for a [`command`] that the test has changed.
+pub fn finish(mut command: Command, input: &[u8]) -> Ended {
+    let mut child = command.spawn().expect("it starts");
     let mut stdin = child.stdin.take().expect("stdin is piped");
     let input = input.to_vec();
     // A command that fails early does not read it.
     let writer = thread::spawn(move || drop(stdin.write_all(&input)));
     let stdout = read_to_end(child.stdout.take().expect("stdout is piped"));
     let stderr = read_to_end(child.stderr.take().expect("stderr is piped"));
-    let code = wait(&mut child, &words.join(" "));
+    let code = wait(&mut child, &format!("{command:?}"));
     writer.join().expect("the input is written");
     Ended {
         code,

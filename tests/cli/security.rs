@@ -12,14 +12,14 @@ use crate::support::{Broker, Settings, eventually, reserve_port};
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
 /// A broker with one SASL_SSL listener, whose super user is `admin`.
-struct Secured {
-    broker: Broker,
-    authority: Authority,
-    admin: String,
+pub struct Secured {
+    pub broker: Broker,
+    pub authority: Authority,
+    pub admin: String,
 }
 
 impl Secured {
-    fn start(extra: &str) -> Self {
+    pub fn start(extra: &str) -> Self {
         let authority = Authority::create();
         let keystore = authority.keystore("broker", &[]);
         let (keystore, truststore) = (keystore.display(), authority.truststore());
@@ -79,13 +79,13 @@ ringmain.admin.security.listener = "SASL_SSL"
 }
 
 #[track_caller]
-fn succeeded(ended: Ended) -> Ended {
+pub fn succeeded(ended: Ended) -> Ended {
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     ended
 }
 
 #[track_caller]
-fn assert_fails(ended: Ended, code: i32, expected: &str) {
+pub fn assert_fails(ended: Ended, code: i32, expected: &str) {
     assert_eq!(ended.code, Some(code), "{}", ended.stderr);
     assert!(ended.stderr.contains(expected), "{}", ended.stderr);
     assert!(!ended.stderr.contains("-secret"), "{}", ended.stderr);

@@ -13,6 +13,9 @@ import urllib.request
 
 from waiting import wait_for
 
+# Commands must not use the developer's current profile.
+os.environ["RINGMAIN_PROFILE"] = ""
+
 
 class Broker:
     """Starts `ringmain serve` on one core or two, or stands for RINGMAIN_TEST_BOOTSTRAP.

@@ -10,6 +10,9 @@ import urllib.request
 
 from waiting import wait_for
 
+# Commands must not use the developer's current profile.
+os.environ["RINGMAIN_PROFILE"] = ""
+
 CLIENT, CONTROLLER, INTERNAL, ADMIN = range(19092, 19096)
 VOTERS = (1, 2, 3)
 

@@ -341,6 +341,8 @@ fn describe(survey: &Survey, topic: &TopicInfo, loads: Vec<LoadResult>) -> Run {
 fn typed<T: Args + FromArgMatches>(words: &[&str]) -> Result<T, Failure> {
     let command = T::augment_args(Command::new("bench").no_binary_name(true));
     let parse = |matches: ArgMatches| T::from_arg_matches(&matches);
+    // The caller replaces the target, so no profile may be read for it.
+    let words = words.iter().chain(&["--profile="]);
     let parsed = command.try_get_matches_from(words).and_then(parse);
     parsed.map_err(bad_command_line)
 }

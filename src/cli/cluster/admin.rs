@@ -7,7 +7,7 @@ use super::placement::CoresPage;
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
 use ringmain_config::broker::ADMIN_LISTENER;
-use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
+use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
 
 /// Where a broker of ours has its admin HTTP unless told otherwise.
 const ADMIN_PORT: u16 = 9644;
@@ -15,9 +15,11 @@ const ADMIN_PORT: u16 = 9644;
 const GUESS_PATIENCE: Duration = Duration::from_millis(500);
 /// The same with a TLS handshake and a log-in.
 const SECURED_GUESS_PATIENCE: Duration = Duration::from_secs(2);
+/// The same for the address in a profile, whose node may be down.
+const SAVED_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The admin address that was given, or one that answers for this very cluster: at the port that the broker is
-/// configured with, or else at the default one.
+/// The admin address that was given, or one that answers for this very cluster: the profile's, or else at the port
+/// that the broker is configured with, or at the default one.
 pub(crate) fn locate(
     given: Option<&str>,
     connect: &ConnectArgs,
@@ -26,9 +28,30 @@ pub(crate) fn locate(
     if let Some(admin) = given {
         let admin = AdminClient::new(admin, connect)?;
         let status = admin.status(connect.timeout)?;
+        if let Some(name) = connect.config.profile()
+            && cluster.metadata(Some(&[]))?.cluster_id.as_ref() != Some(&status.cluster_id)
+        {
+            return Err(Failure::usage(format!(
+                "--admin {} belongs to another cluster than profile `{name}`; add --bootstrap or another --profile",
+                admin.address
+            )));
+        }
         return Ok(Some((admin, status)));
     }
     let info = cluster.metadata(Some(&[]))?;
+    if let Some(address) = connect.config.admin() {
+        let admin = AdminClient::new(address, connect)?;
+        match get_status(&admin, "", connect.timeout.min(SAVED_PATIENCE)) {
+            Ok(status) if Some(&status.cluster_id) != info.cluster_id.as_ref() => tell(&format!(
+                "the saved admin address {address} belongs to another cluster, and is not used"
+            )),
+            Ok(status) if status.is_dedicated_controller => tell(&format!(
+                "the saved admin address {address} is a dedicated controller's, and is not used; save a broker's"
+            )),
+            Ok(status) => return Ok(Some((admin, status))),
+            Err(reason) => tell(&format!("the saved admin address is not used: {reason}")),
+        }
+    }
     let home = cluster.home().address().to_owned();
     let Some((host, _)) = home.rsplit_once(':') else {
         return Ok(None);

@@ -74,6 +74,7 @@ pub(super) fn decommission(
     let is_up = snapshot.node(id)?.is_up;
     let mut plan = plan_for(&snapshot)?;
     if !moves.dry_run {
+        target.connect.target(&mut cluster).announce();
         cluster.with_failover(|it| it.home().set_cordoned(id, true))?;
         // Until now the node could get replicas of new topics.
         snapshot = Snapshot::take(&mut cluster)?;
@@ -130,6 +131,7 @@ pub(super) fn unregister(args: &MembershipArgs) -> Result<(), Failure> {
     if !is_controller && snapshot.node(id)?.is_up {
         return Err(Failure::run(format!("node {id} is running; stop it first")));
     }
+    args.target.connect.target(&mut cluster).announce();
     cluster.with_failover(|it| it.home().unregister_broker(id))?;
     print_result(args.json, &json!({"unregistered": id}), || {
         format!("unregistered node {id}")

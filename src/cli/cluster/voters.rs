@@ -35,6 +35,9 @@ pub(super) fn set_voter(args: &VoterArgs, is_voter: bool) -> Result<(), Failure>
     let mut cluster = args.connect.connect()?;
     let before = cluster.with_failover(|it| it.home().describe_quorum())?;
     let is_change = before.voters.contains(&args.node) != is_voter;
+    if !is_voter {
+        args.connect.target(&mut cluster).announce();
+    }
     match cluster.patiently(|it| {
         it.home()
             .set_voter(args.node, is_voter, args.connect.timeout_ms())

@@ -64,6 +64,9 @@ pub(super) fn run(args: &ClientMetricsArgs) -> Result<(), Failure> {
                 "there is no subscription `{name}`; create one with --metrics, or leave out the name to list them"
             )));
         }
+        if args.delete {
+            args.connect.target(&mut cluster).announce();
+        }
         if !changes.is_empty() {
             cluster.with_failover(|it| it.home().alter_client_subscription(name, &changes))?;
             // So that a client that starts next is offered the APIs by every broker.

@@ -14,7 +14,7 @@ use ringmain_base::units::show_bytes;
 use ringmain_services::admin::forget::{ForgetPlan, ForgetRequest};
 use ringmain_tools::command::progress::poll_until_done;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
-use ringmain_tools::output::{confirm, print_json, print_lines};
+use ringmain_tools::output::{print_json, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The least and the most time between two lines of progress.
@@ -99,7 +99,11 @@ pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
     if args.dry_run {
         return Ok(());
     }
-    confirm(args.yes, || question(&plan), "nothing was changed")?;
+    admin.target(args.connect.timeout).confirm(
+        args.yes,
+        || question(&plan),
+        "nothing was changed",
+    )?;
     plan = ask(false, args.connect.timeout.max(CHANGE_TIMEOUT_MIN))?;
     if !args.json {
         print_lines(&format!("{}{}", text(&plan, "is"), advice(&plan)))?;

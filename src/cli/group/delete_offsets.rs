@@ -9,7 +9,7 @@ use ringmain_client::groups::GroupOffsets;
 use ringmain_client::{ClientError, Cluster};
 use ringmain_tools::command::options::{ConnectArgs, PartitionList, distinct, parse_partitions};
 use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_lines};
+use ringmain_tools::output::{print_json, print_lines};
 
 /// Delete a group's committed offsets in some topics, and keep the group.
 #[derive(Debug, Args)]
@@ -74,7 +74,9 @@ pub(super) fn run(args: &DeleteOffsetsArgs) -> Result<(), Failure> {
                 args.topic.join("` and `")
             )
         };
-        confirm(args.yes, question, "no offset was deleted")?;
+        args.connect
+            .target(&mut cluster)
+            .confirm(args.yes, question, "no offset was deleted")?;
         result = rows
             .chunk_by_mut(|a, b| a.topic == b.topic)
             .try_for_each(|rows| delete(&mut cluster, &args.group, rows));

@@ -17,7 +17,7 @@ use ringmain_services::mirror::api::{
 use ringmain_tools::command::options::parse_timeout;
 use ringmain_tools::command::progress::poll_until_done;
 use ringmain_tools::command::{Column, Failure, Listing, tell};
-use ringmain_tools::output::{Consent, confirm, print_json, print_line, print_lines};
+use ringmain_tools::output::{Consent, print_json, print_line, print_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time between two lines about what it waits for, and the most.
@@ -88,7 +88,7 @@ pub(super) fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     for note in before.not_copied.iter().filter(|it| it.kind == "group") {
         tell(&format!("group {}: {}", note.name, note.reason));
     }
-    confirm(
+    selection.connect.target(&mut cluster).confirm(
         Consent::required_unless(args.yes),
         question,
         "nothing was promoted",
@@ -146,7 +146,7 @@ pub(super) fn failover(args: &FailoverArgs) -> Result<(), Failure> {
             unpromoted(&before)
         )
     };
-    confirm(
+    selection.connect.target(&mut cluster).confirm(
         Consent::required_unless(args.yes),
         question,
         "nothing was changed",

@@ -9,7 +9,7 @@ use super::{CommonArgs, failure, subject_path};
 use ringmain_base::text::printable;
 use ringmain_tools::command::Failure;
 use ringmain_tools::command::registry::parse_version;
-use ringmain_tools::output::{confirm, print_result};
+use ringmain_tools::output::print_result;
 
 /// Delete a subject, or one of its versions.
 #[derive(Debug, Args)]
@@ -56,7 +56,10 @@ pub(super) fn run(args: &DeleteArgs) -> Result<(), Failure> {
         true => format!("Permanently delete {what}? Its records may become unreadable."),
         false => format!("Delete {what}?"),
     };
-    confirm(args.yes, question, "nothing was deleted")?;
+    args.common
+        .registry
+        .target()?
+        .confirm(args.yes, question, "nothing was deleted")?;
     let mut deleted = client.call("DELETE", &target, None);
     if args.permanent {
         // "Not found" is also what a registry says of something that is soft-deleted.

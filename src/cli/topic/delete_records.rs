@@ -13,7 +13,7 @@ use ringmain_tools::command::options::{
     ConnectArgs, PartitionList, parse_partitions, select_partitions,
 };
 use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_lines};
+use ringmain_tools::output::{print_json, print_lines};
 use ringmain_tools::when::{When, offsets_at, parse_when, ranges};
 
 /// Delete a topic's records before an offset or time.
@@ -78,7 +78,9 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let (mut result, mut starts) = (Ok(()), BTreeMap::new());
     if !args.dry_run && !before.is_empty() {
         let question = || format!("Delete {} of topic `{}`?", record_count(&rows), topic.name);
-        confirm(args.yes, question, "nothing was deleted")?;
+        args.connect
+            .target(&mut cluster)
+            .confirm(args.yes, question, "nothing was deleted")?;
         result = cluster.delete_records(&topic, &before, args.connect.timeout_ms(), &mut starts);
         for row in rows.iter_mut().filter(|it| it.count() > 0) {
             row.new_start_offset = starts.get(&row.partition).copied();

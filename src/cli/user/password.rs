@@ -1,4 +1,4 @@
-//! Reads a new password. It is never an argument, which other users and the shell's history would see.
+//! Reads a password. It is never an argument, which other users and the shell's history would see.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -12,7 +12,7 @@ use ringmain_tools::command::{Failure, interrupt};
 const PASSWORD_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Args)]
-pub(super) struct PasswordArgs {
+pub(crate) struct PasswordArgs {
     /// Read the password from standard input instead of asking for it
     #[arg(long)]
     password_stdin: bool,
@@ -22,6 +22,10 @@ pub(super) struct PasswordArgs {
 }
 
 impl PasswordArgs {
+    pub fn is_given(&self) -> bool {
+        self.password_stdin || self.password_file.is_some()
+    }
+
     pub fn read(&self) -> Result<String, Failure> {
         let bytes = if let Some(path) = &self.password_file {
             File::open(path).and_then(read_limited).map_err(|error| {

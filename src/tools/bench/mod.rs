@@ -54,7 +54,9 @@ use ringmain_config::io::IO_BACKEND;
 /// Options of both halves of the load generator.
 #[derive(Debug, Clone, Args)]
 pub struct TargetArgs {
-    /// Broker address [default: 127.0.0.1:9092].
+    #[command(flatten)]
+    pub config: CommandConfigArgs,
+    /// Broker address [default: the profile's, or else 127.0.0.1:9092].
     #[arg(
         long,
         visible_alias = "bootstrap-server",
@@ -62,8 +64,6 @@ pub struct TargetArgs {
         env = "RINGMAIN_BOOTSTRAP"
     )]
     pub bootstrap: Option<String>,
-    #[command(flatten)]
-    pub config: CommandConfigArgs,
     /// Topic to use; `produce` creates it if it is missing, with the cluster's default replication factor.
     #[arg(long, default_value = "ringmain-bench")]
     pub topic: String,

@@ -1,4 +1,4 @@
-//! Requests to a broker's admin HTTP server, with the TLS and credentials of `--command-config`.
+//! Requests to a broker's admin HTTP server, with the TLS and credentials of the profile or `--command-config`.
 
 use std::time::Duration;
 
@@ -7,8 +7,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::RequestBuilder;
 
-use super::Failure;
+use super::client_config::CommandConfigArgs;
 use super::options::ConnectArgs;
+use super::{Failure, Target};
+use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
 use ringmain_security::tls::Https;
 
@@ -21,47 +23,59 @@ pub struct AdminClient {
     origin: String,
     /// `None` for plain HTTP.
     tls: Option<Https>,
+    config: CommandConfigArgs,
     connector: Connector,
     may_send_credentials: bool,
 }
 
 impl AdminClient {
-    /// `address` is `HOST:PORT`, with or without a scheme.
+    /// `address` is from `--admin`: `HOST:PORT`, with or without a scheme.
     pub fn new(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
-        let connector = connect.connector();
-        let (has_tls, authority) = match address.split_once("://") {
-            None => (connector.has_tls(), address),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
-            Some(_) => (false, ""),
-        };
-        let authority = authority.trim_end_matches('/');
-        // Without the address in the message: it may hold a password.
-        if authority.is_empty() || authority.contains(['/', '@', '?', '#']) {
-            return Err(Failure::usage(
-                "give --admin as HOST:PORT, http://HOST:PORT or https://HOST:PORT, and credentials in --command-config",
-            ));
+        match connect.config.admin() == Some(address) {
+            true => Self::with(address, connect.config.clone()),
+            false => Self::with(address, connect.config.for_server("--admin")),
         }
-        let settings = connect.config.properties().security_settings();
+    }
+
+    fn with(address: &str, config: CommandConfigArgs) -> Result<Self, Failure> {
+        let connector = config.connector(ConnectOptions::default());
+        // Without the address in the message: it may hold a password.
+        let (has_tls, authority) = split_address(address).ok_or_else(|| {
+            Failure::usage(
+                "give --admin as HOST:PORT, http://HOST:PORT or https://HOST:PORT, and credentials in --command-config",
+            )
+        })?;
+        let has_tls = has_tls.unwrap_or(connector.has_tls());
+        let settings = config.properties().security_settings();
         let tls = has_tls.then(|| Https::load(&settings));
         Ok(Self {
             address: address.to_owned(),
             origin: format!("{}://{authority}", if has_tls { "https" } else { "http" }),
             tls: tls.transpose().map_err(Failure::usage)?,
             may_send_credentials: has_tls || !connector.has_tls(),
+            config,
             connector,
         })
     }
 
     /// For an address that the user did not name: it gets credentials only if its certificate is trusted.
     pub fn guessed(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
-        let mut client = Self::new(address, connect)?;
+        let mut client = Self::with(address, connect.config.clone())?;
         client.may_send_credentials = client.has_tls();
         Ok(client)
     }
 
     pub fn has_tls(&self) -> bool {
         self.tls.is_some()
+    }
+
+    /// For a destructive command to name.
+    pub fn target(&self, timeout: Duration) -> Target {
+        Target::cluster(&self.address, self.config.profile(), || {
+            let body = self.get("/v1/status", timeout).ok()?;
+            let status: Value = serde_json::from_slice(&body).ok()?;
+            Some(status["cluster_id"].as_str()?.to_owned())
+        })
     }
 
     /// For a route of the console's API, whose errors say what to do.
@@ -172,8 +186,21 @@ impl AdminClient {
                 "give the broker's --admin address (as https://HOST:PORT with --command-config if it has TLS)"
             }
         };
-        format!("{error}; {advice}")
+        self.config.explain(&format!("{error}; {advice}"))
     }
+}
+
+/// Whether the scheme, if there is one, has TLS; and the host and port. `None` if the address is malformed.
+pub(super) fn split_address(address: &str) -> Option<(Option<bool>, &str)> {
+    let (has_tls, authority) = match address.split_once("://") {
+        None => (None, address),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (Some(true), rest),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (Some(false), rest),
+        Some(_) => return None,
+    };
+    let authority = authority.trim_end_matches('/');
+    let is_valid = !authority.is_empty() && !authority.contains(['/', '@', '?', '#']);
+    is_valid.then_some((has_tls, authority))
 }
 
 /// Empty if `url` is malformed, which the request reports.

@@ -1,18 +1,36 @@
-//! `--command-config`: TLS and SASL for client commands, from a file of Kafka's client properties.
+//! `--profile` and `--command-config`: addresses, TLS and SASL for client commands, from Kafka's client properties.
+//!
+//! A profile's credentials go only to its own servers, and to those that a command line names together with
+//! `--profile`. `choose` has the rule for the cluster, and `for_server` that for HTTP servers.
 
 use std::fmt;
 use std::path::Path;
 
-use clap::{Args, ValueHint};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueHint};
 
+use super::profile::{self, ADMIN, BOOTSTRAP};
+use super::profiles::{Profiles, parse_name};
+use super::{Failure, tell};
 use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
 use ringmain_config::client::ClientProperties;
 
 const BOOTSTRAP_DEFAULT: &str = "127.0.0.1:9092";
 
-#[derive(Debug, Clone, Args)]
-pub struct CommandConfigArgs {
+pub const PROFILE_VARIABLE: &str = "RINGMAIN_PROFILE";
+/// These set aside a profile that `--profile` does not name.
+const CLUSTER_VARIABLES: [&str; 2] = ["RINGMAIN_BOOTSTRAP", "RINGMAIN_COMMAND_CONFIG"];
+/// The id of `--registry` in a command that talks to nothing else.
+pub(super) const SOLE_REGISTRY: &str = "sole_registry";
+
+#[derive(Args)]
+struct Options {
+    /// Saved cluster to use, or '' for none [default: the current profile, unless an option or
+    /// variable names a cluster]
+    #[arg(long, value_name = "NAME", env = PROFILE_VARIABLE, value_parser = parse_name_or_none)]
+    profile: Option<String>,
     /// Client properties for TLS and SASL, by the names of Kafka or librdkafka: security.protocol, ssl.*,
     /// sasl.*, and also client.id and bootstrap.servers
     #[arg(
@@ -23,6 +41,33 @@ pub struct CommandConfigArgs {
         value_parser = CommandConfig::load
     )]
     command_config: Option<CommandConfig>,
+}
+
+fn parse_name_or_none(text: &str) -> Result<String, String> {
+    match text {
+        "" => Ok(String::new()),
+        name => parse_name(name),
+    }
+}
+
+/// The settings that a command runs with.
+///
+/// Declare it before the field of `--bootstrap`: it looks at that option, which clap removes when it fills the field.
+#[derive(Debug, Clone, Default)]
+pub struct CommandConfigArgs {
+    file: Option<CommandConfig>,
+    profile: Option<Profile>,
+    /// `--bootstrap`, or a sole `--registry`, is on the command line.
+    has_address_flag: bool,
+    /// Why the user's profile is not used, to explain a failure.
+    set_aside: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+struct Profile {
+    name: String,
+    is_from_flag: bool,
+    config: CommandConfig,
 }
 
 #[derive(Clone, Default)]
@@ -53,16 +98,133 @@ impl fmt::Debug for CommandConfig {
     }
 }
 
+impl Args for CommandConfigArgs {
+    fn augment_args(command: Command) -> Command {
+        Options::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Options::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for CommandConfigArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let options = Options::from_arg_matches(matches)?;
+        choose(options, matches).map_err(|it| clap::Error::raw(ErrorKind::Io, it))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// With `--profile`, flags replace parts of the profile, and variables do not count. Any other profile is used whole,
+/// or, if a flag or variable names a cluster, not even read.
+fn choose(options: Options, matches: &ArgMatches) -> Result<CommandConfigArgs, String> {
+    let source = |id: &str| {
+        let mut values = matches.try_get_raw(id).ok()??;
+        values
+            .any(|it| !it.is_empty())
+            .then(|| matches.value_source(id))?
+    };
+    let is_flag = |id| source(id) == Some(ValueSource::CommandLine);
+    let mut chosen = CommandConfigArgs {
+        file: options.command_config.filter(|it| !it.path.is_empty()),
+        has_address_flag: is_flag("bootstrap") || is_flag(SOLE_REGISTRY),
+        ..CommandConfigArgs::default()
+    };
+    let named = options.profile.as_deref();
+    if named == Some("") {
+        return Ok(chosen);
+    }
+    if let Some(name) = named.filter(|_| is_flag("profile")) {
+        chosen.file = chosen.file.filter(|_| is_flag("command_config"));
+        let profile = Profile::load(name, true)?;
+        let saved = profile.config.properties.get(BOOTSTRAP);
+        if chosen.get(BOOTSTRAP).is_some_and(|it| Some(it) != saved) {
+            return Err(format!(
+                "the client properties have another `{BOOTSTRAP}` than profile `{name}`; remove it, or leave out --profile"
+            ));
+        }
+        chosen.profile = Some(profile);
+        return Ok(chosen);
+    }
+    let profiles = Profiles::locate().ok();
+    if named.is_none() && !profiles.as_ref().is_some_and(Profiles::has_current) {
+        return Ok(chosen);
+    }
+    let flags = [
+        ("bootstrap", "--bootstrap"),
+        ("command_config", "--command-config"),
+        (SOLE_REGISTRY, "--registry"),
+    ];
+    let flag = flags.into_iter().find(|it| is_flag(it.0)).map(|it| it.1);
+    let variable =
+        overriding_variable().or(source(SOLE_REGISTRY).map(|_| super::registry::VARIABLE));
+    if let Some(cause) = flag.or(variable) {
+        if let (Some(name), None) = (named, flag) {
+            tell(&format!(
+                "{cause} overrides {PROFILE_VARIABLE}, so profile `{name}` is not used"
+            ));
+        } else {
+            chosen.set_aside = Some(format!(
+                "{cause} is given, so a profile is used only with --profile NAME"
+            ));
+        }
+        return Ok(chosen);
+    }
+    chosen.profile = match (named, profiles) {
+        (Some(name), _) => Some(Profile::load(name, false)?),
+        (None, Some(profiles)) => load_current(&profiles)?,
+        (None, None) => None,
+    };
+    Ok(chosen)
+}
+
+/// The first variable that names a cluster in place of a profile.
+pub fn overriding_variable() -> Option<&'static str> {
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|it| !it.is_empty());
+    CLUSTER_VARIABLES.into_iter().find(is_set)
+}
+
+fn load_current(profiles: &Profiles) -> Result<Option<Profile>, String> {
+    match profiles.current()? {
+        Some(name) if !profiles.has(&name) => Err(format!(
+            "the current profile `{name}` does not exist; run `ringmain profile use NAME` or `ringmain profile use --none`"
+        )),
+        name => name.map(|it| Profile::load(&it, false)).transpose(),
+    }
+}
+
+impl Profile {
+    fn load(name: &str, is_from_flag: bool) -> Result<Self, String> {
+        let profiles = Profiles::locate()?;
+        let (properties, connector) = profile::load(&profiles, name)?;
+        Ok(Self {
+            name: name.to_owned(),
+            is_from_flag,
+            config: CommandConfig {
+                path: profiles.path(name).display().to_string(),
+                properties,
+                connector,
+            },
+        })
+    }
+}
+
 impl CommandConfigArgs {
     pub fn properties(&self) -> ClientProperties {
-        let config = self.command_config.as_ref();
+        let config = self.security();
         config.map(|it| it.properties.clone()).unwrap_or_default()
     }
 
-    /// `given` is from `--bootstrap` or its variable, which override the file.
+    /// `given` is from `--bootstrap` or its variable, which override the file. Only the flag overrides `--profile`.
     pub fn bootstrap<'a>(&'a self, given: Option<&'a str>) -> &'a str {
         given
-            .or_else(|| self.get("bootstrap.servers"))
+            .filter(|_| self.profile.is_none() || self.has_address_flag)
+            .or_else(|| self.get(BOOTSTRAP))
             .unwrap_or(BOOTSTRAP_DEFAULT)
     }
 
@@ -71,13 +233,83 @@ impl CommandConfigArgs {
         if let Some(client_id) = self.get("client.id") {
             client_id.clone_into(&mut options.client_id);
         }
-        match &self.command_config {
+        match self.security() {
             Some(config) => config.connector.with_options(options),
             None => Connector::plaintext(&options),
         }
     }
 
-    fn get(&self, key: &str) -> Option<&str> {
-        self.command_config.as_ref()?.properties.get(key)
+    /// The name of the profile in use.
+    pub fn profile(&self) -> Option<&str> {
+        Some(&self.profile.as_ref()?.name)
+    }
+
+    /// The saved address of an admin HTTP server.
+    pub fn admin(&self) -> Option<&str> {
+        self.get(ADMIN)
+    }
+
+    pub(super) fn is_profile_from_flag(&self) -> bool {
+        self.profile.as_ref().is_some_and(|it| it.is_from_flag)
+    }
+
+    pub(super) fn has_address_flag(&self) -> bool {
+        self.has_address_flag
+    }
+
+    /// The settings for an HTTP server that `option`, a flag or a variable, names.
+    pub(super) fn for_server(&self, option: &str) -> Self {
+        let is_flag = option.starts_with("--");
+        match &self.profile {
+            Some(Profile {
+                name, is_from_flag, ..
+            }) if !(is_flag && *is_from_flag) => Self {
+                file: self.file.clone(),
+                set_aside: Some(match is_flag {
+                    true => format!(
+                        "to use the TLS and credentials of profile `{name}` with {option}, add --profile {name}"
+                    ),
+                    false => format!("profile `{name}` does not apply to the server in {option}"),
+                }),
+                ..Self::default()
+            },
+            _ => self.clone(),
+        }
+    }
+
+    /// A failure to connect or log in, with the part that a profile has in it.
+    pub(super) fn explain(&self, message: &str) -> String {
+        match (self.profile(), &self.set_aside) {
+            (Some(name), _) if self.file.is_none() => {
+                let message = message
+                    .replace("give --command-config FILE with", "set in the profile:")
+                    .replace("--command-config", "the profile");
+                format!("profile `{name}`: {message}")
+            }
+            (_, Some(reason)) => format!("{message} ({reason})"),
+            _ => message.to_owned(),
+        }
+    }
+
+    pub(super) fn explain_failure(&self, failure: impl Into<Failure>) -> Failure {
+        match failure.into() {
+            Failure::Told { message, code } => Failure::Told {
+                message: self.explain(&message),
+                code,
+            },
+            other => other,
+        }
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        let of_profile = self.profile.as_ref().map(|it| &it.config);
+        let mut configs = self.file.iter().chain(of_profile);
+        configs.find_map(|it| it.properties.get(key))
+    }
+
+    /// A file replaces all of a profile's TLS and SASL, since a mix could pair a store with another's password.
+    fn security(&self) -> Option<&CommandConfig> {
+        let of_profile = self.profile.as_ref().map(|it| &it.config);
+        self.file.as_ref().or(of_profile)
     }
 }

@@ -1,15 +1,19 @@
 //! What `cli` shares with the engines below it. Standard output is not here: only `cli` prints results.
 //!
-//! Reading order: this file (how a command fails), [`options`] with [`client_config`] (TLS and SASL),
+//! Reading order: this file (how a command fails), [`options`] with [`client_config`] (which settings apply),
+//! [`profiles`] and [`profile`] (saved clusters), [`target`] (what a destructive command names),
 //! [`admin_client`] (admin HTTP), [`registry`] (schemas), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
 
 mod admin_client;
-pub(crate) mod client_config;
+pub mod client_config;
 pub mod interrupt;
 mod listing;
 pub mod options;
+pub mod profile;
+pub mod profiles;
 pub mod progress;
 pub mod registry;
+mod target;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -23,6 +27,7 @@ pub use progress::{is_watched, tell, watch};
 use ringmain_client::ClientError;
 use ringmain_cluster::identity::{IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use ringmain_config::ConfigError;
+pub use target::Target;
 
 /// Why a command ends otherwise than well.
 #[derive(Debug)]
@@ -70,6 +75,10 @@ pub fn bad_command_line(error: clap::Error) -> Failure {
         error.exit();
     }
     let rendered = error.to_string();
+    // About a profile, so the help would not help.
+    if error.kind() == ErrorKind::Io {
+        return Failure::usage(rendered.trim().trim_start_matches("error: "));
+    }
     // The reason may go on in lines of its own: what is missing, or which values there are.
     let reason: Vec<&str> = rendered
         .lines()

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::Failure;
 use super::client_config::CommandConfigArgs;
+use super::{Failure, Target};
 use ringmain_base::compact::SortCompact;
 use ringmain_base::units::parse_seconds;
 use ringmain_client::connection::host_of;
@@ -19,7 +19,9 @@ use ringmain_protocol::batch::Compression;
 /// Which cluster, and how patiently.
 #[derive(Debug, Args)]
 pub struct ConnectArgs {
-    /// Comma-separated broker addresses [default: 127.0.0.1:9092]
+    #[command(flatten)]
+    pub config: CommandConfigArgs,
+    /// Comma-separated broker addresses [default: the profile's, or else 127.0.0.1:9092]
     #[arg(
         long,
         short = 'b',
@@ -28,8 +30,6 @@ pub struct ConnectArgs {
         env = "RINGMAIN_BOOTSTRAP"
     )]
     bootstrap: Option<String>,
-    #[command(flatten)]
-    pub config: CommandConfigArgs,
     /// Timeout for requests to the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_timeout)]
     pub timeout: Duration,
@@ -47,7 +47,16 @@ impl ConnectArgs {
 
     pub fn connect(&self) -> Result<Cluster, Failure> {
         let bootstrap = self.config.bootstrap(self.bootstrap.as_deref());
-        Ok(Cluster::connect_with(bootstrap, &self.connector())?)
+        let connected = Cluster::connect_with(bootstrap, &self.connector());
+        connected.map_err(|error| self.config.explain_failure(error))
+    }
+
+    /// For a destructive command to name. `cluster` is from [`Self::connect`].
+    pub fn target(&self, cluster: &mut Cluster) -> Target {
+        let address = cluster.home().address().to_owned();
+        Target::cluster(&address, self.config.profile(), || {
+            cluster.metadata(Some(&[])).ok()?.cluster_id
+        })
     }
 
     pub fn connector(&self) -> Connector {

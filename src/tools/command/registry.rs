@@ -1,4 +1,4 @@
-//! `--registry`: a client of any schema registry, with the TLS and credentials of `--command-config`.
+//! `--registry`: a client of any schema registry, with the TLS and credentials of the profile or `--command-config`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,9 +9,11 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
 use super::admin_client::host_of;
-use super::client_config::CommandConfigArgs;
+use super::client_config::{CommandConfigArgs, SOLE_REGISTRY};
 use super::options::parse_timeout;
-use super::{ConnectArgs, Failure};
+use super::profile::REGISTRY;
+use super::{ConnectArgs, Failure, Target, tell};
+use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
 use ringmain_config::client::ClientProperties;
 use ringmain_config::schema_registry::LISTEN;
@@ -21,19 +23,20 @@ use ringmain_registry::client::http::{Authorization, HttpTransport};
 use ringmain_registry::client::{RegistryClient, Transport, UNREACHABLE};
 use ringmain_registry::service::Response;
 
-const VARIABLE: &str = "RINGMAIN_REGISTRY";
+const FLAG: &str = "--registry";
+pub(super) const VARIABLE: &str = "RINGMAIN_REGISTRY";
 const URL_DEFAULT: &str = "http://127.0.0.1:8081";
 const USER_INFO: &str = "basic.auth.user.info";
 const TOKEN: &str = "bearer.auth.token";
 
 /// For commands that use a registry only on request.
 ///
-/// A URL in `--command-config` alone is no request: an application's file has one, and would change what is stored.
+/// A URL in a profile or `--command-config` alone is no request: an application's file has one, and would change what is stored.
 #[derive(Debug, Args)]
 pub struct RegistryOption {
-    /// Convert between JSON and records with a schema, by this schema registry. Without URL: schema.registry.url of
-    /// --command-config, or else http://127.0.0.1:8081. An empty URL turns it off
-    #[arg(long, value_name = "URL", env = VARIABLE, hide_env_values = true)]
+    /// Convert between JSON and records with a schema, by this schema registry. Without URL: that of the profile or
+    /// --command-config, or else http://127.0.0.1:8081. An empty URL turns it off [env: RINGMAIN_REGISTRY]
+    #[arg(long, value_name = "URL")]
     registry: Option<Option<String>>,
 }
 
@@ -44,24 +47,26 @@ impl RegistryOption {
         connect: &ConnectArgs,
         is_implied: bool,
     ) -> Result<Option<RegistryClient>, Failure> {
-        let url = match &self.registry {
-            Some(Some(url)) if !url.is_empty() => Some(url.clone()),
-            Some(None) => std::env::var(VARIABLE).ok(),
-            _ if is_implied => None,
-            _ => return Ok(None),
+        let (given, option) = match &self.registry {
+            Some(Some(url)) => (url.clone(), FLAG),
+            _ => (std::env::var(VARIABLE).unwrap_or_default(), VARIABLE),
         };
-        client(url.as_deref(), connect).map(Some)
+        if given.is_empty() && self.registry != Some(None) && !is_implied {
+            return Ok(None);
+        }
+        let (urls, config) = choose(&given, option, &connect.config)?;
+        client(&urls, &config, connect.timeout).map(Some)
     }
 }
 
 /// For commands that need a registry and no broker.
 #[derive(Debug, Args)]
 pub struct RegistryArgs {
-    /// URL of the schema registry [default: schema.registry.url of --command-config, or else http://127.0.0.1:8081]
-    #[arg(long, value_name = "URL", env = VARIABLE, hide_env_values = true)]
-    registry: Option<String>,
     #[command(flatten)]
     config: CommandConfigArgs,
+    /// URL of the schema registry [default: that of the profile or --command-config, or else http://127.0.0.1:8081]
+    #[arg(id = SOLE_REGISTRY, long = "registry", value_name = "URL", env = VARIABLE, hide_env_values = true)]
+    registry: Option<String>,
     /// Timeout for requests to the registry
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_timeout)]
     timeout: Duration,
@@ -69,8 +74,53 @@ pub struct RegistryArgs {
 
 impl RegistryArgs {
     pub fn client(&self) -> Result<RegistryClient, Failure> {
-        let connect = ConnectArgs::new(self.config.clone(), self.timeout);
-        client(self.registry.as_deref(), &connect)
+        let (urls, config) = self.choose()?;
+        client(&urls, &config, self.timeout)
+    }
+
+    /// For a destructive command to name.
+    pub fn target(&self) -> Result<Target, Failure> {
+        let (urls, config) = self.choose()?;
+        Ok(Target::new("the schema registry", &urls, config.profile()))
+    }
+
+    fn choose(&self) -> Result<(String, CommandConfigArgs), Failure> {
+        let option = match self.config.has_address_flag() {
+            true => FLAG,
+            false => VARIABLE,
+        };
+        choose(
+            self.registry.as_deref().unwrap_or_default(),
+            option,
+            &self.config,
+        )
+    }
+}
+
+/// The registry's URLs, and the settings for it. `given` is the value of `option`, or empty.
+fn choose(
+    given: &str,
+    option: &str,
+    config: &CommandConfigArgs,
+) -> Result<(String, CommandConfigArgs), Failure> {
+    let own = |urls: &str| Ok((urls.to_owned(), config.clone()));
+    let is_stray_variable = option == VARIABLE && !given.is_empty();
+    match (config.get(REGISTRY), config.profile()) {
+        (Some(saved), _) if given.is_empty() || given == saved => own(saved),
+        (Some(saved), _) if is_stray_variable && config.is_profile_from_flag() => own(saved),
+        (None, None) if given.is_empty() => own(URL_DEFAULT),
+        // The default would be the registry of another cluster.
+        (None, Some(name)) if given.is_empty() => Err(Failure::usage(format!(
+            "profile `{name}` has no schema registry; run `ringmain profile set {name} --registry URL`"
+        ))),
+        (_, profile) => {
+            if let Some(name) = profile.filter(|_| is_stray_variable) {
+                tell(&format!(
+                    "using the schema registry in {VARIABLE}, which is not that of profile `{name}`"
+                ));
+            }
+            Ok((given.to_owned(), config.for_server(option)))
+        }
     }
 }
 
@@ -80,14 +130,15 @@ impl From<RegistryError> for Failure {
     }
 }
 
-fn client(given: Option<&str>, connect: &ConnectArgs) -> Result<RegistryClient, Failure> {
-    let (properties, connector) = (connect.config.properties(), connect.connector());
-    let urls = given.filter(|it| !it.is_empty());
-    let urls = urls.or(properties.get("schema.registry.url"));
+fn client(
+    urls: &str,
+    config: &CommandConfigArgs,
+    timeout: Duration,
+) -> Result<RegistryClient, Failure> {
     let mut servers = Vec::new();
-    for url in urls.unwrap_or(URL_DEFAULT).split(',') {
-        let server = Server::new(url.trim(), &properties, &connector, connect.timeout);
-        servers.push(server.map_err(Failure::usage)?);
+    for url in urls.split(',') {
+        let server = Server::new(url.trim(), config, timeout);
+        servers.push(server.map_err(|it| Failure::usage(config.explain(&it)))?);
     }
     let current = AtomicUsize::new(0);
     Ok(RegistryClient(Arc::new(Servers { servers, current })))
@@ -119,6 +170,7 @@ struct Server {
     url: String,
     transport: HttpTransport,
     login: Login,
+    config: CommandConfigArgs,
 }
 
 /// Which credentials a server gets.
@@ -136,12 +188,11 @@ enum Login {
 }
 
 impl Server {
-    fn new(
-        url: &str,
-        properties: &ClientProperties,
-        connector: &Connector,
-        timeout: Duration,
-    ) -> Result<Self, String> {
+    fn new(url: &str, config: &CommandConfigArgs, timeout: Duration) -> Result<Self, String> {
+        let (properties, connector) = (
+            config.properties(),
+            config.connector(ConnectOptions::default()),
+        );
         // Without the URL in the message: it holds a password.
         if url.contains('@') {
             return Err(format!(
@@ -153,7 +204,7 @@ impl Server {
             None if connector.has_tls() => format!("https://{url}"),
             None => format!("http://{url}"),
         };
-        let (login, authorization) = login(properties, connector, &url)?;
+        let (login, authorization) = login(&properties, &connector, &url)?;
         let tls = properties.schema_registry_tls()?;
         let mut transport = HttpTransport::new(&url, &tls, authorization, timeout)?;
         if matches!(login, Login::IfRingmain) {
@@ -163,12 +214,16 @@ impl Server {
             url,
             transport,
             login,
+            config: config.clone(),
         })
     }
 
     fn send(&self, request: Request) -> Response {
         self.transport.send(request).map_err(|mut error| {
             error.message = self.explain(&error);
+            if error.status() == 401 || error.error_code == UNREACHABLE {
+                error.message = self.config.explain(&error.message);
+            }
             error
         })
     }

@@ -58,6 +58,12 @@ pub(super) fn survey(args: &AllArgs, cluster: &mut Cluster) -> Result<Survey, Fa
         }
         given.insert(admin.1.node_id, admin);
     }
+    if let Some(address) = connect.config.admin()
+        && let Ok(admin) = ask(AdminClient::new(address, &connect)?)
+        && is_ours(&admin.1)
+    {
+        given.entry(admin.1.node_id).or_insert(admin);
+    }
     if let Some(pid) = args
         .target
         .broker_pid
