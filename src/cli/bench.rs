@@ -26,6 +26,7 @@ pub use produce::ProduceArgs;
 use ringmain_io::backend;
 use ringmain_tools::bench::report::Report;
 use ringmain_tools::bench::{OutputArgs, TargetArgs, consume, disk, end_to_end, net, produce};
+use ringmain_tools::command::tell;
 use ringmain_tools::output::print_result;
 
 /// Benchmark a broker, or this machine's disk and network.
@@ -91,6 +92,12 @@ fn measure_broker(
     target: &TargetArgs,
     run: &dyn Fn() -> Result<Report, Failure>,
 ) -> Result<(), Failure> {
+    if let Some(name) = target.config.profile() {
+        tell(&format!(
+            "measuring the cluster at {} (profile `{name}`)",
+            target.bootstrap()
+        ));
+    }
     measure(&target.output, &|| {
         Ok(run()?.with_io_backend(target.io_backend()))
     })

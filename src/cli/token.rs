@@ -14,7 +14,7 @@ use ringmain_client::tokens::Token;
 use ringmain_security::acl::validation::parse_principal;
 use ringmain_tools::command::options::parse_timeout;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{confirm, print_json, print_line, print_result};
+use ringmain_tools::output::{print_json, print_line, print_result};
 use ringmain_tools::when::show_time;
 
 /// Create, list, renew and expire delegation tokens.
@@ -208,7 +208,11 @@ fn expire(args: &ExpireArgs) -> Result<(), Failure> {
     let mut cluster = args.common.connect.connect()?;
     let token = find(&mut cluster, &args.id)?;
     let question = || format!("Expire token {} of {}?", token.id, token.owner);
-    confirm(args.yes, question, "the token is unchanged")?;
+    args.common.connect.target(&mut cluster).confirm(
+        args.yes,
+        question,
+        "the token is unchanged",
+    )?;
     let expiry_ms = cluster.with_failover(|it| it.home().expire_token(&token, args.period))?;
     let expiry_ms = args.period.map(|_| expiry_ms);
     await_expiry(&cluster, &token.id, expiry_ms);

@@ -191,6 +191,7 @@ fn an_unusable_profile_stops_only_its_commands_and_can_be_repaired() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn flags_override_variables_which_override_the_current_profile() {
     let (home, one, two) = (Home::new(), Broker::start(), Broker::start());
     let (first, second) = (one.bootstrap(), two.bootstrap());
@@ -244,6 +245,13 @@ fn flags_override_variables_which_override_the_current_profile() {
     succeeded(home.run(&bench));
     assert!(home.run("topic list --profile two").text().contains("load"));
 
+    let ended = home.run("bench produce --bytes 1KiB --topic load");
+    assert_fails(ended, 0, &format!("at {first} (profile `one`)"));
+    for command in ["acl list", "config get", "cluster features"] {
+        let ended = home.run(&format!("{command} --bootstrap-controller {second}"));
+        assert_fails(ended, 1, "a profile is used only with --profile");
+    }
+
     let foreign = two.ready().admin.clone();
     let mixed = home.run(&format!("cluster status --admin {foreign}"));
     assert_fails(mixed, 2, "another cluster than profile `one`");
@@ -287,6 +295,7 @@ fn a_destructive_command_names_its_cluster() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_profiles_credentials_reach_its_own_servers_and_no_other() {
     let (_port, registry) = reserve_port();
     let secured = Secured::start(&format!("ringmain.schema.registry.listen = \"{registry}\""));

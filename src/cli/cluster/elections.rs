@@ -12,7 +12,7 @@ use ringmain_client::reassignments::{Election, TopicPartition};
 use ringmain_client::{Cluster, PartitionInfo, TopicInfo};
 use ringmain_tools::command::options::{PartitionList, parse_partitions, select_partitions};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_tools::output::{Consent, confirm, print_result};
+use ringmain_tools::output::{Consent, print_result};
 
 /// Partitions that the confirmation prompt names.
 const NAMED_MAX: usize = 10;
@@ -85,7 +85,11 @@ pub(super) fn run(args: &ElectArgs) -> Result<(), Failure> {
     if !args.dry_run && !rows.is_empty() {
         if args.unclean {
             let consent = Consent::required_unless(args.yes);
-            confirm(consent, || question(&rows), "no leader was elected")?;
+            args.connect.target(&mut cluster).confirm(
+                consent,
+                || question(&rows),
+                "no leader was elected",
+            )?;
         }
         elect(&mut cluster, &mut rows, election)?;
     }

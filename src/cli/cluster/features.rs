@@ -8,7 +8,7 @@ use crate::controllers::ControllerArgs;
 use ringmain_client::features::{Feature, LevelChange};
 use ringmain_tools::command::options::parse_pair;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
-use ringmain_tools::output::{Consent, confirm, print_result};
+use ringmain_tools::output::{Consent, print_result};
 
 /// Show or change the cluster's feature levels.
 #[derive(Debug, Args)]
@@ -60,7 +60,11 @@ pub(super) fn run(args: &FeaturesArgs) -> Result<(), Failure> {
                 let question =
                     || format!("Clients that need a higher level stop working. Lower {lowered}?");
                 let consent = Consent::required_unless(args.yes);
-                confirm(consent, question, "no level was changed")?;
+                args.connect.target(&mut cluster).confirm(
+                    consent,
+                    question,
+                    "no level was changed",
+                )?;
             }
             cluster.with_failover(|it| it.home().update_features(&changes, false))?;
             cluster.await_brokers(|client| {

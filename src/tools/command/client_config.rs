@@ -52,7 +52,8 @@ fn parse_name_or_none(text: &str) -> Result<String, String> {
 
 /// The settings that a command runs with.
 ///
-/// Declare it before the field of `--bootstrap`: it looks at that option, which clap removes when it fills the field.
+/// Declare it before the fields of `--bootstrap` and `--bootstrap-controller`. It looks at those options, and clap
+/// removes an option when it fills its field.
 #[derive(Debug, Clone, Default)]
 pub struct CommandConfigArgs {
     file: Option<CommandConfig>,
@@ -157,6 +158,7 @@ fn choose(options: Options, matches: &ArgMatches) -> Result<CommandConfigArgs, S
     }
     let flags = [
         ("bootstrap", "--bootstrap"),
+        ("bootstrap_controller", "--bootstrap-controller"),
         ("command_config", "--command-config"),
         (SOLE_REGISTRY, "--registry"),
     ];
@@ -291,7 +293,7 @@ impl CommandConfigArgs {
         }
     }
 
-    pub(super) fn explain_failure(&self, failure: impl Into<Failure>) -> Failure {
+    pub fn explain_failure(&self, failure: impl Into<Failure>) -> Failure {
         match failure.into() {
             Failure::Told { message, code } => Failure::Told {
                 message: self.explain(&message),
