@@ -1,7 +1,7 @@
 //! What `cli` shares with the engines below it. Standard output is not here: only `cli` prints results.
 //!
 //! Reading order: this file (how a command fails), [`options`] with [`client_config`] (which settings apply),
-//! [`profiles`] and [`profile`] (saved clusters), [`target`] (what a destructive command names),
+//! [`profiles`] and [`profile`] (saved clusters), [`target`] (what a destructive command names), [`topic_selection`] (names and patterns),
 //! [`admin_client`] (admin HTTP), [`registry`] (schemas), [`listing`] (tables), [`progress`] (standard error), [`interrupt`] (Ctrl-C).
 
 mod admin_client;
@@ -14,6 +14,7 @@ pub mod profiles;
 pub mod progress;
 pub mod registry;
 mod target;
+pub mod topic_selection;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
