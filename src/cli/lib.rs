@@ -1,6 +1,6 @@
 //! The command line: one file a command.
 //!
-//! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
+//! Reading order: the commands ([`serve`], `profile`, [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
 //! [`config`], [`user`], `token`, [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], `debug`, [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
@@ -21,6 +21,7 @@ mod debug;
 mod disk;
 mod generate;
 mod link;
+mod profile;
 mod quota;
 mod reassign;
 mod schema;
@@ -53,7 +54,8 @@ Examples:
   ringmain COMMAND --help                          # more examples, for each command
 
 Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable, and
---command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. Most also work with Apache Kafka."
+--command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. `ringmain profile` saves these
+under a name. Most commands also work with Apache Kafka."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -63,6 +65,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(serve::ServeArgs),
+    Profile(profile::ProfileArgs),
     Topic(topic::TopicArgs),
     Produce(produce::ProduceArgs),
     Consume(consume::ConsumeArgs),
@@ -118,6 +121,7 @@ fn run(definition: clap::Command) -> ExitCode {
         .map_err(bad_command_line)
         .and_then(|cli| match cli.command {
             Command::Serve(args) => serve::run(args),
+            Command::Profile(args) => profile::run(args),
             Command::Topic(args) => topic::run(args),
             Command::Produce(args) => produce::run(args),
             Command::Consume(args) => consume::run(args),

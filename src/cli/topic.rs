@@ -23,7 +23,7 @@ use ringmain_config::tier::ENABLE;
 use ringmain_tools::command::options::{ConnectArgs, distinct, parse_topic_setting};
 use ringmain_tools::command::topic_selection::PatternArgs;
 use ringmain_tools::command::{Column, Failure, Listing};
-use ringmain_tools::output::{confirm, print_json, print_line, print_lines};
+use ringmain_tools::output::{print_json, print_line, print_lines};
 use ringmain_tools::when::ranges;
 
 mod analyze;
@@ -417,6 +417,9 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topic = cluster.topic(&args.topic)?;
     let name = &topic.name;
+    if args.partitions.is_some() {
+        args.connect.target(&mut cluster).announce();
+    }
     let mut done = Vec::new();
     if !changes.is_empty() {
         let controller = cluster.controller()?;
@@ -465,8 +468,9 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         return print_line("nothing to delete");
     }
     if !topics.is_empty() {
+        let target = args.connect.target(&mut cluster);
         let question = || question(&mut cluster, &topics);
-        confirm(args.yes, question, "nothing was deleted")?;
+        target.confirm(args.yes, question, "nothing was deleted")?;
     }
     // All are deleted, whether or not somebody still reads.
     let (mut printed, mut deleted) = (Ok(()), Vec::new());
