@@ -1,7 +1,7 @@
 //! The command line: one file a command.
 //!
-//! Reading order: the commands ([`serve`], [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
-//! [`config`], [`user`], [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], [`generate`]),
+//! Reading order: the commands ([`serve`], `profile`, [`topic`], [`produce`], [`consume`], [`group`], [`txn`], `schema`,
+//! [`config`], [`user`], `token`, [`acl`], [`quota`], [`cluster`], [`disk`], [`log`], [`bench`], [`tune`], `debug`, [`generate`]),
 //! then `reassign` (moving replicas) and `tuning` (checks of the machine, and defaults that fit it).
 //!
 //! This crate is never optimised. Work for each record belongs in [`ringmain_tools`].
@@ -16,17 +16,22 @@ pub mod txn;
 
 mod acl;
 mod config;
+mod controllers;
+mod debug;
 mod disk;
 mod generate;
 mod link;
+mod profile;
 mod quota;
 mod reassign;
 mod schema;
 mod tier;
+mod token;
 mod tuning;
 mod user;
 
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -49,7 +54,8 @@ Examples:
   ringmain COMMAND --help                          # more examples, for each command
 
 Client commands take --bootstrap HOST:PORT or the RINGMAIN_BOOTSTRAP environment variable, and
---command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. Most also work with Apache Kafka."
+--command-config FILE or RINGMAIN_COMMAND_CONFIG for TLS and SASL. `ringmain profile` saves these
+under a name. Most commands also work with Apache Kafka."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -59,6 +65,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Serve(serve::ServeArgs),
+    Profile(profile::ProfileArgs),
     Topic(topic::TopicArgs),
     Produce(produce::ProduceArgs),
     Consume(consume::ConsumeArgs),
@@ -67,6 +74,7 @@ enum Command {
     Schema(schema::SchemaArgs),
     Config(config::ConfigArgs),
     User(user::UserArgs),
+    Token(token::TokenArgs),
     Acl(acl::AclArgs),
     Quota(quota::QuotaArgs),
     Cluster(cluster::ClusterArgs),
@@ -76,6 +84,7 @@ enum Command {
     Log(log::LogArgs),
     Bench(bench::BenchArgs),
     Tune(tune::TuneArgs),
+    Debug(debug::DebugArgs),
     Completions(generate::CompletionsArgs),
     Man(generate::ManArgs),
 }
@@ -88,8 +97,15 @@ pub fn main() -> ExitCode {
 /// Like [`main`], with the source's commit in `--version`. The binary supplies it, so that a new commit does not
 /// recompile the library.
 pub fn main_at_commit(commit: &str) -> ExitCode {
-    let version: &'static str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
-    run(Cli::command().version(version))
+    VERSION.get_or_init(|| format!("{} ({commit})", env!("CARGO_PKG_VERSION")));
+    run(Cli::command().version(version()))
+}
+
+static VERSION: OnceLock<String> = OnceLock::new();
+
+/// As `--version` prints it.
+fn version() -> &'static str {
+    VERSION.get().map_or(env!("CARGO_PKG_VERSION"), |it| it)
 }
 
 fn run(definition: clap::Command) -> ExitCode {
@@ -105,6 +121,7 @@ fn run(definition: clap::Command) -> ExitCode {
         .map_err(bad_command_line)
         .and_then(|cli| match cli.command {
             Command::Serve(args) => serve::run(args),
+            Command::Profile(args) => profile::run(args),
             Command::Topic(args) => topic::run(args),
             Command::Produce(args) => produce::run(args),
             Command::Consume(args) => consume::run(args),
@@ -113,6 +130,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Schema(args) => schema::run(args),
             Command::Config(args) => config::run(args),
             Command::User(args) => user::run(args),
+            Command::Token(args) => token::run(args),
             Command::Acl(args) => acl::run(args),
             Command::Quota(args) => quota::run(args),
             Command::Cluster(args) => cluster::run(args),
@@ -122,6 +140,7 @@ fn run(definition: clap::Command) -> ExitCode {
             Command::Log(args) => log::run(args),
             Command::Bench(args) => bench::run(args),
             Command::Tune(args) => tune::run(args),
+            Command::Debug(args) => debug::run(args),
             Command::Completions(args) => generate::completions(&args, Cli::command()),
             Command::Man(args) => generate::man(&args, Cli::command()),
         });

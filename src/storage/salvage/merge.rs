@@ -67,6 +67,26 @@ impl Epochs {
         piece.offsets = piece.offsets.start.max(allowed.start)..piece.offsets.end.min(allowed.end);
     }
 
+    /// The right epoch of a piece in a segment, if its own is damaged. `before` and `after` are those of the records around it.
+    ///
+    /// Neither that field nor the entries' file has a checksum, so the piece must contradict both the entries and a neighbour.
+    pub fn correction(
+        &self,
+        piece: &Piece,
+        before: Option<LeaderEpoch>,
+        after: Option<LeaderEpoch>,
+    ) -> Option<LeaderEpoch> {
+        let fits = |epoch: &LeaderEpoch| {
+            *epoch >= before.unwrap_or(LeaderEpoch(0)) && after.is_none_or(|it| *epoch <= it)
+        };
+        let listed = self.at(piece.offsets.end.plus(-1));
+        if piece.epoch == LeaderEpoch::UNKNOWN || fits(&piece.epoch) || listed == Some(piece.epoch)
+        {
+            return None;
+        }
+        before.filter(|_| before == after).or(listed).filter(fits)
+    }
+
     /// Makes the entries cover `offsets`, and agree with the parts that end above `known_below`.
     pub fn update(&mut self, parts: &[Piece], known_below: Offset, offsets: Range<Offset>) {
         for part in parts.iter().filter(|it| it.offsets.end > known_below) {
@@ -115,6 +135,34 @@ mod tests {
         let expected = [(0, 2..4), (1, 4..6), (0, 6..7), (1, 7..9)];
         assert_eq!(parts, expected.map(|(source, it)| piece(source, 0, it)));
         assert_eq!(holes, [Offset(0)..Offset(2), Offset(9)..Offset(12)]);
+    }
+
+    #[test]
+    fn an_epoch_is_corrected_only_if_it_contradicts_the_entries_and_a_neighbour() {
+        let entries = [(2, 10), (5, 20)].map(|(epoch, at)| (LeaderEpoch(epoch), Offset(at)));
+        for (offsets, before, epoch, after, expected) in [
+            (10..20, None, 9, Some(5), Some(2)),
+            (10..20, None, -7, None, Some(2)),
+            (20..30, Some(2), 1, None, Some(5)),
+            (0..10, Some(1), 9, Some(1), Some(1)),
+            // The entries may be the damaged side.
+            (10..20, None, 0, Some(0), None),
+            (10..20, Some(2), 3, Some(5), None),
+            (10..20, Some(3), 9, Some(4), None),
+            (20..30, Some(2), 6, None, None),
+            // Or the neighbour.
+            (10..20, Some(1), 2, Some(1), None),
+            (10..20, Some(2), -1, Some(2), None),
+        ] {
+            let piece = piece(0, epoch, offsets);
+            let (before, after) = (before.map(LeaderEpoch), after.map(LeaderEpoch));
+            let found = Epochs(entries.into()).correction(&piece, before, after);
+            assert_eq!(
+                found,
+                expected.map(LeaderEpoch),
+                "{piece:?} {before:?} {after:?}"
+            );
+        }
     }
 
     #[test]
