@@ -74,9 +74,9 @@ pub fn settings(overrides: &Overrides, extra: &ExtraSources) -> Vec<Located<Writ
 /// With their lines. A file that does not parse is read line by line.
 fn of_file(path: &Path, text: &str) -> Vec<(usize, Written)> {
     let is_properties = properties::is_properties(path, text);
-    let parse: fn(&str) -> Option<Vec<(usize, Written)>> = match is_properties {
-        true => of_properties,
-        false => of_toml,
+    let parse = |text: &str| match is_properties {
+        true => of_properties(text),
+        false => of_toml(text),
     };
     if let Some(whole) = parse(text) {
         return whole;
