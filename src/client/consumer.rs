@@ -4,6 +4,8 @@
 //! A thread that loses its broker looks for the partitions' new leaders and goes on there, with a
 //! thread more for each further leader. All have ended when all stretches are read.
 
+mod target;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
@@ -11,17 +13,18 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest};
 
+use self::target::Target;
 use super::cluster::{Cluster, by_leader};
 use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
-use super::fetched::{FetchedPartition, LEADER_FETCH_VERSION, read_fetch_answer, whole_batches};
+use super::fetched::{FetchedPartition, read_fetch_answer, whole_batches};
 use super::metadata::TopicInfo;
 use super::retry::Retry;
-use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of, topic_name};
+use super::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, all_of};
+use ringmain_base::TopicId;
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
@@ -147,6 +150,7 @@ impl Consumer {
                 addresses: addresses.clone(),
                 connect: cluster.connector().clone(),
                 topic: topic.name.clone(),
+                topic_id: topic.id,
                 options: ConsumerOptions {
                     patience: options.patience.map(|it| cluster.retry_time(topic, it)),
                     ..options
@@ -231,6 +235,7 @@ struct Reader {
     addresses: String,
     connect: Connector,
     topic: String,
+    topic_id: TopicId,
     options: ConsumerOptions,
 }
 
@@ -255,8 +260,10 @@ impl Reader {
                 .filter(|stretch| indexes.contains(&stretch.partition))
                 .copied()
                 .collect();
+            let led = (topic.partitions.iter()).find(|it| indexes.contains(&it.index));
+            let leader_id = led.map_or(-1, |it| it.leader_id);
             let (reader, events) = (Arc::clone(self), events.clone());
-            thread::spawn(move || reader.read(&leader, own, retry, &events));
+            thread::spawn(move || reader.read(&leader, leader_id, own, retry, &events));
         }
     }
 
@@ -264,11 +271,12 @@ impl Reader {
     fn read(
         self: &Arc<Self>,
         leader: &str,
+        leader_id: i32,
         mut stretches: Vec<Stretch>,
         mut retry: Retry,
         events: &Events,
     ) {
-        let mut failure = match self.fetch(leader, &mut stretches, &mut retry, events) {
+        let mut failure = match self.fetch(leader, leader_id, &mut stretches, &mut retry, events) {
             Ok(()) | Err(Stop::Unwanted) => return,
             Err(Stop::Failed(error)) => error,
         };
@@ -294,13 +302,22 @@ impl Reader {
 
     fn find_leaders(&self, failed: &str, stretches: &[Stretch]) -> Result<TopicInfo, ClientError> {
         let partitions: Vec<i32> = stretches.iter().map(|stretch| stretch.partition).collect();
-        Cluster::connect_avoiding(&self.addresses, failed, &self.connect)?
-            .led_topic(&self.topic, Some(&partitions))
+        let mut cluster = Cluster::connect_avoiding(&self.addresses, failed, &self.connect)?;
+        let topic = cluster.led_topic(&self.topic, Some(&partitions))?;
+        if topic.id != self.topic_id && ![topic.id, self.topic_id].contains(&TopicId::ZERO) {
+            return Err(ClientError::NoTopic {
+                name: topic.name,
+                advice: "it was deleted, and another has its name now; start again to read that"
+                    .to_owned(),
+            });
+        }
+        Ok(topic)
     }
 
     fn fetch(
         &self,
         leader: &str,
+        leader_id: i32,
         stretches: &mut Vec<Stretch>,
         retry: &mut Retry,
         events: &Events,
@@ -310,10 +327,11 @@ impl Reader {
             .connect(leader)
             .map_err(ClientError::of_advertised)?;
         client.set_response_bytes_max(RESPONSE_BYTES_MAX);
-        let version = client.version(ApiKey::Fetch, 4, LEADER_FETCH_VERSION)?;
+        let target = Target::find(&mut client, self, leader_id, stretches)?;
+        let version = target.version;
         let mut empty_fetches = 0;
         while !stretches.is_empty() && events.are_wanted() {
-            let request = self.request(stretches);
+            let request = self.request(&target, stretches);
             let body = client.call(ApiKey::Fetch, version, &request)?;
             let answer = read_fetch_answer(&body, version)
                 .map_err(|source| client.unreadable(ApiKey::Fetch, source))?;
@@ -395,22 +413,13 @@ impl Reader {
         Err(ClientError::refused(what, REQUEST_TIMED_OUT, None))
     }
 
-    fn request(&self, stretches: &[Stretch]) -> FetchRequest {
-        let partitions = stretches.iter().map(|stretch| {
-            FetchPartition::default()
-                .with_partition(stretch.partition)
-                .with_fetch_offset(stretch.next)
-                .with_partition_max_bytes(PARTITION_BYTES_MAX)
-        });
-        let topic = FetchTopic::default()
-            .with_topic(topic_name(&self.topic))
-            .with_partitions(partitions.collect());
+    fn request(&self, target: &Target, stretches: &[Stretch]) -> FetchRequest {
         FetchRequest::default()
             .with_max_wait_ms(FETCH_WAIT_MS_MAX)
             .with_min_bytes(1)
             .with_max_bytes(FETCH_BYTES_MAX)
             .with_isolation_level(i8::from(self.options.read_committed))
-            .with_topics(vec![topic])
+            .with_topics(vec![target.fetch_topic(stretches)])
     }
 
     /// Hands the batches of one partition on, and moves its stretch behind them.

@@ -1,0 +1,72 @@
+//! How a fetch names its topic: by id where possible, so that it never reads a later topic of the same name.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+
+use super::{PARTITION_BYTES_MAX, Reader, Stretch};
+use crate::connection::Client;
+use crate::error::ClientError;
+use crate::fetched::{LEADER_FETCH_VERSION, TOPIC_IDS_FROM};
+use crate::topics::topic_name;
+use ringmain_base::TopicId;
+
+pub(super) struct Target {
+    pub version: i16,
+    topic: FetchTopic,
+    /// Followers serve the versions with ids too. With its leader epoch, a fetch fails once the leader has changed.
+    epochs: BTreeMap<i32, i32>,
+}
+
+impl Target {
+    /// `client` is connected to the broker `leader_id`.
+    pub fn find(
+        client: &mut Client,
+        reader: &Reader,
+        leader_id: i32,
+        stretches: &[Stretch],
+    ) -> Result<Self, ClientError> {
+        let (name, id) = (reader.topic.as_str(), reader.topic_id);
+        let mut epochs = BTreeMap::new();
+        let by_id = client.version(ApiKey::Fetch, TOPIC_IDS_FROM, TOPIC_IDS_FROM);
+        let Some(version) = by_id.ok().filter(|_| id != TopicId::ZERO) else {
+            return Ok(Self {
+                version: client.version(ApiKey::Fetch, 4, LEADER_FETCH_VERSION)?,
+                topic: FetchTopic::default().with_topic(topic_name(name)),
+                epochs,
+            });
+        };
+        let info = client.metadata_with_epochs(Some(&[name]), &mut |_, partition, epoch| {
+            epochs.insert(partition, epoch);
+        })?;
+        // The fetch itself reports a topic that is missing or forbidden.
+        let partitions = info.topics.iter().flat_map(|it| &it.partitions);
+        let mut led_by_others = partitions.filter(|it| it.leader_id != leader_id);
+        if let Some(moved) =
+            led_by_others.find(|it| stretches.iter().any(|own| own.partition == it.index))
+        {
+            let what = format!("cannot read partition {} of `{name}`", moved.index);
+            let code = ResponseError::NotLeaderOrFollower.code();
+            return Err(ClientError::refused(what, code, None));
+        }
+        Ok(Self {
+            version,
+            topic: FetchTopic::default().with_topic_id(id.0),
+            epochs,
+        })
+    }
+
+    pub fn fetch_topic(&self, stretches: &[Stretch]) -> FetchTopic {
+        let partitions = stretches.iter().map(|stretch| {
+            let epoch = self.epochs.get(&stretch.partition);
+            FetchPartition::default()
+                .with_partition(stretch.partition)
+                .with_current_leader_epoch(epoch.map_or(-1, |it| *it))
+                .with_fetch_offset(stretch.next)
+                .with_partition_max_bytes(PARTITION_BYTES_MAX)
+        });
+        self.topic.clone().with_partitions(partitions.collect())
+    }
+}
