@@ -251,7 +251,7 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
 }
 
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
-    let selection = args.patterns.selection(std::slice::from_ref(&args.topic))?;
+    let selection = args.patterns.name_or_patterns(&args.topic)?;
     let mut cluster = args.connect.connect()?;
     let mut objects = Vec::new();
     for (index, topic) in selection.require(&mut cluster)?.iter().enumerate() {

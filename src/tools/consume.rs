@@ -12,7 +12,7 @@ use clap::Args;
 use self::decoding::Decoding;
 use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
-use self::pattern::TopicWatch;
+use self::pattern::{ReadError, TopicWatch};
 use self::printing::Printing;
 use super::when::{When, offsets_at, parse_when, ranges};
 use crate::command::options::{
@@ -233,9 +233,12 @@ fn stretches_of(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     partitions: &[i32],
-) -> Result<Vec<Stretch>, Failure> {
+) -> Result<Vec<Stretch>, ReadError> {
     let found = ranges(cluster, topic, partitions, args.read_committed)?;
-    let ranges = all_of(found).map_err(|error| unreadable_partition(args, &error))?;
+    let ranges = all_of(found).map_err(|error| ReadError {
+        failure: unreadable_partition(args, &error),
+        suggests_deletion: pattern::suggests_deletion(&error),
+    })?;
     let mut at = |when| offsets_at(cluster, topic, &ranges, when);
     let from = at(from.unwrap_or(When::Start))?;
     let until = at(args.until.unwrap_or(When::End))?;

@@ -1,12 +1,14 @@
 //! `--regex` in `topic list`, `topic describe`, `topic analyze` and `consume`.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::sync::mpsc::channel;
 use std::thread;
 
-use crate::runner::{PATIENCE, command, run, wait};
-use crate::support::calls::{create_topic, delete_topic};
-use crate::support::groups::find_coordinator;
+use crate::runner::{PATIENCE, command, read_to_end, run, wait};
+use crate::support::batch::Batch;
+use crate::support::calls::{create_topic, delete_topic, produce_ok};
+use crate::support::groups::{committed, find_coordinator};
 use crate::support::{Broker, Settings, unique_topic};
 
 #[test]
@@ -41,6 +43,8 @@ fn patterns_select_whole_names() {
         assert_eq!(names, ["orders", "orders.eu"]);
     }
     assert!(ask("topic describe --json -r orders").json().is_array());
+    let listed = ask("topic describe --json orders,orders.eu");
+    assert_eq!((listed.code, listed.text()), (Some(1), ""));
     let read = ask("consume -r o.{1,5} .*eu --format {topic}").ok();
     let mut topics: Vec<_> = read.text().lines().collect();
     topics.sort_unstable();
@@ -69,7 +73,7 @@ fn follow_topics_that_come_and_go(options: &[&str]) {
     let prefix = unique_topic("family");
     let [a, b] = ["a", "b"].map(|it| format!("{prefix}-{it}"));
     let pattern = format!("{prefix}-.*");
-    let words = ["consume", "-r", &pattern, "--from", "end", "-n", "5"];
+    let words = ["consume", "-r", &pattern, "--from", "end", "-n", "8"];
     let words = [&words[..], &["--format", "{topic} {value}"], options].concat();
     let mut child = command(&at, &words).spawn().unwrap();
     let mut notices = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -92,6 +96,14 @@ fn follow_topics_that_come_and_go(options: &[&str]) {
     pass(&b, "after the deletion");
     create_topic(wire, &a, 1);
     pass(&a, "from the start of the new topic");
+    // At once, and with more records than the old topic had.
+    delete_topic(wire, &a);
+    create_topic(wire, &a, 1);
+    produce_ok(wire, &a, 0, Batch::of(&["11", "12", "13"]).build());
+    for value in 11..=13 {
+        let line = lines.recv_timeout(PATIENCE).expect("a record");
+        assert_eq!(line, format!("{a} {value}"));
+    }
     pass(&b, "nothing comes twice");
     assert_eq!(wait(&mut child, "consume"), Some(0));
 }
@@ -106,4 +118,25 @@ fn a_follower_keeps_up_with_the_topics_that_match() {
 #[ignore = "gate"]
 fn a_group_member_keeps_up_with_the_topics_that_match() {
     follow_topics_that_come_and_go(&["--group", &unique_topic("group")]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_follower_that_cannot_write_fails_and_commits_nothing() {
+    let broker = Broker::start_without_join_delay();
+    let (at, wire) = (broker.bootstrap(), &mut broker.wire());
+    let [topic, group] = ["unwritten", "group"].map(unique_topic);
+    create_topic(wire, &topic, 1);
+    produce_ok(wire, &topic, 0, Batch::of(&["a"]).build());
+    find_coordinator(wire, &group);
+    for options in [&[][..], &["--group", &group]] {
+        let words = [&["consume", "-r", &topic, "-f"], options].concat();
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        let mut child = command(&at, &words).stdout(full).spawn().unwrap();
+        let stderr = read_to_end(child.stderr.take().unwrap());
+        assert_eq!(wait(&mut child, "consume"), Some(1));
+        let stderr = String::from_utf8(stderr.join().unwrap()).unwrap();
+        assert!(stderr.contains("cannot write"), "{stderr}");
+    }
+    assert_eq!(committed(wire, &group, &topic, 0), (0, -1));
 }

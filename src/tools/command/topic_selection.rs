@@ -35,15 +35,28 @@ impl PatternArgs {
                 includes_internal: self.internal,
             }));
         }
-        match texts.iter().find(|it| looks_like_pattern(it)) {
-            Some(text) => Err(Failure::run(format!(
-                "there is no topic `{text}`; for a pattern, use --regex '{}'",
-                from_wildcards(text).as_ref().unwrap_or(text)
-            ))),
-            None => Ok(TopicSelection::Names(
-                distinct(&texts).into_iter().map(str::to_owned).collect(),
-            )),
+        names(&texts)
+    }
+
+    /// Without `--regex`, `value` is one name, whatever it contains.
+    pub fn name_or_patterns(&self, value: &str) -> Result<TopicSelection, Failure> {
+        let values = [value.to_owned()];
+        match self.regex {
+            true => self.selection(&values),
+            false => names(&values),
         }
+    }
+}
+
+fn names(texts: &[String]) -> Result<TopicSelection, Failure> {
+    match texts.iter().find(|it| looks_like_pattern(it)) {
+        Some(text) => Err(Failure::run(format!(
+            "there is no topic `{text}`; for a pattern, use --regex '{}'",
+            from_wildcards(text).as_ref().unwrap_or(text)
+        ))),
+        None => Ok(TopicSelection::Names(
+            distinct(texts).into_iter().map(str::to_owned).collect(),
+        )),
     }
 }
 

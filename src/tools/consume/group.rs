@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::pattern::TopicWatch;
+use super::pattern::{ReadError, TopicWatch};
 use super::printing::Printing;
 use super::{ConsumeArgs, led_topics, stretches_of};
 use crate::command::Failure;
@@ -55,16 +55,15 @@ pub fn read_in_group(
             membership: &membership,
             watch: watch.as_mut(),
         };
-        let end = read_while_stable(args, cluster, &mut round, printing).or_else(|failure| {
-            excuse(round.watch.as_deref_mut(), cluster, failure).map(|()| false)
-        });
+        let end = read_while_stable(args, cluster, &mut round, printing)
+            .or_else(|error| excuse(round.watch.as_deref_mut(), cluster, error).map(|()| false));
         let committed = match end {
             Ok(_) | Err(Failure::Signal(_)) => commit(cluster, &round, printing),
             // Nobody knows what was written.
             Err(_) => Ok(()),
         };
         if let Ok(false) = end {
-            committed.or_else(|failure| excuse(watch.as_mut(), cluster, failure))?;
+            committed.or_else(|error| excuse(watch.as_mut(), cluster, error))?;
             continue;
         }
         // The others get our partitions at once; without a word they would wait.
@@ -90,11 +89,11 @@ struct Round<'a> {
 fn excuse(
     watch: Option<&mut TopicWatch>,
     cluster: &mut Cluster,
-    failure: Failure,
+    error: ReadError,
 ) -> Result<(), Failure> {
     match watch {
-        Some(watch) => watch.excuse(cluster, failure),
-        None => Err(failure),
+        Some(watch) => watch.excuse(cluster, error),
+        None => Err(error.failure),
     }
 }
 
@@ -104,7 +103,7 @@ fn read_while_stable(
     cluster: &mut Cluster,
     round: &mut Round<'_>,
     printing: &mut Printing,
-) -> Result<bool, Failure> {
+) -> Result<bool, ReadError> {
     let (group, topics, membership) = (round.group, round.topics, round.membership);
     let committed = cluster.ask_coordinator(group, |it| it.group_offsets(group))?;
     let mut reads = Vec::new();
@@ -155,7 +154,7 @@ fn commit(
     cluster: &mut Cluster,
     round: &Round<'_>,
     printing: &mut Printing,
-) -> Result<(), Failure> {
+) -> Result<(), ReadError> {
     let (topics, membership) = (round.topics, round.membership);
     printing.flush()?;
     let mut positions = std::mem::take(&mut printing.positions);

@@ -7,12 +7,15 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use kafka_protocol::ResponseError;
+
 use super::ConsumeArgs;
 use super::printing::Printing;
 use crate::command::Failure;
 use crate::command::topic_selection::TopicPatterns;
 use ringmain_base::TopicId;
 use ringmain_client::consumer::{Consumer, Stretch};
+use ringmain_client::positions::PlaceError;
 use ringmain_client::retry::{BACKOFF, Retry};
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 
@@ -22,6 +25,61 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long brokers may disagree on whether a topic exists.
 const PROPAGATION_TIME: Duration = Duration::from_secs(2);
+
+/// A failure of reading, with what [`TopicWatch::excuse`] needs to know of its cause.
+pub struct ReadError {
+    pub failure: Failure,
+    /// Whether the cluster responded as it does for a deleted topic. Never for a failure of output or decoding.
+    pub suggests_deletion: bool,
+}
+
+impl From<ClientError> for ReadError {
+    fn from(error: ClientError) -> Self {
+        Self {
+            suggests_deletion: suggests_deletion(&error),
+            failure: error.into(),
+        }
+    }
+}
+
+impl From<PlaceError> for ReadError {
+    fn from(error: PlaceError) -> Self {
+        match error {
+            PlaceError::Client(error) => error.into(),
+            other => Failure::from(other).into(),
+        }
+    }
+}
+
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> Self {
+        Self {
+            failure,
+            suggests_deletion: false,
+        }
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        error.failure
+    }
+}
+
+pub fn suggests_deletion(error: &ClientError) -> bool {
+    // The offset may be one of an earlier topic of that name.
+    const CAUSES: [ResponseError; 4] = [
+        ResponseError::UnknownTopicOrPartition,
+        ResponseError::UnknownTopicId,
+        ResponseError::InconsistentTopicId,
+        ResponseError::OffsetOutOfRange,
+    ];
+    match error {
+        ClientError::NoTopic { .. } => true,
+        ClientError::Refused { code, .. } => CAUSES.iter().any(|it| it.code() == *code),
+        _ => false,
+    }
+}
 
 pub struct TopicWatch {
     patterns: TopicPatterns,
@@ -74,9 +132,9 @@ impl TopicWatch {
     }
 
     /// Passes a failure on, unless the creation or deletion of a topic may have caused it.
-    pub fn excuse(&mut self, cluster: &mut Cluster, failure: Failure) -> Result<(), Failure> {
-        if !matches!(failure, Failure::Told { .. }) {
-            return Err(failure);
+    pub fn excuse(&mut self, cluster: &mut Cluster, error: ReadError) -> Result<(), Failure> {
+        if !error.suggests_deletion {
+            return Err(error.failure);
         }
         let retry = Retry::new(PROPAGATION_TIME);
         while retry.wait() {
@@ -84,7 +142,7 @@ impl TopicWatch {
                 return Ok(());
             }
         }
-        Err(failure)
+        Err(error.failure)
     }
 
     /// Whether each of `topics` still exists.
@@ -145,8 +203,8 @@ pub fn follow(
             .map(|it| (it, resumed(args, it, &positions)))
             .collect();
         printing.set_topics(&topics);
-        if let Err(failure) = read_until_change(args, cluster, &mut watch, &reads, printing) {
-            watch.excuse(cluster, failure)?;
+        if let Err(error) = read_until_change(args, cluster, &mut watch, &reads, printing) {
+            watch.excuse(cluster, error)?;
         }
         for ((index, partition), next) in std::mem::take(&mut printing.positions) {
             let key = (topics[index].name.clone(), topics[index].id);
@@ -182,7 +240,7 @@ fn read_until_change(
     watch: &mut TopicWatch,
     reads: &[(&TopicInfo, Vec<Stretch>)],
     printing: &mut Printing,
-) -> Result<(), Failure> {
+) -> Result<(), ReadError> {
     let mut consumer = Consumer::start_topics(cluster, reads, args.options())?;
     while !printing.has_enough() && !watch.poll(cluster) {
         if !printing.turn(&mut consumer)? && !printing.has_enough() {

@@ -10,6 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::decoding::Decoding;
 use super::format::{Printer, RecordFormat};
+use super::pattern::ReadError;
 use crate::command::interrupt::{die_of, on_signal};
 use crate::command::{Failure, is_watched, tell};
 use crate::output::Output;
@@ -106,7 +107,7 @@ impl Printing {
     }
 
     /// Prints what comes next; false when all is printed that was asked for.
-    pub fn turn(&mut self, consumer: &mut Consumer) -> Result<bool, Failure> {
+    pub fn turn(&mut self, consumer: &mut Consumer) -> Result<bool, ReadError> {
         self.check_signal()?;
         if self.has_enough() {
             return Ok(false);
