@@ -134,6 +134,40 @@ fn small_and_full_batches_get_advice_until_it_is_followed() {
 
 #[test]
 #[ignore = "gate"]
+fn bursts_are_judged_whatever_the_mean_rate() {
+    let broker = Broker::start();
+    let (wire, start_ms) = (&mut broker.wire(), now_ms() - 10_000);
+    let topic = unique_topic("burst");
+    create_topic(wire, &topic, 4);
+    let mut produce = |numbers: std::ops::Range<i64>, start_ms: i64| {
+        for number in numbers {
+            let batch = Batch::of(&["a"]).without_keys();
+            let batch = batch.timestamp(start_ms + number / 30).build();
+            produce_ok(wire, &topic, 0, batch);
+        }
+    };
+    produce(0..200, start_ms);
+    let text = analyze_text(&broker, &topic, &[]);
+    assert!(text.contains("not judged: batching, skew;"), "{text}");
+    assert!(text.contains("the skew may be chance"), "{text}");
+    assert!(!text.contains("nothing to change"), "{text}");
+
+    let assert_advises_linger = |report: Value| {
+        assert_eq!(report["advice"][0]["setting"], "linger.ms", "{report}");
+        let gain = report["advice"][0]["gain"].as_str().unwrap();
+        assert!(gain.contains(" times fewer batches"), "{gain}");
+        report["batches_per_second"].as_f64()
+    };
+    produce(200..1200, start_ms);
+    assert_eq!(assert_advises_linger(analyze(&broker, &topic, &[])), None);
+
+    let early = Batch::of(&["a"]).timestamp(start_ms - 3_000_000);
+    produce_ok(wire, &topic, 1, early.build());
+    assert!(assert_advises_linger(analyze(&broker, &topic, &[])).unwrap() < 1.0);
+}
+
+#[test]
+#[ignore = "gate"]
 fn compression_is_advised_only_where_it_saves() {
     let broker = Broker::start();
     let mut load = Load::new(1000, "");
@@ -212,8 +246,13 @@ fn a_small_sample_biases_neither_rates_nor_sizes() {
     let [from, until] = [10, 30].map(|it| format!("@{}", start_ms + it * 1000));
     let report = analyze(&broker, &topic, &["--from", &from, "--until", &until]);
     assert_eq!(report["sample"]["is_complete"], true);
-    assert_eq!(report["records_per_second"], 100.0);
+    assert_near(&report["records_per_second"], 2000.0 / 19.089, 0.0001);
     assert_eq!(report["batches"], 40);
+    let options = ["--until", &until, "--max-bytes", "1KiB"];
+    let report = analyze(&broker, &topic, &options);
+    assert_eq!(report["until_ms"], start_ms + 29_089);
+    let text = analyze_text(&broker, &topic, &["--until", &format!("@{start_ms}")]);
+    assert!(text.contains("; a later --until includes them"), "{text}");
 
     // As retention by size would do.
     let words = [

@@ -139,8 +139,16 @@ fn text(report: &Report, zone: &TimeZone) -> String {
     match &report.advice {
         None if report.offsets == 0 => {}
         None => parts.push("advice: none, the sample has too few records".to_owned()),
-        Some(advice) if advice.is_empty() => parts.push("advice: nothing to change".to_owned()),
-        Some(advice) => parts.extend(advice.iter().map(advice_text)),
+        Some(advice) if advice.is_empty() && report.not_judged.is_empty() => {
+            parts.push("advice: nothing to change".to_owned());
+        }
+        Some(advice) => {
+            parts.extend(advice.iter().map(advice_text));
+            if !report.not_judged.is_empty() {
+                let rules = report.not_judged.join(", ");
+                parts.push(format!("not judged: {rules}; the notes say why"));
+            }
+        }
     }
     parts.retain(|it| !it.is_empty());
     parts.join("\n\n")
@@ -152,8 +160,13 @@ fn empty_text(report: &Report) -> String {
         _ if report.partitions.is_empty() => format!("topic `{topic}` is unavailable"),
         0 => format!("topic `{topic}` has no records"),
         others => format!(
-            "topic `{topic}` has no records in this time range, and {} outside it; --from start includes them",
-            grouped(others)
+            "topic `{topic}` has no records in this time range, and {} outside it; {} them",
+            grouped(others),
+            match report.later_offsets {
+                0 => "--from start includes",
+                later if later == others => "a later --until includes",
+                _ => "--from start and a later --until include",
+            }
         ),
     }
 }

@@ -28,6 +28,8 @@ pub(super) const BATCH_LIMITS: [u64; 10] = [
 const SAMPLED_RECORDS_MIN: u64 = 100;
 /// Fewer batches cost a broker nothing worth added latency.
 const BATCHES_PER_SECOND_MIN: f64 = 10.0;
+/// Bursts can have a low mean rate, or none. Saving this many batches is worthwhile at any rate.
+const SAVED_BATCHES_MIN: f64 = 1000.0;
 const SMALL_BATCH_BYTES: f64 = 8192.0;
 /// By what factor the number of batches must fall.
 const BATCH_GAIN_MIN: f64 = 2.0;
@@ -51,7 +53,9 @@ pub(super) struct Evidence {
     pub records: u64,
     pub records_per_batch: f64,
     pub batch_bytes: f64,
-    /// `None` if the timing of batches is not known.
+    /// In the range. `None` if the timing of batches is not known.
+    pub timed_batches: Option<f64>,
+    /// Also `None` if the range is too short.
     pub batches_per_second: Option<f64>,
     /// Batches whose producers cannot be told apart.
     pub anonymous_share: f64,
@@ -72,6 +76,12 @@ pub(super) struct Evidence {
     pub keyed_share: f64,
     /// Of the hottest key in the busiest partition.
     pub hot_key_share: f64,
+}
+
+impl Evidence {
+    fn is_keyed(&self) -> bool {
+        self.keyed_share >= 0.5
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -113,7 +123,7 @@ pub(super) fn advise(evidence: &Evidence) -> Option<Vec<Advice>> {
 
 /// The linger to suggest, and the gain in words.
 fn best_linger(evidence: &Evidence, gains: [f64; LINGERS_MS.len()]) -> Option<(i64, String)> {
-    let rate = (evidence.batches_per_second).filter(|it| *it >= BATCHES_PER_SECOND_MIN)?;
+    let batches = evidence.timed_batches?;
     let wanted = (gains.into_iter().fold(0.0, f64::max) * GAIN_SHARE_MIN).max(BATCH_GAIN_MIN);
     let (linger_ms, gain) = LINGERS_MS
         .into_iter()
@@ -123,11 +133,18 @@ fn best_linger(evidence: &Evidence, gains: [f64; LINGERS_MS.len()]) -> Option<(i
         true => ", if each partition has one producer (these have no producer id)",
         false => "",
     };
-    let text = format!(
-        "about {} batches/s instead of {}, for up to {linger_ms} ms more latency{assumption}",
-        grouped((rate / gain).max(1.0).round() as u64),
-        grouped(rate.round() as u64)
-    );
+    let fewer = match evidence.batches_per_second {
+        Some(rate) if rate >= BATCHES_PER_SECOND_MIN => format!(
+            "{} batches/s instead of {}",
+            grouped((rate / gain).max(1.0).round() as u64),
+            grouped(rate.round() as u64)
+        ),
+        _ if batches - batches / gain >= SAVED_BATCHES_MIN => {
+            format!("{} times fewer batches", grouped(gain.round() as u64))
+        }
+        _ => return None,
+    };
+    let text = format!("about {fewer}, for up to {linger_ms} ms more latency{assumption}");
     Some((linger_ms, text))
 }
 
@@ -204,22 +221,32 @@ fn decompress(evidence: &Evidence) -> Option<Advice> {
     ))
 }
 
-fn spread(evidence: &Evidence) -> Option<Advice> {
-    let (skew, partitions) = (evidence.skew?, evidence.partitions as f64);
-    let is_keyed = evidence.keyed_share >= 0.5;
-    let busiest_records = evidence.records as f64 * skew.busiest_share;
-    // Without keys, a partitioner stays with a partition for a batch, or for some time.
-    let draws = match is_keyed {
-        true => busiest_records,
-        false => {
-            let batches = busiest_records / evidence.records_per_batch.max(1.0);
-            batches * (STICKY_CHOICES_PER_SECOND / evidence.batches_per_second?).min(1.0)
-        }
-    };
+fn high_skew(evidence: &Evidence) -> Option<Skew> {
     // Of two partitions, neither can have more than twice the mean.
-    if skew.ratio < SKEW_RATIO_MIN.min(0.8 * partitions) || draws < SKEW_DRAWS_MIN {
-        return None;
-    }
+    let ratio_min = SKEW_RATIO_MIN.min(0.8 * evidence.partitions as f64);
+    evidence.skew.filter(|it| it.ratio >= ratio_min)
+}
+
+/// Whether skew is high, but producers chose a partition too few times to rule out chance.
+pub(super) fn may_be_skewed_by_chance(evidence: &Evidence) -> bool {
+    high_skew(evidence).is_some_and(|skew| {
+        let records = evidence.records as f64 * skew.busiest_share;
+        let batches = records / evidence.records_per_batch.max(1.0);
+        // Without keys, a partitioner stays with a partition for a batch, or for some time.
+        let draws = match (evidence.batches_per_second, evidence.timed_batches) {
+            _ if evidence.is_keyed() => records,
+            (Some(rate), _) => batches * (STICKY_CHOICES_PER_SECOND / rate).min(1.0),
+            // One short burst.
+            (None, Some(_)) => 1.0,
+            (None, None) => batches,
+        };
+        draws < SKEW_DRAWS_MIN
+    })
+}
+
+fn spread(evidence: &Evidence) -> Option<Advice> {
+    let skew = high_skew(evidence).filter(|_| !may_be_skewed_by_chance(evidence))?;
+    let partitions = evidence.partitions as f64;
     let reason = format!(
         "partition {} gets {:.1} times the mean",
         skew.busiest_partition, skew.ratio
@@ -234,7 +261,7 @@ fn spread(evidence: &Evidence) -> Option<Advice> {
         let change = "use a finer key, or none where order does not matter".to_owned();
         return Some(Advice::for_both("key", reason, change, gain));
     }
-    let (cause, more) = match is_keyed {
+    let (cause, more) = match evidence.is_keyed() {
         true => ("no single key explains it", "; or use more distinct keys"),
         false => ("most records have no key", ""),
     };
@@ -258,6 +285,7 @@ mod tests {
             records: 200_000,
             records_per_batch: 100.0,
             batch_bytes: 12_000.0,
+            timed_batches: Some(2000.0),
             batches_per_second: Some(1000.0),
             anonymous_share: 0.0,
             batch_gains: [[1.0; 5]; 2],
@@ -303,16 +331,33 @@ mod tests {
         });
     }
 
+    fn keyless(it: &mut Evidence) {
+        skewed(it);
+        it.keyed_share = 0.0;
+    }
+
+    fn untimed(it: &mut Evidence) {
+        (it.timed_batches, it.batches_per_second) = (None, None);
+    }
+
+    fn few_and_slow(it: &mut Evidence) {
+        (it.timed_batches, it.batches_per_second) = (Some(500.0), Some(2.0));
+    }
+
     #[test]
     fn advice_is_given_only_where_the_figures_support_it() {
         type Change = fn(&mut Evidence);
         let same: Change = |_| {};
-        let table: [(Change, Change, &str); 22] = [
+        let table: [(Change, Change, &str); 26] = [
             (same, same, ""),
             (small, same, "linger.ms=50,"),
             (small, |it| it.batch_gains[0] = [1.5; 5], ""),
-            (small, |it| it.batches_per_second = None, ""),
-            (small, |it| it.batches_per_second = Some(2.0), ""),
+            (small, untimed, ""),
+            (small, |it| it.batches_per_second = None, "linger.ms=50,"),
+            (small, |it| it.batches_per_second = Some(2.0), "linger.ms"),
+            (small, few_and_slow, ""),
+            (keyless, untimed, "partitioner="),
+            (keyless, |it| it.batches_per_second = None, ""),
             (small, |it| it.batch_bytes = 9000.0, ""),
             (small, useless, "linger.ms=50,"),
             (full, same, "batch.size=262144 and linger.ms=20"),

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::advice::{Advice, BATCH_BYTES_LARGE, BATCH_LIMITS, Evidence, advise};
+use super::advice::{
+    Advice, BATCH_BYTES_LARGE, BATCH_LIMITS, Evidence, advise, may_be_skewed_by_chance,
+};
 use super::sample::Sample;
 use super::tally::{Distribution, EXPANDED_BYTES_MAX, Tally};
 use super::window::{PartitionWindow, Window};
@@ -36,6 +38,8 @@ pub struct Report {
     /// In the range, and in the whole topic. Exact.
     pub offsets: u64,
     pub retained_offsets: u64,
+    /// Those after the range.
+    pub later_offsets: u64,
     /// The times of the first and last record in the range.
     pub from_ms: Option<i64>,
     pub until_ms: Option<i64>,
@@ -64,6 +68,8 @@ pub struct Report {
     pub notes: Vec<String>,
     /// `None` if the sample is too small to judge.
     pub advice: Option<Vec<Advice>>,
+    /// Which of `batching`, `compression` and `skew` could not be judged. The notes say why.
+    pub not_judged: Vec<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -127,11 +133,13 @@ impl Report {
         let codecs = CODEC_NAMES.into_iter().zip(tally.codec_bytes);
         let [stored, plain] = tally.compressed_bytes;
         let retained = window.partitions.iter().map(|it| it.retained);
+        let later = window.partitions.iter().map(|it| it.later);
         let unavailable = window.unavailable.keys().chain(sample.failed.keys());
         let mut report = Self {
             topic: topic.to_owned(),
             offsets,
             retained_offsets: retained.fold(0, u64::saturating_add),
+            later_offsets: later.fold(0, u64::saturating_add),
             from_ms: times.map(|it| it.0),
             until_ms: times.map(|it| it.1),
             records: whole(records),
@@ -162,12 +170,36 @@ impl Report {
             unavailable_partitions: unavailable.copied().collect(),
             notes: notes(window, sample, &settings),
             advice: None,
+            not_judged: Vec::new(),
         };
         if let Some(reason) = seconds.err().filter(|_| offsets > 0) {
-            (report.notes).push(format!("no rates, and no advice on batching: {reason}"));
+            report.notes.push(format!("no rates: {reason}"));
         }
-        report.advice = advise(&report.evidence(tally, &settings));
+        let evidence = report.evidence(tally, &settings);
+        report.advice = advise(&evidence);
+        report.list_not_judged(&evidence, lacks_runs(window, sample));
         report
+    }
+
+    fn list_not_judged(&mut self, evidence: &Evidence, lacks_runs: bool) {
+        let Some(advice) = &self.advice else {
+            self.not_judged = vec!["batching", "compression", "skew"];
+            return;
+        };
+        let is_chance = may_be_skewed_by_chance(evidence);
+        if is_chance {
+            let note = "the skew may be chance, because producers chose a partition only a few times; analyze a longer range";
+            self.notes.push(note.to_owned());
+        }
+        let is_unopened = evidence.trial_sizes.is_none();
+        let batching = (evidence.batches_per_second.is_none() || lacks_runs || is_unopened)
+            && !(advice.iter()).any(|it| ["linger.ms", "batch.size"].contains(&it.setting));
+        let rules = [
+            ("batching", batching),
+            ("compression", evidence.is_recompressed || is_unopened),
+            ("skew", is_chance || !self.unavailable_partitions.is_empty()),
+        ];
+        self.not_judged = rules.iter().filter(|it| it.1).map(|it| it.0).collect();
     }
 
     fn evidence(&self, tally: &Tally, settings: &TopicSettings) -> Evidence {
@@ -178,13 +210,15 @@ impl Report {
         let gain = |merged: f64| share(tally.batches, tally.batches - merged);
         let busiest = self.skew.map(|it| it.busiest_partition);
         let hot_key = (self.hot_keys.iter()).find(|it| Some(it.partition) == busiest);
+        let is_timed =
+            self.from_ms.is_some() && !is_mistimed(tally) && removed_share(tally) <= DISTORTION_MAX;
         Evidence {
             sampled_records: self.sample.records,
             records: self.records,
             records_per_batch: share(tally.records, tally.batches),
             batch_bytes: share(tally.bytes, tally.batches),
-            batches_per_second: (self.batches_per_second)
-                .filter(|_| removed_share(tally) <= DISTORTION_MAX),
+            batches_per_second: self.batches_per_second.filter(|_| is_timed),
+            timed_batches: self.batches.filter(|_| is_timed).map(|it| it as f64),
             anonymous_share: share(tally.anonymous_batches, tally.batches),
             batch_gains: tally.merged_batches.map(|it| it.map(gain)),
             limit_bytes: limit,
@@ -216,6 +250,17 @@ fn removed_share(tally: &Tally) -> f64 {
     share(written - tally.records, written)
 }
 
+fn is_mistimed(tally: &Tally) -> bool {
+    share(tally.mistimed, tally.opened) > DISTORTION_MAX
+}
+
+/// Whether the sample has too few consecutive batches to show that they could be merged.
+fn lacks_runs(window: &Window, sample: &Sample) -> bool {
+    sample.offsets < window.count()
+        && sample.batches < RUN_BATCHES_MIN * sample.strata as f64
+        && sample.bytes < sample.batches * BATCH_BYTES_LARGE as f64 / 2.0
+}
+
 /// The sample fills in where a leader's first or highest timestamp is not plausible.
 fn times_ms(window: &Window, tally: &Tally) -> Option<(i64, i64)> {
     let (all, sampled) = (|| window.partitions.iter(), tally.times_ms);
@@ -232,8 +277,7 @@ fn seconds(
     batches: Option<f64>,
     tally: &Tally,
 ) -> Result<f64, &'static str> {
-    let is_mistimed = share(tally.mistimed, tally.opened) > DISTORTION_MAX;
-    match times_ms.filter(|_| !is_mistimed) {
+    match times_ms.filter(|_| !is_mistimed(tally)) {
         None => Err(
             "timestamps are missing, in the future or far out of order; message.timestamp.type=LogAppendTime makes the broker set them",
         ),
@@ -317,9 +361,7 @@ fn notes(window: &Window, sample: &Sample, settings: &TopicSettings) -> Vec<Stri
         "sampling stopped after --timeout".into(),
     );
     note(
-        sample.offsets < window.count()
-            && sample.batches < RUN_BATCHES_MIN * sample.strata as f64
-            && sample.bytes < sample.batches * BATCH_BYTES_LARGE as f64 / 2.0,
+        lacks_runs(window, sample),
         "the sample has too few consecutive batches to judge batching; raise --max-bytes".into(),
     );
     let removed = removed_share(&sample.tally);

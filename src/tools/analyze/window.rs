@@ -31,9 +31,12 @@ pub(super) struct PartitionWindow {
     pub stable_end: i64,
     /// Offsets in the whole partition.
     pub retained: u64,
+    /// Those after the range.
+    pub later: u64,
     /// Whether records of the range may have been deleted.
     pub is_truncated: bool,
     /// Of the range's first and last record, where they are plausible.
+    /// Where the range ends before the partition does, only the highest `last_ms` of the window is exact.
     pub first_ms: Option<i64>,
     pub last_ms: Option<i64>,
 }
@@ -109,11 +112,12 @@ impl Window {
                     offsets: from..until.max(from),
                     stable_end: of(&stable)?.1,
                     retained: length(&(start..end)),
+                    later: length(&(until.max(from)..end)),
                     is_truncated: start > 0 && from == start,
                     first_ms: plausible(first_ms).filter(|_| from < until),
                     last_ms: (of(&newest).ok())
-                        .and_then(|(time, _)| plausible(time.min(until_ms)))
-                        .filter(|_| from < until),
+                        .and_then(|(time, _)| plausible(time))
+                        .filter(|_| from < until && until == end),
                 })
             });
             match found {
@@ -121,6 +125,8 @@ impl Window {
                 Err(gap) => drop(unavailable.insert(info.index, gap)),
             }
         }
+        let before_ms = until_ms.min(*plausible_ms.end());
+        find_last_time(&mut partitions, before_ms, |time| list(time, false));
         Self {
             partitions,
             unavailable,
@@ -139,6 +145,40 @@ impl Window {
         let first = all().filter_map(|it| it.first_ms).min()?;
         let last = all().filter_map(|it| it.last_ms).max()?;
         (complete < last && complete - first > (last - first) / 10).then_some(complete)
+    }
+}
+
+/// Sets `last_ms` of the partition with the newest record among those that the range cuts off.
+/// ListOffsets finds only the first record from a time on, so this is a search. It starts near the end, where busy
+/// topics have their answer.
+fn find_last_time(
+    partitions: &mut [PartitionWindow],
+    mut before_ms: i64,
+    mut list: impl FnMut(i64) -> BTreeMap<i32, Found<(i64, i64)>>,
+) {
+    let is_cut = |it: &&mut PartitionWindow| it.later > 0 && it.count() > 0;
+    let mut cut: Vec<_> = partitions.iter_mut().filter(is_cut).collect();
+    for partition in &mut cut {
+        partition.last_ms = partition.first_ms;
+    }
+    let mut reach_ms: i64 = 16;
+    while let Some(known_ms) = cut.iter().filter_map(|it| it.last_ms).max()
+        && before_ms - known_ms > 1
+    {
+        let probe_ms = before_ms - reach_ms.min((before_ms - known_ms) / 2);
+        let found = list(probe_ms);
+        let mut is_found = false;
+        for partition in &mut cut {
+            if let Some(Ok((time, offset))) = found.get(&partition.partition)
+                && partition.offsets.contains(offset)
+                && (probe_ms..before_ms).contains(time)
+            {
+                (partition.last_ms, is_found) = (Some(*time), true);
+            }
+        }
+        if !is_found {
+            (before_ms, reach_ms) = (probe_ms, reach_ms.saturating_mul(16));
+        }
     }
 }
 
