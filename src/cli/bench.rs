@@ -92,9 +92,9 @@ fn measure_broker(
     target: &TargetArgs,
     run: &dyn Fn() -> Result<Report, Failure>,
 ) -> Result<(), Failure> {
-    if let Some(name) = target.config.profile() {
+    if let Some(note) = target.config.profile_note() {
         tell(&format!(
-            "measuring the cluster at {} (profile `{name}`)",
+            "measuring the cluster at {} ({note})",
             target.bootstrap()
         ));
     }

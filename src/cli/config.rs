@@ -209,6 +209,7 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
                 .map(|name| ConfigChange::Unset((*name).to_owned())),
         )
         .collect();
+    args.connect.target(&mut cluster).announce();
     let altered = cluster.alter_broker_configs(scope, &changes);
     match scope {
         Scope::Group(_) => surprises::warn_of_group_settings(&mut cluster, set),

@@ -393,12 +393,11 @@ pub(super) fn joined(brokers: &[i32]) -> String {
 
 fn alter(args: &AlterArgs) -> Result<(), Failure> {
     if let Some(factor) = args.replication_factor {
-        return replication_factor::change(
-            &mut args.connect.connect()?,
-            &args.topic,
-            factor.into(),
-            &args.moves,
-        );
+        let mut cluster = args.connect.connect()?;
+        if !args.moves.dry_run {
+            args.connect.target(&mut cluster).announce();
+        }
+        return replication_factor::change(&mut cluster, &args.topic, factor.into(), &args.moves);
     }
     if args.moves.dry_run || args.moves.throttle.is_some() {
         return Err(Failure::usage(
@@ -417,9 +416,7 @@ fn alter(args: &AlterArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let topic = cluster.topic(&args.topic)?;
     let name = &topic.name;
-    if args.partitions.is_some() {
-        args.connect.target(&mut cluster).announce();
-    }
+    args.connect.target(&mut cluster).announce();
     let mut done = Vec::new();
     if !changes.is_empty() {
         let controller = cluster.controller()?;

@@ -195,6 +195,7 @@ fn update(args: &SetArgs) -> Result<(), Failure> {
         let before = stored.remove(&mechanism).unwrap_or(*ITERATIONS.start());
         wanted.insert(mechanism, args.iterations.unwrap_or(before));
     }
+    args.common.connect.target(&mut cluster).announce();
     set_password(&mut cluster, args, &wanted)?;
     if !stored.is_empty() {
         tell(&format!("the password for {} is unchanged", names(&stored)));

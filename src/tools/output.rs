@@ -180,9 +180,9 @@ impl Target {
         Ok(())
     }
 
-    /// Names the target on standard error if a profile chose it, which the command line may not show.
+    /// Names the target on standard error if a profile is used, or a variable has set it aside.
     pub fn announce(&self) {
-        if self.is_from_profile {
+        if self.is_announced {
             tell(&format!("changing {}", self.description));
         }
     }

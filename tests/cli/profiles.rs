@@ -74,7 +74,8 @@ fn cluster_id(broker: &Broker) -> String {
 fn a_profile_is_private_keeps_comments_and_shows_no_secret() {
     let home = Home::new();
     let application = "bootstrap.servers=a:1\nssl.ca.location=ca.pem\nacks=all\n\
-        basic.auth.user.info=me:one-secret\nschema.registry.ssl.key.pem=two-secret\n";
+        basic.auth.user.info=me:one-secret\nschema.registry.ssl.key.pem=two-secret\n\
+        schema.registry.ssl.unheard.of=four-secret\n";
     fs::write(home.0.path().join("app.properties"), application).unwrap();
     let create = "profile create p --command-config app.properties --user al --password-stdin";
     home.feed(create, "thr\\ee-secret\n").ok();
@@ -88,6 +89,7 @@ fn a_profile_is_private_keeps_comments_and_shows_no_secret() {
         "sasl.password": "[hidden]",
         "sasl.username": "al",
         "schema.registry.ssl.key.pem": "[hidden]",
+        "schema.registry.ssl.unheard.of": "[hidden]",
         "security.protocol": "SASL_PLAINTEXT",
         "ssl.ca.location": home.0.path().canonicalize().unwrap().join("ca.pem"),
     });
@@ -240,6 +242,18 @@ fn flags_override_variables_which_override_the_current_profile() {
     assert_fails(both, 0, "profile `one` is not used");
     let mixed = home.run("topic list --profile one --command-config two");
     assert_fails(mixed, 2, "leave out --profile");
+    for key in ["schema.registry.url", "ringmain.admin.address"] {
+        fs::write(home.0.path().join("other"), format!("{key}={second}")).unwrap();
+        let line = "topic list --profile one --command-config other";
+        assert_fails(home.run(line), 2, &format!("another `{key}`"));
+        home.run(&format!("profile set one {key}={second}")).ok();
+        home.run(line).ok();
+        home.run(&format!("profile unset one {key}")).ok();
+    }
+    let missing = "RINGMAIN_COMMAND_CONFIG=missing topic list";
+    home.run(&format!("{missing} --profile one")).ok();
+    let invalid = "ringmain: invalid value 'missing' for '--command-config <FILE>': cannot read";
+    assert_fails(home.run(missing), 2, invalid);
 
     let bench = format!("bench produce --bytes 1KiB --topic load --bootstrap {second}");
     succeeded(home.run(&bench));
@@ -281,6 +295,10 @@ fn a_destructive_command_names_its_cluster() {
     );
 
     for line in [
+        "topic alter a --config retention.ms=100000",
+        "topic alter a --replication-factor 1",
+        "config set log.retention.ms=100000000",
+        "config unset log.retention.ms",
         "topic delete-records a --before end",
         "quota delete --user al --yes",
         "topic delete a --yes",
@@ -291,7 +309,68 @@ fn a_destructive_command_names_its_cluster() {
         ended.json();
     }
     home.run("topic create a").ok();
+    home.run("topic alter a --replication-factor 1 --dry-run --json")
+        .ok();
     home.run(&format!("topic delete a --yes -b {address}")).ok();
+
+    let variable = format!("RINGMAIN_BOOTSTRAP={address}");
+    home.run("topic create a").ok();
+    let ended = home.run(&format!("{variable} topic delete a --yes"));
+    let notice = format!("changing {cluster} (no profile, since RINGMAIN_BOOTSTRAP is set)");
+    assert_fails(ended, 0, &notice);
+    let shown = home.run(&format!("{variable} profile show"));
+    assert_fails(shown, 0, "run `unset RINGMAIN_BOOTSTRAP`");
+    home.run("topic create a").ok();
+    home.run("profile use --none").ok();
+    home.run(&format!("{variable} topic delete a --yes")).ok();
+}
+
+#[test]
+fn an_empty_or_replaced_address_is_not_the_profiles() {
+    let (home, broker) = (Home::new(), Broker::start());
+    let (address, admin) = (broker.bootstrap(), &broker.ready().admin);
+    let (_port, unused) = reserve_port();
+    home.run(&format!(
+        "profile create prod -b {address} --registry {unused} --use"
+    ))
+    .ok();
+    home.run("topic create a").ok();
+    // A trailing space makes an empty argument.
+    for (line, expected) in [
+        ("topic delete a --yes --bootstrap ", "`` is no address"),
+        (
+            "topic delete a --yes --profile prod -b ",
+            "`` is no address",
+        ),
+        (
+            "RINGMAIN_BOOTSTRAP= topic delete a --yes",
+            "`` is no address",
+        ),
+        (
+            "schema delete s --yes --profile prod --registry ",
+            "--registry is empty",
+        ),
+    ] {
+        assert_fails(home.run(line), 2, expected);
+    }
+    // Declined, so the default registry gets no request.
+    let shown = home.on_terminal("schema delete s --registry ''", "n\n");
+    assert!(shown.contains("at http://127.0.0.1:8081.\n"), "{shown}");
+
+    home.run(&format!("profile create other -b {unused}")).ok();
+    for (command, address) in [
+        ("topic delete a -b", &address),
+        ("tier claim --admin", admin),
+        ("schema delete s --registry", admin),
+    ] {
+        let shown = home.on_terminal(&format!("{command} {address} --profile other"), "n\n");
+        let label = format!("at {address} (with the credentials of profile `other`).");
+        assert!(shown.contains(&label), "{shown}");
+    }
+    let ended = home.run(&format!(
+        "cluster status --can-stop 1 --admin {unused} --profile other"
+    ));
+    assert_fails(ended, 1, "with the credentials of profile `other`: ");
 }
 
 #[test]

@@ -55,16 +55,15 @@ pub(super) fn run(args: &FeaturesArgs) -> Result<(), Failure> {
         if args.dry_run {
             tell("the cluster would accept these levels; nothing was changed");
         } else {
-            if !lowered.is_empty() {
+            let target = args.connect.target(&mut cluster);
+            if lowered.is_empty() {
+                target.announce();
+            } else {
                 let lowered = lowered.join(" and ");
                 let question =
                     || format!("Clients that need a higher level stop working. Lower {lowered}?");
                 let consent = Consent::required_unless(args.yes);
-                args.connect.target(&mut cluster).confirm(
-                    consent,
-                    question,
-                    "no level was changed",
-                )?;
+                target.confirm(consent, question, "no level was changed")?;
             }
             cluster.with_failover(|it| it.home().update_features(&changes, false))?;
             cluster.await_brokers(|client| {

@@ -14,8 +14,29 @@ use ringmain_tools::command::profiles::{Profiles, parse_name};
 use ringmain_tools::command::{Column, Failure, Listing, tell};
 use ringmain_tools::output::print_result;
 
-/// Client secrets that are no secrets of a broker, whose table names the others.
-const SECRET_ENDINGS: [&str; 5] = ["user.info", ".token", ".pem", ".key", ".extensions"];
+/// The last words of keys whose values are known not to be secret. All other values are hidden.
+const PUBLIC_ENDINGS: [&str; 20] = [
+    "address",
+    "algorithm",
+    "class",
+    "id",
+    "keytab",
+    "list",
+    "location",
+    "mechanism",
+    "mechanisms",
+    "method",
+    "name",
+    "principal",
+    "protocol",
+    "protocols",
+    "scope",
+    "servers",
+    "source",
+    "type",
+    "url",
+    "username",
+];
 
 /// List the profiles. A star marks the current one.
 #[derive(Debug, Args)]
@@ -149,6 +170,9 @@ pub(super) fn show(profiles: &Profiles, args: &ShowArgs) -> Result<(), Failure> 
     if !ignored.is_empty() {
         tell(&describe_ignored(&ignored));
     }
+    if shown.is_current || args.name.is_none() {
+        warn_if_overridden(Some(name));
+    }
     shown.problem.map_or(Ok(()), |it| Err(Failure::usage(it)))
 }
 
@@ -168,9 +192,8 @@ fn text(shown: &Shown<'_>) -> String {
 
 /// A value that has swallowed the next line, or a URL with credentials, is one too.
 fn is_secret(key: &str, value: &str) -> bool {
-    SECRET_ENDINGS
-        .iter()
-        .any(|it| key.ends_with(it) || value.contains(&format!("{it}=")))
+    !PUBLIC_ENDINGS.contains(&key.rsplit('.').next().unwrap_or(key))
+        || value.contains('=')
         || logged_value(key, value) == HIDDEN
         || (value.contains('@') && !key.ends_with("username") && !key.ends_with("principal"))
 }

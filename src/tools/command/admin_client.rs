@@ -71,7 +71,7 @@ impl AdminClient {
 
     /// For a destructive command to name.
     pub fn target(&self, timeout: Duration) -> Target {
-        Target::cluster(&self.address, self.config.profile(), || {
+        Target::cluster(&self.address, self.config.profile_note(), || {
             let body = self.get("/v1/status", timeout).ok()?;
             let status: Value = serde_json::from_slice(&body).ok()?;
             Some(status["cluster_id"].as_str()?.to_owned())

@@ -10,7 +10,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueHint};
 
-use super::profile::{self, ADMIN, BOOTSTRAP};
+use super::profile::{self, ADMIN, BOOTSTRAP, REGISTRY};
 use super::profiles::{Profiles, parse_name};
 use super::{Failure, tell};
 use ringmain_client::ConnectOptions;
@@ -37,10 +37,9 @@ struct Options {
         long,
         value_name = "FILE",
         value_hint = ValueHint::FilePath,
-        env = "RINGMAIN_COMMAND_CONFIG",
-        value_parser = CommandConfig::load
+        env = "RINGMAIN_COMMAND_CONFIG"
     )]
-    command_config: Option<CommandConfig>,
+    command_config: Option<String>,
 }
 
 fn parse_name_or_none(text: &str) -> Result<String, String> {
@@ -62,6 +61,10 @@ pub struct CommandConfigArgs {
     has_address_flag: bool,
     /// Why the user's profile is not used, to explain a failure.
     set_aside: Option<String>,
+    /// The variable that has set the user's profile aside.
+    overridden_by: Option<&'static str>,
+    /// A flag has replaced the profile's address, so the server may be another cluster's.
+    is_redirected: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -71,7 +74,7 @@ struct Profile {
     config: CommandConfig,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct CommandConfig {
     path: String,
     properties: ClientProperties,
@@ -79,11 +82,7 @@ struct CommandConfig {
 }
 
 impl CommandConfig {
-    /// An empty path, as from an empty variable, names no file.
     fn load(path: &str) -> Result<Self, String> {
-        if path.is_empty() {
-            return Ok(Self::default());
-        }
         let properties = ClientProperties::read(Path::new(path))?;
         Ok(Self {
             path: path.to_owned(),
@@ -112,7 +111,20 @@ impl Args for CommandConfigArgs {
 impl FromArgMatches for CommandConfigArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let options = Options::from_arg_matches(matches)?;
-        choose(options, matches).map_err(|it| clap::Error::raw(ErrorKind::Io, it))
+        let is_flag = |id| source(matches, id) == Some(ValueSource::CommandLine);
+        let named = options.profile.as_deref();
+        let is_ignored = is_flag("profile") && named != Some("") && !is_flag("command_config");
+        // An empty path, as from an empty variable, names no file.
+        let path = (options.command_config).filter(|it| !it.is_empty() && !is_ignored);
+        let load = |path: String| {
+            CommandConfig::load(&path).map_err(|reason| {
+                let message =
+                    format!("invalid value '{path}' for '--command-config <FILE>': {reason}");
+                clap::Error::raw(ErrorKind::ValueValidation, message)
+            })
+        };
+        choose(named, path.map(load).transpose()?, matches)
+            .map_err(|it| clap::Error::raw(ErrorKind::Io, it))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -121,34 +133,40 @@ impl FromArgMatches for CommandConfigArgs {
     }
 }
 
+/// An empty value counts as given: a script's unset variable must not select the user's profile.
+fn source(matches: &ArgMatches, id: &str) -> Option<ValueSource> {
+    matches.try_get_raw(id).ok()??;
+    matches.value_source(id)
+}
+
 /// With `--profile`, flags replace parts of the profile, and variables do not count. Any other profile is used whole,
 /// or, if a flag or variable names a cluster, not even read.
-fn choose(options: Options, matches: &ArgMatches) -> Result<CommandConfigArgs, String> {
-    let source = |id: &str| {
-        let mut values = matches.try_get_raw(id).ok()??;
-        values
-            .any(|it| !it.is_empty())
-            .then(|| matches.value_source(id))?
-    };
-    let is_flag = |id| source(id) == Some(ValueSource::CommandLine);
+fn choose(
+    named: Option<&str>,
+    file: Option<CommandConfig>,
+    matches: &ArgMatches,
+) -> Result<CommandConfigArgs, String> {
+    let is_flag = |id| source(matches, id) == Some(ValueSource::CommandLine);
     let mut chosen = CommandConfigArgs {
-        file: options.command_config.filter(|it| !it.path.is_empty()),
+        file,
         has_address_flag: is_flag("bootstrap") || is_flag(SOLE_REGISTRY),
         ..CommandConfigArgs::default()
     };
-    let named = options.profile.as_deref();
     if named == Some("") {
         return Ok(chosen);
     }
     if let Some(name) = named.filter(|_| is_flag("profile")) {
-        chosen.file = chosen.file.filter(|_| is_flag("command_config"));
         let profile = Profile::load(name, true)?;
-        let saved = profile.config.properties.get(BOOTSTRAP);
-        if chosen.get(BOOTSTRAP).is_some_and(|it| Some(it) != saved) {
+        let saved = |key: &str| profile.config.properties.get(key);
+        let differs = |key: &&str| chosen.get(key).is_some_and(|it| Some(it) != saved(key));
+        if let Some(key) = [BOOTSTRAP, ADMIN, REGISTRY].into_iter().find(differs) {
             return Err(format!(
-                "the client properties have another `{BOOTSTRAP}` than profile `{name}`; remove it, or leave out --profile"
+                "the client properties have another `{key}` than profile `{name}`; remove it, or leave out --profile"
             ));
         }
+        chosen.is_redirected = is_flag("bootstrap_controller")
+            || (is_flag("bootstrap")
+                && matches.get_one::<String>("bootstrap").map(String::as_str) != saved(BOOTSTRAP));
         chosen.profile = Some(profile);
         return Ok(chosen);
     }
@@ -164,8 +182,9 @@ fn choose(options: Options, matches: &ArgMatches) -> Result<CommandConfigArgs, S
     ];
     let flag = flags.into_iter().find(|it| is_flag(it.0)).map(|it| it.1);
     let variable =
-        overriding_variable().or(source(SOLE_REGISTRY).map(|_| super::registry::VARIABLE));
+        overriding_variable().or(source(matches, SOLE_REGISTRY).map(|_| super::registry::VARIABLE));
     if let Some(cause) = flag.or(variable) {
+        chosen.overridden_by = variable.filter(|_| flag.is_none());
         if let (Some(name), None) = (named, flag) {
             tell(&format!(
                 "{cause} overrides {PROFILE_VARIABLE}, so profile `{name}` is not used"
@@ -185,9 +204,9 @@ fn choose(options: Options, matches: &ArgMatches) -> Result<CommandConfigArgs, S
     Ok(chosen)
 }
 
-/// The first variable that names a cluster in place of a profile.
+/// The first variable that names a cluster in place of a profile, even if it is empty.
 pub fn overriding_variable() -> Option<&'static str> {
-    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|it| !it.is_empty());
+    let is_set = |name: &&str| std::env::var_os(name).is_some();
     CLUSTER_VARIABLES.into_iter().find(is_set)
 }
 
@@ -246,6 +265,18 @@ impl CommandConfigArgs {
         Some(&self.profile.as_ref()?.name)
     }
 
+    /// The part that a profile has in the choice of the server, which the command line may not show.
+    pub fn profile_note(&self) -> Option<String> {
+        let Some(name) = self.profile() else {
+            return Some(format!("no profile, since {} is set", self.overridden_by?));
+        };
+        Some(match (self.is_redirected, &self.file) {
+            (false, _) => format!("profile `{name}`"),
+            (true, None) => format!("with the credentials of profile `{name}`"),
+            (true, Some(_)) => format!("instead of profile `{name}`"),
+        })
+    }
+
     /// The saved address of an admin HTTP server.
     pub fn admin(&self) -> Option<&str> {
         self.get(ADMIN)
@@ -275,18 +306,21 @@ impl CommandConfigArgs {
                 }),
                 ..Self::default()
             },
-            _ => self.clone(),
+            _ => Self {
+                is_redirected: true,
+                ..self.clone()
+            },
         }
     }
 
     /// A failure to connect or log in, with the part that a profile has in it.
     pub(super) fn explain(&self, message: &str) -> String {
-        match (self.profile(), &self.set_aside) {
-            (Some(name), _) if self.file.is_none() => {
+        match (self.profile_note(), &self.set_aside) {
+            (Some(note), _) if self.profile.is_some() && self.file.is_none() => {
                 let message = message
                     .replace("give --command-config FILE with", "set in the profile:")
                     .replace("--command-config", "the profile");
-                format!("profile `{name}`: {message}")
+                format!("{note}: {message}")
             }
             (_, Some(reason)) => format!("{message} ({reason})"),
             _ => message.to_owned(),

@@ -54,7 +54,7 @@ impl ConnectArgs {
     /// For a destructive command to name. `cluster` is from [`Self::connect`].
     pub fn target(&self, cluster: &mut Cluster) -> Target {
         let address = cluster.home().address().to_owned();
-        Target::cluster(&address, self.config.profile(), || {
+        Target::cluster(&address, self.config.profile_note(), || {
             cluster.metadata(Some(&[])).ok()?.cluster_id
         })
     }

@@ -81,7 +81,11 @@ impl RegistryArgs {
     /// For a destructive command to name.
     pub fn target(&self) -> Result<Target, Failure> {
         let (urls, config) = self.choose()?;
-        Ok(Target::new("the schema registry", &urls, config.profile()))
+        Ok(Target::new(
+            "the schema registry",
+            &urls,
+            config.profile_note(),
+        ))
     }
 
     fn choose(&self) -> Result<(String, CommandConfigArgs), Failure> {
@@ -89,11 +93,13 @@ impl RegistryArgs {
             true => FLAG,
             false => VARIABLE,
         };
-        choose(
-            self.registry.as_deref().unwrap_or_default(),
-            option,
-            &self.config,
-        )
+        let given = self.registry.as_deref().unwrap_or_default();
+        if given.is_empty() && option == FLAG && self.config.is_profile_from_flag() {
+            return Err(Failure::usage(
+                "--registry is empty; give a URL, or leave it out to use the profile's",
+            ));
+        }
+        choose(given, option, &self.config)
     }
 }
 

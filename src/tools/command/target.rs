@@ -6,28 +6,30 @@ use std::io::{self, IsTerminal};
 #[derive(Debug)]
 pub struct Target {
     pub(crate) description: String,
-    pub(crate) is_from_profile: bool,
+    /// A profile is used, or a variable has set it aside.
+    pub(crate) is_announced: bool,
 }
 
 impl Target {
     /// `find_id` is called only if somebody may see the id, so that a script without a profile sends no further request.
     pub(super) fn cluster(
         address: &str,
-        profile: Option<&str>,
+        note: Option<String>,
         find_id: impl FnOnce() -> Option<String>,
     ) -> Self {
-        let may_be_shown = profile.is_some() || io::stdin().is_terminal();
+        let may_be_shown = note.is_some() || io::stdin().is_terminal();
         match may_be_shown.then(find_id).flatten() {
-            Some(id) => Self::new(&format!("cluster {id}"), address, profile),
-            None => Self::new("the cluster", address, profile),
+            Some(id) => Self::new(&format!("cluster {id}"), address, note),
+            None => Self::new("the cluster", address, note),
         }
     }
 
-    pub(super) fn new(what: &str, address: &str, profile: Option<&str>) -> Self {
-        let suffix = profile.map(|name| format!(" (profile `{name}`)"));
+    /// `note` is from `CommandConfigArgs::profile_note`.
+    pub(super) fn new(what: &str, address: &str, note: Option<String>) -> Self {
+        let suffix = note.as_ref().map(|it| format!(" ({it})"));
         Self {
             description: format!("{what} at {address}{}", suffix.unwrap_or_default()),
-            is_from_profile: profile.is_some(),
+            is_announced: note.is_some(),
         }
     }
 }
