@@ -11,7 +11,7 @@ use super::{Registry, Topic};
 use crate::TOPIC;
 use ringmain_base::log::{info, warn};
 use ringmain_base::sync::lock;
-use ringmain_base::text::{printable, shortened};
+use ringmain_base::text::printable;
 use ringmain_client::Client;
 use ringmain_client::error::error_name;
 use ringmain_client::fetched::whole_batches;
@@ -255,7 +255,7 @@ impl Follower<'_> {
         );
         static WARNINGS: RateLimit<1, 60> = RateLimit::new();
         if WARNINGS.allows() {
-            warn!(offset, key = printable(&shortened(&key)), "{message}");
+            warn!(offset, "{message}");
         }
         lock(&self.registry.progress).other_writer = Some((Instant::now(), message));
     }
