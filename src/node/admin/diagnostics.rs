@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{ConnectInfo, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::guard::is_local;
 use super::{ApiError, Peer};
+use crate::console;
 use ringmain_observability::logging::recent;
 use ringmain_services::admin::AdminState;
 use ringmain_services::tasks::spawn_blocking;
@@ -34,7 +35,7 @@ pub(super) async fn events(
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    admit(&state, &peer, &headers)?;
+    admit(&state, &peer, EVENTS_PATH, &headers)?;
     Ok(([(header::CONTENT_TYPE, "application/json")], recent::json()).into_response())
 }
 
@@ -45,7 +46,7 @@ pub(super) async fn host(
 ) -> Result<Json<Value>, ApiError> {
     // A hung disk holds one thread, however often the node is asked.
     static CHECKING: Semaphore = Semaphore::const_new(1);
-    admit(&state, &peer, &headers)?;
+    admit(&state, &peer, HOST_PATH, &headers)?;
     let report = HOST_REPORT.get();
     let report = report.ok_or_else(|| ApiError::not_found("this process has no host checks"))?;
     let checked = tokio::time::timeout(HOST_WAIT_MAX, async {
@@ -65,15 +66,24 @@ pub(super) async fn host(
 }
 
 /// On a secured server, the guard has authorized the caller. These routes show settings, so unlike `/metrics` they are
-/// not open to other hosts on a node that has access rules.
-fn admit(state: &AdminState, peer: &Peer, headers: &HeaderMap) -> Result<(), ApiError> {
+/// not open to other hosts, or to other sites in a local browser, on a node that has access rules.
+fn admit(state: &AdminState, peer: &Peer, path: &str, headers: &HeaderMap) -> Result<(), ApiError> {
     let is_unguarded = state.security().is_some_and(|it| {
-        it.admin().is_none() && (it.authenticates_clients() || it.authorizer().is_some())
+        let authenticates = it.authenticates_clients() || it.controller().authenticates();
+        it.admin().is_none() && (authenticates || it.authorizer().is_some())
     });
-    if is_unguarded && !is_local(peer.address.ip().to_canonical(), headers) {
+    if !is_unguarded {
+        return Ok(());
+    }
+    if !is_local(peer.address.ip().to_canonical(), headers) {
         let message = "this node has authentication or ACLs, so its events and host checks are only for callers on \
                        its own host; ask there, or set `ringmain.admin.security.listener`";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "restricted", message));
     }
-    Ok(())
+    let hosts = state.config().map(|config| {
+        let listeners = config.client_listeners().into_iter();
+        let advertised: Vec<_> = listeners.filter_map(|it| it.advertised).collect();
+        console::known_hosts(&config, &advertised)
+    });
+    console::check(&hosts.unwrap_or_default(), &Method::GET, path, headers)
 }

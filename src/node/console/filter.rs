@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::time::timeout;
 
 use super::{ApiError, Console};
+use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_security::audit::shorten;
 
 /// Enough for a record of the default `max.message.bytes` in base64.
@@ -56,7 +57,16 @@ fn timed_out() -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
 }
 
-fn check(
+/// The names that `Host` may have, beside addresses.
+pub(crate) fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String> {
+    let mut hosts = config.console().allowed_hosts;
+    hosts.push("localhost".to_owned());
+    let own = advertised.iter().chain([&config.admin]);
+    hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
+    hosts
+}
+
+pub(crate) fn check(
     hosts: &[String],
     method: &Method,
     path: &str,

@@ -30,6 +30,7 @@ use crate::admin::ApiError;
 use crate::nodes::Nodes;
 use cookies::Logins;
 use extract::{Json, Path, Query};
+pub(crate) use filter::{check, known_hosts};
 pub(crate) use registry::Registry;
 use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_security::node::NodeSecurity;
@@ -69,15 +70,11 @@ impl Console {
         registry: Option<Registry>,
     ) -> Self {
         let settings = config.console();
-        let mut hosts = settings.allowed_hosts;
-        hosts.push("localhost".to_owned());
-        let own = advertised.iter().chain([&config.admin]);
-        hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
         Self {
             state,
             security,
             allows_remote: settings.allow_remote,
-            hosts: hosts.into(),
+            hosts: known_hosts(config, advertised).into(),
             logins: Arc::default(),
             nodes,
             registry,
