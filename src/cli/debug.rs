@@ -1,7 +1,7 @@
 //! `ringmain debug bundle`: one archive for a bug report.
 //!
-//! Reading order: [`cluster`] and [`local`] (with [`data_dir`] and [`log`]) collect the parts, [`redaction`] takes the
-//! secrets out, and [`archive`] writes them with an index.
+//! Reading order: [`cluster`] and [`local`] (with [`data_dir`] and [`log`]) collect the parts, [`redaction`] (with
+//! [`referenced`]) takes the secrets out, and [`archive`] writes them with an index.
 //!
 //! Deliberately absent: any request for records, and any copy of a file other than the log.
 
@@ -11,6 +11,7 @@ mod data_dir;
 mod local;
 mod log;
 mod redaction;
+mod referenced;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -46,7 +47,8 @@ enum DebugCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The archive has no records, and secrets are removed. It does have the names of topics, groups, users
-and hosts. Its index.json lists each part, and why any is missing. The exit code is 0 if it was written.
+and hosts, and clients' addresses and principals. Its index.json lists each part, and why any is
+missing. The exit code is 0 if it was written.
 
 For a node that does not start, run this on its host as its user, with the options of its `serve`.
 Nothing in the data directory is locked or changed.
@@ -83,15 +85,16 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
     let mut secrets = Secrets::new();
     secrets.add_client(&args.connect.config.properties());
     secrets.add_environment(std::env::vars_os());
-    let local = LocalNode::read(&args.local, &mut secrets);
+    let timeout = args.connect.timeout;
+    let local = LocalNode::read(&args.local, timeout, &mut secrets)?;
     let data_dirs = local.as_ref().map_or(&[][..], |it| &it.data_dirs);
     let destination = Destination::check(&path, data_dirs)?;
 
-    let timeout = args.connect.timeout;
+    let own = local.as_ref().and_then(|it| it.admin.as_ref());
     let mut parts = Vec::new();
     let mut of_cluster = Vec::new();
     thread::scope(|scope| {
-        scope.spawn(|| of_cluster = cluster::collect(&args.connect, admins, &mut secrets));
+        scope.spawn(|| of_cluster = cluster::collect(&args.connect, admins, own, &mut secrets));
         parts.extend(local.iter().flat_map(|it| it.collect(timeout)));
         if local.is_some() || args.local.log.is_some() {
             parts.push(log::collect(args.local.log.as_deref(), timeout));

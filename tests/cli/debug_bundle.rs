@@ -18,6 +18,7 @@ use crate::clients::{self, Deliveries};
 use crate::runner::{self, PATIENCE};
 use crate::support::bundle::{Bundle, MARKER};
 use crate::support::certificates::Authority;
+use crate::support::waiting::wait_until;
 use crate::support::{self, Broker, Ended, Settings, reserve_port, temp_dir};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -230,15 +231,101 @@ fn a_node_with_authentication_and_an_open_admin_server_gives_events_only_to_its_
     let broker = Settings::default().config(&sasl_settings("")).start();
     for path in ["/v1/events", "/v1/host"] {
         assert_eq!(broker.admin_get(path).0, 200);
-        let mut socket = TcpStream::connect(&broker.ready().admin).unwrap();
-        write!(
-            socket,
-            "GET {path} HTTP/1.1\r\nHost: a\r\nVia: proxy\r\n\r\n"
-        )
-        .unwrap();
-        let first = BufReader::new(socket).lines().next().unwrap().unwrap();
-        assert_eq!(first, "HTTP/1.1 403 Forbidden");
+        for (headers, expected) in [
+            ("Host: localhost:1", "200 OK"),
+            ("Host: localhost\r\nVia: proxy", "403 Forbidden"),
+            ("Host: other.example", "403 Forbidden"),
+            (
+                "Host: localhost\r\nOrigin: http://other.example",
+                "403 Forbidden",
+            ),
+        ] {
+            let status = status_of(&broker.ready().admin, path, headers);
+            assert_eq!(status, expected, "{headers}");
+        }
     }
+}
+
+fn status_of(admin: &str, path: &str, headers: &str) -> String {
+    let mut socket = TcpStream::connect(admin).unwrap();
+    write!(socket, "GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
+    let first = BufReader::new(socket).lines().next().unwrap().unwrap();
+    first.replace("HTTP/1.1 ", "")
+}
+
+#[test]
+fn the_configuration_leads_to_a_running_node_whose_parts_lack_a_comment_and_a_foreign_key() {
+    let desk = Desk::new();
+    let (_port, registry) = reserve_port();
+    let config =
+        format!("broker.rack = \"a # {MARKER}\"\nringmain.schema.registry.listen = \"{registry}\"");
+    let mut broker = Settings::default().config(&config).start();
+    let (bootstrap, admin) = (broker.bootstrap(), broker.ready().admin.clone());
+    let register = format!("schema register s --type avro --registry http://{registry}");
+    runner::run(&bootstrap, &Vec::from_iter(register.split(' ')), b"\"int\"").ok();
+    let record = r#"{"keytype":"NOOP","subject":"foreign-key","magic":0}|"#;
+    runner::run(
+        &bootstrap,
+        &["produce", "_schemas", "-K", "|"],
+        record.as_bytes(),
+    )
+    .ok();
+    wait_until("the warning", || {
+        broker
+            .admin_get("/v1/events")
+            .1
+            .contains("another registry writes")
+    });
+
+    let text = format!("log.dirs=data\nbroker.rack=a # @@\nringmain.admin.listener={admin}\n");
+    desk.write("server.properties", &text);
+    let bundle = desk.bundle("--config server.properties");
+    bundle.assert_has("nodes/1/events.json", &["another registry writes"]);
+    bundle.assert_has("nodes/1/status.json", &["cluster_id"]);
+    bundle.assert_lacks("foreign-key");
+    // Without the file.
+    let bundle = desk.bundle_of({
+        let mut command = runner::command(&bootstrap, &["debug", "bundle"]);
+        command.current_dir(&desk.dir);
+        command
+    });
+    bundle.assert_has("cluster/metadata.json", &["\"rack\": \"[hidden]\""]);
+
+    broker.kill();
+    let missing = desk.bundle("--config server.properties").missing();
+    assert!(missing["nodes/local/events.json"].contains(&admin));
+}
+
+#[test]
+fn secrets_in_other_files_are_removed_although_the_configuration_is_invalid() {
+    let desk = Desk::new();
+    let closed = &desk.bootstrap;
+    desk.write("secrets.properties", "pw=@@-provided\n");
+    let jaas = format!(
+        "KafkaServer {{ {PLAIN} user_a=\"@@-all\"; }};\nown.KafkaServer {{ {PLAIN} user_a=\"@@-own\"; }};"
+    );
+    desk.write("jaas.conf", &jaas);
+    let text = format!(
+        "log.dirs=data\nnum.partitions=oops\nconfig.providers=f\n\
+         config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+         ssl.key.password=${{f:secrets.properties:pw}}\n\
+         listener.security.protocol.map=OWN:SASL_PLAINTEXT\n\
+         ringmain.tier.s3.endpoint=http://u:@@-url@{closed}\n"
+    );
+    desk.write("server.properties", &text);
+    desk.write(
+        "node.log",
+        &format!("@@-provided @@-all @@-own @@-url at {closed}\n"),
+    );
+    let mut command =
+        desk.command("debug bundle --config server.properties --kafka-env --log node.log");
+    command.env("KAFKA_OPTS", "-Djava.security.auth.login.config=jaas.conf");
+    let expected = format!("[hidden] [hidden] [hidden] [hidden] at {closed}\n");
+    assert_eq!(desk.bundle_of(command).text("local/log.txt"), expected);
+
+    let refused = support::run_to_end(desk.command("debug bundle --config /dev/null"));
+    assert_eq!(refused.code, Some(2), "{refused:?}");
+    assert!(refused.stderr.contains("not a regular file"), "{refused:?}");
 }
 
 #[test]
@@ -256,6 +343,7 @@ fn bad_settings_are_reported_without_their_secrets() {
          ssl.keystore.pasword@@-joined\n\
          broker.rack=a # @@-trailing\n\
          ringmain.tier.s3.endpoint=key:@@-bare@127.0.0.1\n\
+         controller.quorum.bootstrap.servers=u:@@-boot@127.0.0.1:1\n\
          ringmain.tier.url=s3://key:@@/url@bucket\n\
          listeners=PLAINTEXT://app:@@-listener@127.0.0.1:0\n\
          sasl.kerberos.service.name=kafka\\\n  ssl.key.password=@@-swallowed\n\
@@ -450,6 +538,7 @@ fn an_archive_replaces_no_file_and_a_failed_write_leaves_none() {
         "Wrote other (",
         "No node was reached",
         "names of topics, groups, users",
+        "clients' addresses and principals",
     ] {
         assert!(summary.contains(expected), "{summary}");
     }

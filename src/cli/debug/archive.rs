@@ -21,7 +21,7 @@ const PART_BYTES_MAX: usize = 16 << 20;
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 const NOTICE: &str = "The archive has no records, and secrets are removed. It does have the names of topics, groups, users \
-                      and hosts, addresses and file paths. Look through it before you share it.";
+                      and hosts, clients' addresses and principals, and file paths. Look through it before you share it.";
 
 pub struct Part {
     pub path: String,

@@ -1,7 +1,7 @@
 //! The parts that running nodes give.
 //!
-//! Metadata and `--admin` name the first nodes, and their status names the others: fenced brokers and dedicated
-//! controllers. Each of these two rounds asks its nodes at once, and together they take one timeout.
+//! Metadata, `--admin` and `--config` name the first nodes, and their status names the others: fenced brokers and
+//! dedicated controllers. Each of these two rounds asks its nodes at once, and together they take one timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::ToSocketAddrs;
@@ -60,10 +60,17 @@ pub fn named_admins(
     clients.collect()
 }
 
-pub fn collect(connect: &ConnectArgs, named: Vec<AdminClient>, secrets: &mut Secrets) -> Vec<Part> {
+pub fn collect(
+    connect: &ConnectArgs,
+    named: Vec<AdminClient>,
+    local: Option<&LocalAdmin>,
+    secrets: &mut Secrets,
+) -> Vec<Part> {
     let (mut info, mut named_admins) = (Err(String::new()), Vec::new());
+    let mut own = None;
     std::thread::scope(|scope| {
         scope.spawn(|| info = metadata(connect));
+        scope.spawn(|| own = local.map(|it| it.ask(connect)));
         named_admins = in_parallel(named, |it| Admin::ask(it, true, connect.timeout));
     });
     let mut parts = Vec::new();
@@ -81,6 +88,16 @@ pub fn collect(connect: &ConnectArgs, named: Vec<AdminClient>, secrets: &mut Sec
             }
             Err(reason) => parts.push(Part::new(format!("nodes/admin-{number}"), Err(reason))),
         }
+    }
+    let mut own_failure = None;
+    match own.map(|it| it?.of_cluster(cluster_id.as_deref())) {
+        Some(Ok(admin)) => {
+            cluster_id = cluster_id.or(admin.cluster_id().map(str::to_owned));
+            let id = admin.status["node_id"].as_i64().unwrap_or(-1);
+            nodes.entry(id).or_default().admin.get_or_insert(Ok(admin));
+        }
+        Some(Err(reason)) => own_failure = Some(reason),
+        None => {}
     }
 
     let start = Instant::now();
@@ -109,6 +126,11 @@ pub fn collect(connect: &ConnectArgs, named: Vec<AdminClient>, secrets: &mut Sec
     });
     if !nodes.is_empty() {
         parts.extend(of_cluster);
+    }
+    let is_own_reached = local.and_then(|it| nodes.get(&it.id?)?.admin()).is_some();
+    if let Some(reason) = own_failure.filter(|_| !is_own_reached) {
+        let names = ["status.json"].into_iter().chain(NODE_PAGES.map(|it| it.0));
+        parts.extend(names.map(|it| Part::new(format!("nodes/local/{it}"), Err(reason.clone()))));
     }
     for ((id, node), pages) in nodes.into_iter().zip(of_nodes) {
         let unknown = "its address is unknown, because it is down or fenced";
@@ -176,12 +198,80 @@ impl Node {
 }
 
 #[derive(Clone)]
-struct AdminSettings {
-    listener: String,
-    is_secured: bool,
+pub struct AdminSettings {
+    pub listener: String,
+    pub is_secured: bool,
+}
+
+/// The admin HTTP server that the local configuration names.
+pub struct LocalAdmin {
+    pub id: Option<i64>,
+    /// `HOST:PORT`
+    pub advertised: Option<String>,
+    pub settings: AdminSettings,
+}
+
+impl LocalAdmin {
+    fn ask(&self, connect: &ConnectArgs) -> Result<Admin, String> {
+        let AdminSettings {
+            listener,
+            is_secured,
+        } = &self.settings;
+        // Only a certificate needs the name.
+        let node = self.advertised.as_deref().filter(|_| *is_secured);
+        let node = node.unwrap_or("127.0.0.1:0");
+        let address = admin_address(listener, node, true).ok_or_else(|| {
+            format!("`{ADMIN_LISTENER}` is not HOST:PORT; give the address as --admin")
+        })?;
+        Admin::guess(&address, node, *is_secured, connect, connect.timeout)
+    }
+}
+
+/// `address` with the host of `node`, if that is another name for it.
+fn by_name_of(node: &str, address: &str) -> Option<String> {
+    let named = format!(
+        "{}:{}",
+        node.rsplit_once(':')?.0,
+        address.rsplit_once(':')?.1
+    );
+    let targets: Vec<_> = address.to_socket_addrs().ok()?.collect();
+    let is_same = named
+        .to_socket_addrs()
+        .ok()?
+        .any(|it| targets.contains(&it));
+    (is_same && named != address).then_some(named)
 }
 
 impl Admin {
+    /// Asks at an address from the settings. `node` is the advertised one, which a certificate is likely to name.
+    fn guess(
+        address: &str,
+        node: &str,
+        is_secured: bool,
+        connect: &ConnectArgs,
+        timeout: Duration,
+    ) -> Result<Self, String> {
+        let scheme = if is_secured { "" } else { "http://" };
+        let ask = |address: &str| {
+            let client = AdminClient::guessed(&format!("{scheme}{address}"), connect);
+            let admin = Self::ask(client.map_err(reason)?, false, timeout);
+            admin.map_err(|it| with_login_advice(it, address))
+        };
+        match ask(address) {
+            Err(error) if error.contains("not valid for name") => match by_name_of(node, address) {
+                Some(named) => ask(&named),
+                None => {
+                    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+                    Err(format!(
+                        "its certificate does not name {host}; give --admin NAME:{port} with a name from the certificate \
+                         that resolves to {host}, or add {host} to the certificate"
+                    ))
+                }
+            },
+            admin => admin,
+        }
+    }
+
     fn ask(client: AdminClient, is_named: bool, timeout: Duration) -> Result<Self, String> {
         let body = client.get("/v1/status", timeout)?;
         let status: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -273,10 +363,13 @@ impl Round<'_> {
             let host = host_of(node).unwrap_or(node);
             format!("its admin HTTP server listens on {listener} only; run this on {host}, or give a tunnel to it as --admin")
         })?;
-        let scheme = if settings.is_secured { "" } else { "http://" };
-        let client = AdminClient::guessed(&format!("{scheme}{address}"), self.connect);
-        let admin = Admin::ask(client.map_err(reason)?, false, self.time_left());
-        let admin = admin.map_err(|it| with_login_advice(it, &address))?;
+        let admin = Admin::guess(
+            &address,
+            node,
+            settings.is_secured,
+            self.connect,
+            self.time_left(),
+        )?;
         match admin.status["node_id"] == id {
             true => admin.of_cluster(self.cluster_id),
             false => Err(format!(

@@ -8,15 +8,18 @@ use std::time::Duration;
 use clap::Args;
 
 use super::archive::{Content, Part};
+use super::cluster::{AdminSettings, LocalAdmin};
 use super::redaction::Secrets;
-use super::{data_dir, in_parallel, log, reason};
+use super::{data_dir, in_parallel, log, reason, referenced};
 use crate::tuning::{self, host_report};
 use ringmain_base::text::printable;
+use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::load::{ExtraSources, written};
 use ringmain_config::secrets::HIDDEN;
 use ringmain_config::{BrokerConfig, Entries, Overrides};
 use ringmain_io::device::within;
-use ringmain_tools::command::one_line;
+use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
+use ringmain_tools::command::{Failure, one_line};
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "A node on this host")]
@@ -55,6 +58,26 @@ pub struct LocalNode {
     /// `None` if it does not load.
     config: Option<BrokerConfig>,
     pub data_dirs: Vec<PathBuf>,
+    pub admin: Option<LocalAdmin>,
+}
+
+/// A pipe would be empty after the first of several reads, or never end.
+fn check_files(overrides: &Overrides) -> Result<(), String> {
+    for (option, path) in [
+        ("--config", &overrides.config),
+        ("--tune-profile", &overrides.profile),
+    ] {
+        let is_irregular = |it: &&PathBuf| {
+            it.starts_with("/dev/stdin") || it.metadata().is_ok_and(|it| !it.is_file())
+        };
+        if let Some(path) = path.as_ref().filter(is_irregular) {
+            return Err(format!(
+                "{} is not a regular file; save the settings to one, and give that as {option}",
+                printable(&path.to_string_lossy())
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl LocalArgs {
@@ -80,8 +103,15 @@ impl LocalArgs {
 
 impl LocalNode {
     /// `None` if no option describes one.
-    pub fn read(args: &LocalArgs, secrets: &mut Secrets) -> Option<Self> {
-        let options = Some(args.serve_options()).filter(|it| !it.is_empty())?;
+    pub fn read(
+        args: &LocalArgs,
+        timeout: Duration,
+        secrets: &mut Secrets,
+    ) -> Result<Option<Self>, Failure> {
+        let options = args.serve_options();
+        if options.is_empty() {
+            return Ok(None);
+        }
         let overrides = Overrides {
             config: args.config.clone(),
             profile: args.tune_profile.clone(),
@@ -95,8 +125,29 @@ impl LocalNode {
             environment: std::env::vars_os().collect(),
             reads_environment: args.kafka_env,
         };
+        let read = within(timeout, move || {
+            check_files(&overrides)?;
+            let entries = written::settings(&overrides, &extra);
+            let loaded = BrokerConfig::load_with(overrides, &extra, |_| false);
+            let config = loaded.ok().map(|(config, _)| config);
+            // These include what placeholders and a JAAS file stand for.
+            let resolved = match &config {
+                Some(config) => Vec::from_iter(config.settings.static_entries.clone()),
+                None => {
+                    referenced::values(&Vec::from_iter(entries.iter().map(|it| &it.what)), &extra)
+                }
+            };
+            Ok::<_, String>((entries, config, resolved))
+        });
+        // Without its secrets, the log could not be redacted.
+        let read = read.map_err(|error| {
+            Failure::run(format!(
+                "cannot read the configuration, or a file that it names: {error}; give a copy on another disk as --config, or leave that out"
+            ))
+        })?;
+        let (entries, config, resolved) = read.map_err(Failure::usage)?;
         let (mut settings, mut shown) = (String::new(), Entries::new());
-        for mut entry in written::settings(&overrides, &extra) {
+        for mut entry in entries {
             let line = secrets.shown_line(&entry.what);
             if !line.ends_with(HIDDEN) {
                 shown.insert(entry.what.key.clone(), entry.what.value.clone());
@@ -111,18 +162,16 @@ impl LocalNode {
                 settings += &format!("{}\n", printable(&option));
             }
         }
-        let loaded = BrokerConfig::load_with(overrides, &extra, |_| false);
-        let config = loaded.ok().map(|(config, _)| config);
-        // These include what placeholders and a JAAS file stand for.
-        for (key, value) in config.iter().flat_map(|it| &it.settings.static_entries) {
+        for (key, value) in &resolved {
             secrets.shown_value(key, value);
         }
-        Some(Self {
+        Ok(Some(Self {
             options,
             settings,
             data_dirs: data_dirs(config.as_ref(), args.data_dir.as_ref(), &shown),
+            admin: admin(config.as_ref(), &shown),
             config,
-        })
+        }))
     }
 
     pub fn collect(&self, timeout: Duration) -> Vec<Part> {
@@ -167,6 +216,28 @@ impl LocalNode {
         let report = report.map_err(|error| format!("cannot check the host: {error}"))?;
         report.map(Content::Json)
     }
+}
+
+/// Only if the settings name one: the default port may be another node's. `written` is used if they do not load.
+fn admin(config: Option<&BrokerConfig>, written: &Entries) -> Option<LocalAdmin> {
+    let entries = config.map_or(written, |it| &it.settings.static_entries);
+    let listener = entries
+        .get(ADMIN_LISTENER)
+        .filter(|it| !it.ends_with(":0"))?;
+    let id = entries.get("node.id").and_then(|it| it.parse().ok());
+    let advertised = config.and_then(|it| it.advertised.as_ref());
+    Some(LocalAdmin {
+        id: config.map(|it| it.node_id.0.into()).or(id),
+        advertised: advertised
+            .filter(|it| !it.is_wildcard())
+            .map(ToString::to_string),
+        settings: AdminSettings {
+            listener: listener.clone(),
+            is_secured: entries
+                .get(SECURITY_LISTENER)
+                .is_some_and(|it| !it.is_empty()),
+        },
+    })
 }
 
 /// `written` is used if the configuration does not load.

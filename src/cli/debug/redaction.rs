@@ -60,11 +60,10 @@ pub fn public_value<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let plain = units::plain_broker_value(key, value);
     let is_valid = plain.is_ok_and(|it| setting.parse(&it).is_ok())
         || (is_number && value.parse::<f64>().is_ok());
-    // Credentials without a scheme have no shape that could be found later.
-    let has_credentials = is_address(setting) && value.contains(['@', '?']);
     let is_public = is_valid
         && !is_secret(setting)
-        && !has_credentials
+        && !has_credentials(setting, value)
+        && !has_comment(value)
         && !assigns_secret(value)
         && !value.contains('\n');
     (is_public || setting.default == Some(value)).then_some(value)
@@ -72,6 +71,38 @@ pub fn public_value<'a>(key: &str, value: &'a str) -> Option<&'a str> {
 
 fn is_secret(setting: &Setting) -> bool {
     setting.kind == Kind::Password || ALSO_SECRET.contains(&setting.name)
+}
+
+/// Credentials without a scheme have no shape that could be found later.
+fn has_credentials(setting: &Setting, value: &str) -> bool {
+    // Such as `User:alice@REALM`.
+    let has_principals = setting.name == "super.users" || setting.name.ends_with(".rules");
+    // Unlike the `a:9093,2` in a list of voters.
+    let is_user_info = |text: &str| {
+        let last = text.rsplit(',').next().unwrap_or_default();
+        text.contains(':') && last.trim().parse::<u32>().is_err()
+    };
+    (is_address(setting) && value.contains(['@', '?']))
+        || (!has_principals && value.rsplit('@').skip(1).any(is_user_info))
+}
+
+/// The user-info and the query of each address in the value.
+fn credentials(value: &str) -> impl Iterator<Item = &str> {
+    let before_hosts = value.rsplit('@').skip(1);
+    let user_info = before_hosts.filter_map(|it| it.rsplit("://").next());
+    user_info.chain(value.split_once('?').map(|it| it.1))
+}
+
+/// In a properties file, it becomes part of the value.
+fn has_comment(value: &str) -> bool {
+    value.contains(" #") || value.contains("\t#")
+}
+
+fn is_url_with_credentials(value: &str) -> bool {
+    let scheme = value.split_once("://").map(|it| it.0);
+    scheme.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric()))
+        && value.contains(['@', '?'])
+        && !value.contains(char::is_whitespace)
 }
 
 fn is_address(setting: &Setting) -> bool {
@@ -119,7 +150,10 @@ impl Secrets {
             return self.hide("", value).to_owned();
         }
         let value = match written.is_malformed {
-            true => self.hide(key, value),
+            true => {
+                self.add_malformed(value);
+                self.hide(key, value)
+            }
             false => self.shown_value(key, value),
         };
         format!("{key}={value}")
@@ -141,15 +175,37 @@ impl Secrets {
     }
 
     fn hide(&mut self, key: &str, value: &str) -> &'static str {
-        match families::setting_of(key).is_some_and(is_secret) {
-            true => self.add_certain(value),
-            false => self.possible.extend(self.quotable(value)),
+        let setting = families::setting_of(key);
+        let is_address = is_url_with_credentials(value)
+            || setting.is_some_and(|it| has_credentials(it, value) && !assigns_secret(value));
+        if setting.is_some_and(is_secret) {
+            self.add_certain(value);
+        } else if has_comment(value) {
+            self.add_malformed(value);
+        } else if is_address {
+            // The host and the port are no secrets, and other parts need them.
+            for text in credentials(value) {
+                self.add_certain(text);
+                if text.contains(':') && text.len() >= WORD_BYTES_MIN {
+                    self.certain.insert(text.to_owned());
+                }
+            }
+        } else {
+            self.possible.extend(self.quotable(value));
         }
         // That a password is empty can be the bug.
         if value.is_empty() && !key.is_empty() {
             ""
         } else {
             HIDDEN
+        }
+    }
+
+    /// A running node shows such a value in any part.
+    fn add_malformed(&mut self, value: &str) {
+        self.add_certain(value);
+        if has_comment(value) {
+            self.certain.insert(value.to_owned());
         }
     }
 
@@ -272,6 +328,10 @@ mod tests {
             ("log.retention.ms", "7d", true),
             ("num.partitions", "-5", true),
             ("controller.quorum.voters", "1@a:9093", true),
+            ("controller.quorum.voters", "1@a:9093,2@b:9093", true),
+            ("super.users", "User:alice@EXAMPLE.COM", true),
+            ("controller.quorum.bootstrap.servers", "u:a,b@a:9093", false),
+            ("broker.rack", "a # hunter2", false),
             ("retention.ms", "1000", true),
             ("num.partitions", "hunter2", false),
             ("ssl.keystore.pasword", "hunter2", false),
