@@ -198,9 +198,9 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
 fn a_damaged_leader_epoch_is_corrected_and_costs_no_record() {
     let Some(mut broker) = start() else { return };
     let data = &broker.data_dir().to_owned();
-    write(&broker, &["a", "b", "c"], 600_000);
+    write(&broker, &["a", "b", "c", "d"], 600_000);
     broker.stop();
-    let segments = [0, 1, 2].map(|base| segment(data, base));
+    let segments = [0, 1, 2, 3].map(|base| segment(data, base));
     let intact = segments.each_ref().map(|it| fs::read(it).unwrap());
     let listed = data.join("t-0/leader-epoch-checkpoint");
     let entries = fs::read(&listed).unwrap();
@@ -220,7 +220,7 @@ fn a_damaged_leader_epoch_is_corrected_and_costs_no_record() {
     assert_eq!(salvage(data, ""), []);
     assert!(segments.map(|it| fs::read(it).unwrap()) == intact);
     broker.start_again();
-    assert_serves(&broker, &[(0, "a"), (1, "b"), (2, "c")], 3);
+    assert_serves(&broker, &[(0, "a"), (1, "b"), (2, "c"), (3, "d")], 4);
 }
 
 #[test]
