@@ -1,7 +1,10 @@
 //! Reads chosen records whole, as the JSON lines of `consume --json`. It gives all of them or fails.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
+
+use bytes::BufMut;
 
 use super::{SCAN_TIME_MAX, Scan, Span, Visitor};
 use crate::ClientError;
@@ -9,7 +12,7 @@ use crate::record_json::PrintedRecord;
 use ringmain_protocol::contents::RecordContents;
 
 const EXPORT_TIME_MAX: Duration = Duration::from_secs(20);
-/// No further record is taken once the lines have this size.
+/// Of all lines together.
 const EXPORT_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +41,7 @@ struct Export {
     /// The offsets that have no line yet.
     wanted: BTreeSet<i64>,
     lines: Vec<(i64, Vec<u8>)>,
+    is_too_large: bool,
 }
 
 impl Visitor for Export {
@@ -46,19 +50,26 @@ impl Visitor for Export {
     }
 
     fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
-        if scan.exported_bytes >= EXPORT_BYTES_MAX {
-            return false;
-        }
         if self.wanted.remove(&record.offset.0) {
             let printed =
                 PrintedRecord::new(&scan.topic.name, self.span.position.partition, record);
-            let mut line = serde_json::to_vec(&printed).expect("any record can be JSON");
-            line.push(b'\n');
+            let Ok(line) = line_within(&printed, EXPORT_BYTES_MAX - scan.exported_bytes) else {
+                self.is_too_large = true;
+                return false;
+            };
             scan.exported_bytes += line.len();
             self.lines.push((record.offset.0, line));
         }
         true
     }
+}
+
+/// Fails as soon as the line exceeds `bytes_max`: escapes can make it six times the size of the record.
+fn line_within(record: &PrintedRecord<'_>, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let mut writer = Vec::new().limit(bytes_max).writer();
+    serde_json::to_writer(&mut writer, record)?;
+    writer.write_all(b"\n")?;
+    Ok(writer.into_inner().into_inner())
 }
 
 impl Scan<'_> {
@@ -68,15 +79,15 @@ impl Scan<'_> {
         let mut pending = self.plan_export(records)?;
         let mut lines = BTreeMap::new();
         while !pending.is_empty() {
-            if self.exported_bytes >= EXPORT_BYTES_MAX {
-                return Err(ExportError::TooLarge);
-            }
             if Instant::now() >= deadline {
                 return Err(ExportError::TooSlow);
             }
             // The limits of a page apply to each round.
             (self.budget.bytes, self.budget.deadline) = (0, Instant::now() + SCAN_TIME_MAX);
             self.round(&mut pending)?;
+            if pending.iter().any(|it| it.is_too_large) {
+                return Err(ExportError::TooLarge);
+            }
             for export in &mut pending {
                 let partition = export.span.position.partition;
                 let taken = export.lines.drain(..);
@@ -106,6 +117,7 @@ impl Scan<'_> {
                 span: self.span(place, offset, offset),
                 wanted: BTreeSet::new(),
                 lines: Vec::new(),
+                is_too_large: false,
             });
             export.wanted.insert(offset);
             export.span.position.offset = export.span.position.offset.min(offset);

@@ -184,6 +184,7 @@ fn every_kind_of_log_is_read_within_limits() {
         .start();
     let http = Http::of_broker(&broker);
     codecs_and_large_records(&broker, &http);
+    an_export_counts_escapes_towards_its_limit(&broker, &http);
     a_search_through_much_data(&broker, &http);
     compacted_and_deleted_records(&broker, &http);
     transactions(&broker, &http);
@@ -223,6 +224,20 @@ fn codecs_and_large_records(broker: &Broker, http: &Http) {
     let page = read(http, "large", "from=70");
     assert_eq!(values(&page), ["after"]);
     assert_says(&page["errors"][0], "ringmain consume");
+}
+
+fn an_export_counts_escapes_towards_its_limit(broker: &Broker, http: &Http) {
+    create(http, json!({"name": "escapes"}));
+    // A NUL takes six bytes as JSON.
+    let nuls = "\0".repeat(11 << 20);
+    let batch = Batch::of(&["small", &nuls]).compression(batch::ZSTD);
+    produce_ok(&mut broker.wire(), "escapes", 0, batch.build());
+    let export = |offset: i64| {
+        let records = json!({"records": [{"partition": 0, "offset": offset}]});
+        http.post("/v1/topics/escapes/records/export", records)
+    };
+    assert_says(&export(1).error(413), "exceed 64 MiB");
+    assert_eq!(export(0).ok()["value"], "small");
 }
 
 fn a_search_through_much_data(broker: &Broker, http: &Http) {
