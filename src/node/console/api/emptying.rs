@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::slice;
 
 use axum::http::StatusCode;
-use kafka_protocol::ResponseError::PolicyViolation;
+use kafka_protocol::ResponseError::{PolicyViolation, TopicAuthorizationFailed};
 use serde::Serialize;
 
 use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
@@ -54,8 +54,8 @@ pub(super) async fn empty(
         }
         let outcome = delete_all(cluster, &topic)?;
         match outcome.failure {
-            Some(error) if outcome.deleted == 0 => Err(error),
-            // The audit log must have a partial deletion too.
+            Some(error) if outcome.deleted == 0 && !outcome.is_uncertain => Err(error),
+            // The audit log must have a partial deletion too, and a possible one.
             _ => Ok((name, outcome)),
         }
     };
@@ -64,12 +64,17 @@ pub(super) async fn empty(
         deleted,
         left,
         failure,
+        is_uncertain,
     } = outcome;
     let Some(failure) = failure else {
         return Ok(Json(Emptied { name, deleted }));
     };
+    let state = match is_uncertain {
+        true => "may be only partly emptied: deleted at least",
+        false => "is only partly emptied: deleted",
+    };
     let message = format!(
-        "`{name}` is only partly emptied: deleted {}, but {} may still have records ({}): {}",
+        "`{name}` {state} {}, but {} may still have records ({}): {}",
         counted(deleted, "record"),
         counted(left.len() as u64, "partition"),
         listed(left.iter().take(NAMED_MAX), left.len()),
@@ -88,6 +93,8 @@ struct Outcome {
     left: Vec<i32>,
     /// Why one of them is not.
     failure: Option<ApiError>,
+    /// More records than `deleted` may be gone.
+    is_uncertain: bool,
 }
 
 /// Goes on without the partitions that are offline.
@@ -107,6 +114,7 @@ fn delete_all(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Outcome, ApiEr
     let mut outcome = Outcome {
         deleted: 0,
         left: Vec::new(),
+        is_uncertain: !ends.is_empty() && result.as_ref().is_err_and(may_have_deleted),
         failure: result.err().map(|it| refusal(&topic.name, it)),
     };
     for (partition, range) in ranges {
@@ -125,6 +133,13 @@ fn delete_all(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Outcome, ApiEr
         }
     }
     Ok(outcome)
+}
+
+/// A leader deletes before it waits for its followers, and a retry hides how the earlier attempts ended.
+/// So only a refusal of the whole topic shows that nothing was deleted.
+fn may_have_deleted(error: &ClientError) -> bool {
+    let refusals = [PolicyViolation.code(), TopicAuthorizationFailed.code()];
+    !matches!(error, ClientError::Refused { code, .. } if refusals.contains(code))
 }
 
 fn refusal(name: &str, error: ClientError) -> ApiError {
