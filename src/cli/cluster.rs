@@ -201,9 +201,12 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     let info = cluster.info()?;
     let home = cluster.home().address().to_owned();
     // The rest of the report matters most when this fails.
-    let running = availability::connect_apart(&cluster, &home)
-        .and_then(|mut it| it.reassignments())
-        .ok();
+    let running = match args.json {
+        // `is_healthy` depends on the list, so it gets the whole of `--timeout`.
+        true => cluster.home().reassignments(),
+        false => availability::connect_apart(&cluster, &home).and_then(|mut it| it.reassignments()),
+    };
+    let running = running.ok();
     let (mut disk_problems, mut remote_problems) = (Vec::new(), Vec::new());
     let found = locate(args.admin.as_deref(), &args.connect, &mut cluster)?;
     let (mut nodes, mut missing_records) = (None, Vec::new());

@@ -1,6 +1,6 @@
-//! The text of `ringmain cluster status` while nodes are dead.
+//! The text of `ringmain cluster status` while nodes are dead or unreachable, and its advice on stopping them.
 
-use crate::harness::node::ADMIN_PORT;
+use crate::harness::node::{ADMIN_PORT, INTERNAL_PORT};
 use crate::harness::{Cluster, wait_for};
 
 /// The lines of a terminal.
@@ -77,4 +77,58 @@ fn the_status_opens_with_the_dead_nodes_and_fits_a_screen() {
     }
     assert!(!text.contains("can be stopped"), "{text}");
     assert!(text.lines().count() <= SCREEN, "{text}");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_node_that_only_other_nodes_reach_is_a_problem() {
+    let mut cluster = Cluster::configure(3, None, &[]);
+    let [closed, internal] = [ADMIN_PORT + 1, INTERNAL_PORT].map(|it| cluster[3].address(it));
+    let advertised = format!("PLAINTEXT://{closed},INTERNAL://{internal}");
+    cluster[3].set("advertised.listeners", &advertised);
+    cluster.revive();
+    cluster.wait_healthy();
+    let line = format!("cluster status --admin {}", cluster[1].address(ADMIN_PORT));
+    let warning = format!("WARNING: Node 3 runs, but this host cannot reach it at {closed}: ");
+    let parts = [&warning, "advertised.listeners", "3 of 3 brokers up"];
+    let text = wait_status(&cluster, &line, &parts);
+    assert!(!text.contains("no problems"), "{text}");
+    assert!(!text.contains("are served"), "{text}");
+
+    cluster[3].stop();
+    cluster[3].unset("advertised.listeners");
+    cluster[3].start();
+    wait_status(&cluster, &line, &["no problems"]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn dedicated_controllers_can_be_stopped_safely_in_both_views() {
+    let mut cluster = Cluster::configure(4, None, &[]);
+    cluster.dedicate_controllers(1);
+    cluster.revive();
+    cluster.wait_healthy();
+    for asked in [1, 2] {
+        let admin = cluster[asked].address(ADMIN_PORT);
+        let line = format!("cluster status --admin {admin}");
+        wait_status(&cluster, &line, &["nodes 1, 2, 3, 4 can be stopped safely"]);
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_advice_agrees_with_the_stop_checks_if_another_node_may_stop() {
+    let mut cluster = Cluster::configure(5, None, &[]);
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.create("five", &[1, 2, 3, 4, 5], &[]);
+    cluster[5].kill();
+    let line = format!("cluster status --admin {}", cluster[1].address(ADMIN_PORT));
+    let parts = [
+        "five-0: not in sync: broker 5",
+        "Before you stop another node, check that it is safe.",
+        "nodes 1, 2, 3, 4 can be stopped safely",
+    ];
+    let text = wait_status(&cluster, &line, &parts);
+    assert!(!text.contains("Stop no further"), "{text}");
 }

@@ -12,6 +12,7 @@ use super::Report;
 use super::replication::Replication;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::{Client, ClientError, Cluster, ClusterInfo, TopicInfo};
+use ringmain_services::admin::cluster::{BrokerRow, BrokerState};
 
 /// A controller that takes longer counts as absent.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,20 +25,31 @@ pub(super) struct Availability {
     pub fenced: BTreeMap<i32, Option<String>>,
     /// The other brokers that do not respond, with the reason.
     pub unreachable: BTreeMap<i32, String>,
-    /// The brokers that have responded.
-    pub responsive: BTreeSet<i32>,
+    /// The brokers that respond to other nodes, but not to this host, with the reason.
+    pub unreachable_from_here: BTreeMap<i32, String>,
+    /// The nodes that have responded or, of those that this command does not contact, that a controller has as active.
+    pub running: BTreeSet<i32>,
     pub lacks_controller: bool,
     pub under_min_isr_partitions: Vec<String>,
 }
 
 impl Availability {
-    pub fn of(replication: &Replication) -> Self {
+    /// `uncontacted` are the brokers that are not fenced and to which this command does not connect.
+    pub fn of(replication: &Replication, uncontacted: &[BrokerRow]) -> Self {
         let fenced = replication.fenced_brokers.iter();
+        let lacks_controller = replication.quorum.controller.is_none();
+        let controllers = replication.dedicated_controllers.iter();
+        let active = controllers.filter(|it| it.state == BrokerState::Active);
+        let active = active
+            .map(|it| it.id)
+            .chain(uncontacted.iter().map(|it| it.id));
         Self {
             fenced: fenced
                 .map(|it| (it.id, Some(it.address.clone())))
                 .collect_compact(),
-            lacks_controller: replication.quorum.controller.is_none(),
+            // Only a controller can record that a node is down.
+            running: active.filter(|_| !lacks_controller).collect_compact(),
+            lacks_controller,
             under_min_isr_partitions: replication.under_min_isr_partitions.clone(),
             ..Self::default()
         }
@@ -52,7 +64,7 @@ impl Availability {
         mut failed: BTreeMap<i32, ClientError>,
     ) -> Self {
         let mut found = match (&report.replication, &report.node) {
-            (Some(replication), _) => Self::of(replication),
+            (Some(replication), _) => Self::of(replication, &[]),
             // It runs alone.
             (None, Some(_)) => Self::default(),
             (None, None) => connect_apart(cluster, home)
@@ -67,9 +79,14 @@ impl Availability {
                 let mut problems = problems.iter().filter(|it| it.node_id == Some(id));
                 !problems.any(|it| matches!(&*it.kind, "node_unreachable" | "node_down"))
             });
-            match failed.remove(&id).filter(|_| !is_reached_by_peer) {
-                Some(error) => drop(found.unreachable.insert(id, reason(&error))),
-                None => drop(found.responsive.insert(id)),
+            match failed.remove(&id).map(|it| reason(&it)) {
+                Some(reason) if !is_reached_by_peer => drop(found.unreachable.insert(id, reason)),
+                reason => {
+                    found
+                        .unreachable_from_here
+                        .extend(reason.map(|it| (id, it)));
+                    found.running.insert(id);
+                }
             }
         }
         found

@@ -49,7 +49,7 @@ pub(super) fn report(args: &StatusArgs) -> Result<Option<Report>, Failure> {
         ..Report::default()
     };
     let replication = Replication::new(cluster, status.stop_checks);
-    report.availability = Availability::of(&replication);
+    report.availability = Availability::of(&replication, &report.brokers);
     report.add_replication(replication);
     Ok(Some(report))
 }

@@ -83,10 +83,9 @@ pub(super) fn find(report: &Report) -> Vec<Entry<'_>> {
 
 fn of_nodes(report: &Report) -> Vec<Problem> {
     let (availability, replication) = (&report.availability, report.replication.as_ref());
-    let live = report
-        .brokers
-        .iter()
-        .find(|it| !availability.is_down(it.id));
+    let live = report.brokers.iter().find(|it| {
+        !availability.is_down(it.id) && !availability.unreachable_from_here.contains_key(&it.id)
+    });
     let commands = Commands::new(live.map(|it| &*it.address));
     let voters = replication.map_or(&[][..], |it| &it.quorum.voters);
     let mut found = Vec::new();
@@ -114,16 +113,22 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
             }
             found.push(problem);
         }
+        if let Some(reason) = availability.unreachable_from_here.get(&broker.id) {
+            let (id, address) = (broker.id, &broker.address);
+            found.push(Problem::new(
+                Warning,
+                "node_unreachable",
+                format!("Node {id} runs, but this host cannot reach it at {address}: {reason}"),
+                "Check the route from this host, or the node's advertised.listeners.".to_owned(),
+            ));
+        }
     }
     found
 }
 
 /// A partition is listed once, under the worst that is true of it.
 fn of_partitions(report: &Report) -> Vec<Entry<'_>> {
-    let below = report.availability.under_min_isr_partitions.iter();
-    let below: BTreeSet<&String> = below.collect_compact();
-    let (below, behind): (Vec<_>, Vec<_>) =
-        (report.under_replicated_partitions.iter()).partition(|it| below.contains(&it.partition));
+    let (below, behind) = split_at_min_isr(report);
     let offline = report.offline_partitions.iter().collect();
     let wait = format!("{UNDER_REPLICATED_ACTION}.");
     let kinds = [
@@ -140,6 +145,13 @@ fn of_partitions(report: &Report) -> Vec<Entry<'_>> {
         });
     }
     found
+}
+
+/// The under-replicated partitions that are below min.insync.replicas, and the others.
+fn split_at_min_isr(report: &Report) -> (Vec<&Trouble>, Vec<&Trouble>) {
+    let below = report.availability.under_min_isr_partitions.iter();
+    let below: BTreeSet<&String> = below.collect_compact();
+    (report.under_replicated_partitions.iter()).partition(|it| below.contains(&it.partition))
 }
 
 fn causes(mut troubles: Vec<&Trouble>) -> Vec<Cause<'_>> {
@@ -161,13 +173,11 @@ fn is_new(report: &Report, problem: &Reported) -> bool {
     let node = problem.node_id;
     let is_of_other_node = node != report.node.as_ref().map(|it| it.node_id);
     match &*problem.kind {
-        "no_controller"
-        | "node_down"
-        | "leaderless_partitions"
-        | "under_min_isr_partitions"
-        | "under_replicated_partitions"
-        | "zookeeper_ignored"
-        | missing_records::KIND => false,
+        "no_controller" | "node_down" | "zookeeper_ignored" | missing_records::KIND => false,
+        // Metadata leaves out the topics that the user may not describe. The console counts them.
+        "leaderless_partitions" => report.offline_partitions.is_empty(),
+        "under_min_isr_partitions" => split_at_min_isr(report).0.is_empty(),
+        "under_replicated_partitions" => report.under_replicated_partitions.is_empty(),
         "node_unreachable" => node.is_some_and(|id| !report.availability.is_down(id)),
         "disk_failed" | "disk_stalled" | "disk_full" => !report
             .disk_problems

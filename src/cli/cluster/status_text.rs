@@ -105,7 +105,11 @@ impl Page<'_> {
                 counted(others.len() as u64, "more problem")
             ));
         }
-        if self.is_served() && problems.iter().all(|it| it.severity == Severity::Warning) {
+        let are_reached = self.report.availability.unreachable_from_here.is_empty();
+        if self.is_served()
+            && are_reached
+            && problems.iter().all(|it| it.severity == Severity::Warning)
+        {
             lines.push("all partitions are served".to_owned());
         }
         paragraph(&lines)
@@ -244,7 +248,7 @@ impl Page<'_> {
         paragraph(&lines)
     }
 
-    /// A dead node passes the check, since stopping it changes nothing. So a yes is shown only for one that has responded.
+    /// A dead node passes the check, since stopping it changes nothing. So a yes is shown only for one that is known to run.
     fn stop_checks(&mut self, replication: &Replication) -> Vec<String> {
         let availability = &self.report.availability;
         let is_fenced = |id| {
@@ -255,7 +259,7 @@ impl Page<'_> {
         let mut nodes: BTreeMap<&[String], Vec<i32>> = BTreeMap::new();
         for check in &replication.stop_checks {
             let is_shown = match check.can_stop {
-                true => availability.responsive.contains(&check.node),
+                true => availability.running.contains(&check.node),
                 false => !availability.is_down(check.node) && !is_fenced(check.node),
             };
             if is_shown {

@@ -10,8 +10,7 @@ pub const UNDER_MIN_ISR: &str = "below min.insync.replicas, where acks=all fails
 pub const UNDER_REPLICATED: &str = "with a replica that is not in sync";
 
 pub const UNDER_MIN_ISR_ACTION: &str = "Start the nodes that are down, or free their disks.";
-pub const UNDER_REPLICATED_ACTION: &str =
-    "Stop no further node. Replicas catch up by themselves when their node runs";
+pub const UNDER_REPLICATED_ACTION: &str = "Before you stop another node, check that it is safe. Replicas catch up by themselves when their node runs";
 
 /// The worst is the lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
