@@ -382,7 +382,11 @@ impl Report {
             all: args.all,
             cores: args.cores,
         };
-        print_result(args.json, self, || status_text::text(self, detail))
+        // Also the nodes suggest commands. With only an address, those would lack the profile's credentials.
+        let options = format!("{} --bootstrap ", args.connect.config.profile_option());
+        print_result(args.json, self, || {
+            status_text::text(self, detail).replace(" --bootstrap ", &options)
+        })
     }
 
     fn add_settings(&mut self, settings: Vec<BrokerSetting>) {

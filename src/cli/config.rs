@@ -212,7 +212,11 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
     args.connect.target(&mut cluster).announce();
     let altered = cluster.alter_broker_configs(scope, &changes);
     match scope {
-        Scope::Group(_) => surprises::warn_of_group_settings(&mut cluster, set),
+        Scope::Group(_) => surprises::warn_of_group_settings(
+            &mut cluster,
+            set,
+            &args.connect.config.profile_option(),
+        ),
         _ => surprises::warn_of_broker_settings(&mut cluster, set, altered.is_ok()),
     }
     altered?;

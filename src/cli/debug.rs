@@ -27,7 +27,7 @@ use local::{LocalArgs, LocalNode};
 use redaction::Secrets;
 use ringmain_base::text::{counted, listed, printable};
 use ringmain_base::units::show_bytes;
-use ringmain_tools::command::ConnectArgs;
+use ringmain_tools::command::{ConnectArgs, tell};
 use ringmain_tools::output::print_result;
 
 /// Collect information for a bug report.
@@ -77,16 +77,26 @@ struct BundleArgs {
 }
 
 pub fn run(args: DebugArgs) -> Result<(), Failure> {
-    let DebugCommand::Bundle(args) = args.command;
+    let DebugCommand::Bundle(mut args) = args.command;
     let now = Timestamp::now();
     let named = format!("ringmain-bundle-{}", now.strftime("%Y%m%dT%H%M%SZ"));
     let path = args.output.unwrap_or(format!("{named}.tar.gz").into());
-    let admins = cluster::named_admins(&args.admin, &args.connect)?;
     let mut secrets = Secrets::new();
     secrets.add_client(&args.connect.config.properties());
     secrets.add_environment(std::env::vars_os());
     let timeout = args.connect.timeout;
     let local = LocalNode::read(&args.local, timeout, &mut secrets)?;
+    if local.is_some() {
+        args.connect.config.forget_current_profile();
+    }
+    if let Some(name) = args.connect.config.profile() {
+        tell(&format!("collecting from the cluster of profile `{name}`"));
+    }
+    if args.admin.is_empty() {
+        args.admin
+            .extend(args.connect.config.admin().map(str::to_owned));
+    }
+    let admins = cluster::named_admins(&args.admin, &args.connect)?;
     let data_dirs = local.as_ref().map_or(&[][..], |it| &it.data_dirs);
     let destination = Destination::check(&path, data_dirs)?;
 

@@ -206,6 +206,7 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         ));
     }
     let mut cluster = args.common.connect.connect()?;
+    args.common.connect.target(&mut cluster).announce();
     apply(&mut cluster, &args.common, Row { entity, quotas }, true)
 }
 

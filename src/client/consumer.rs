@@ -349,7 +349,12 @@ impl Reader {
                     .find(|stretch| stretch.partition == fetched.partition);
                 if let Some(stretch) = stretch {
                     let records = body.slice(fetched.records.clone());
+                    let from = stretch.next;
                     self.take(&mut client, fetched, records, stretch, events)?;
+                    // The reader may have taken long, and the next partition may have an error.
+                    if stretch.next > from {
+                        *retry = self.new_retry();
+                    }
                 }
             }
             if !is_drained || stretches.iter().all(|it| it.end.is_none()) {

@@ -440,3 +440,25 @@ fn a_profiles_credentials_reach_its_own_servers_and_no_other() {
     .ok();
     home.run("topic list --profile java").ok();
 }
+
+#[test]
+fn advice_and_bundles_keep_to_the_cluster_that_was_meant() {
+    let (home, broker) = (Home::new(), Broker::start());
+    let (address, admin) = (broker.bootstrap(), &broker.ready().admin);
+    home.run(&format!("profile create prod -b {address} --admin {admin}"))
+        .ok();
+    let set = "config set --group g errors.deadletterqueue.topic.name=dlq.g --profile prod";
+    let said = succeeded(home.run(set)).stderr;
+    let advice = said.split("`ringmain ").nth(1).expect(&said);
+    succeeded(home.run(advice.split('`').next().unwrap()));
+    assert!(!succeeded(home.run(set)).stderr.contains("dropped"));
+
+    let bundle = succeeded(home.run("debug bundle --profile prod --json"));
+    assert!(
+        bundle.stderr.contains("profile `prod`"),
+        "{}",
+        bundle.stderr
+    );
+    let parts = bundle.json()["parts"].to_string();
+    assert!(parts.contains("metrics"), "{parts}");
+}

@@ -51,6 +51,7 @@ pub(super) fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
         running.retain(|(name, _), _| name == topic);
     }
     if args.cancel {
+        args.connect.target(&mut cluster).announce();
         submit(
             &mut cluster,
             &running.keys().map(|it| (it, None)).collect::<Vec<_>>(),

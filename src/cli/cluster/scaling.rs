@@ -84,17 +84,20 @@ pub(super) fn decommission(
         snapshot.has_replica(it, id)
     })?;
     if !moves.dry_run {
-        let steps = &mut report.next_steps;
+        let (steps, profile) = (
+            &mut report.next_steps,
+            target.connect.config.profile_option(),
+        );
         let voters = cluster
             .with_failover(|it| it.home().describe_quorum())?
             .voters;
         steps.extend(
             voters
                 .contains(&id)
-                .then(|| format!("ringmain cluster remove-voter {id}")),
+                .then(|| format!("ringmain cluster remove-voter {id}{profile}")),
         );
         steps.extend(is_up.then(|| format!("stop node {id}")));
-        steps.push(format!("ringmain cluster unregister {id}"));
+        steps.push(format!("ringmain cluster unregister {id}{profile}"));
     }
     report.print(moves.json)
 }

@@ -23,14 +23,18 @@ pub(super) fn warn_of_broker_settings(
 }
 
 /// A group's setting has no effect if the broker setting that it overrides has none.
-pub(super) fn warn_of_group_settings(cluster: &mut Cluster, settings: &[(String, String)]) {
+pub(super) fn warn_of_group_settings(
+    cluster: &mut Cluster,
+    settings: &[(String, String)],
+    profile_option: &str,
+) {
     warn_of_inert(cluster, settings, |key| {
         families::setting_of(&format!("group.{key}"))
     });
     let topics = settings.iter().filter(|(key, _)| key == DEAD_LETTER_TOPIC);
     for topic in topics.map(|(_, it)| it.trim()).filter(|it| !it.is_empty()) {
         // The user may lack the rights to check.
-        if let Ok(Some(advice)) = dead_letter_advice(cluster, topic) {
+        if let Ok(Some(advice)) = dead_letter_advice(cluster, topic, profile_option) {
             tell(&format!(
                 "warning: dead letters are dropped until you {advice}"
             ));
@@ -39,12 +43,18 @@ pub(super) fn warn_of_group_settings(cluster: &mut Cluster, settings: &[(String,
 }
 
 /// What it takes for brokers to write dead letters to the topic.
-fn dead_letter_advice(cluster: &mut Cluster, topic: &str) -> Result<Option<String>, ClientError> {
+fn dead_letter_advice(
+    cluster: &mut Cluster,
+    topic: &str,
+    profile_option: &str,
+) -> Result<Option<String>, ClientError> {
     let mut setting = |name| cluster.broker_setting(name).map(|it| it?.value);
     let prefix = setting("errors.deadletterqueue.topic.name.prefix")?.unwrap_or_default();
     let is_created = setting("errors.deadletterqueue.auto.create.topics.enable")?;
     let is_true = |value: Option<String>| value.is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    let run = |verb| format!("run `ringmain topic {verb} {topic} -c {DEAD_LETTER_OPT_IN}=true`");
+    let run = |verb| {
+        format!("run `ringmain topic {verb} {topic} -c {DEAD_LETTER_OPT_IN}=true{profile_option}`")
+    };
     Ok(if !topic.starts_with(&prefix) {
         Some(format!("name a topic that starts with `{prefix}`"))
     } else if cluster.find_topic(topic)?.is_none() {

@@ -62,6 +62,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         false => plan(&node.disks, source, &args.to).map_err(Failure::run)?,
     };
     if !args.dry_run {
+        args.connect.target(&mut cluster).announce();
         let mut drain = Drain {
             mover: Mover {
                 cluster,

@@ -87,6 +87,7 @@ pub(super) fn run(args: &MoveArgs) -> Result<(), Failure> {
     let mut cancelled = mover::running(&node.disks, target);
     cancelled.retain(|name, _| held.binary_search(name).is_ok());
     if !args.dry_run {
+        args.connect.target(&mut cluster).announce();
         let mut mover = Mover {
             cluster,
             node: &node,

@@ -41,15 +41,19 @@ impl Target {
         let info = client.metadata_with_epochs(Some(&[name]), &mut |_, partition, epoch| {
             epochs.insert(partition, epoch);
         })?;
-        // The fetch itself reports a topic that is missing or forbidden.
+        // The fetch itself reports a topic that is forbidden.
+        let forbidden = ResponseError::TopicAuthorizationFailed.code();
+        let is_forbidden = info.topics.iter().any(|it| it.error_code == forbidden);
         let partitions = info.topics.iter().flat_map(|it| &it.partitions);
-        let mut led_by_others = partitions.filter(|it| it.leader_id != leader_id);
-        if let Some(moved) =
-            led_by_others.find(|it| stretches.iter().any(|own| own.partition == it.index))
-        {
-            let what = format!("cannot read partition {} of `{name}`", moved.index);
-            let code = ResponseError::NotLeaderOrFollower.code();
-            return Err(ClientError::refused(what, code, None));
+        let leaders = BTreeMap::from_iter(partitions.map(|it| (it.index, it.leader_id)));
+        for stretch in stretches.iter().filter(|_| !is_forbidden) {
+            let error = match leaders.get(&stretch.partition) {
+                Some(id) if *id == leader_id => continue,
+                Some(_) => ResponseError::NotLeaderOrFollower,
+                None => ResponseError::UnknownTopicOrPartition,
+            };
+            let what = format!("cannot read partition {} of `{name}`", stretch.partition);
+            return Err(ClientError::refused(what, error.code(), None));
         }
         Ok(Self {
             version,

@@ -265,6 +265,16 @@ impl CommandConfigArgs {
         Some(&self.profile.as_ref()?.name)
     }
 
+    /// What a suggested command needs at its end to use the same profile.
+    pub fn profile_option(&self) -> String {
+        (self.profile()).map_or(String::new(), |it| format!(" --profile {it}"))
+    }
+
+    /// For a command that is about this host, and so about no cluster that the command line does not name.
+    pub fn forget_current_profile(&mut self) {
+        self.profile.take_if(|it| !it.is_from_flag);
+    }
+
     /// The part that a profile has in the choice of the server, which the command line may not show.
     pub fn profile_note(&self) -> Option<String> {
         let Some(name) = self.profile() else {
