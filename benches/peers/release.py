@@ -1,4 +1,4 @@
-"""`run release`: the options and the tables of the comparison that docs/performance.md publishes.
+"""`run release`: the options and the tables of the long comparison with Kafka.
 
 Every round counts, and a ratio is that of the two medians in its row.
 """
