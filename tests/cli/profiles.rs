@@ -281,8 +281,8 @@ fn a_destructive_command_names_its_cluster() {
         .ok();
     home.run("topic create a").ok();
     succeeded(home.feed("produce a", "x\n"));
-    home.run("quota set --user al --producer-byte-rate 1000")
-        .ok();
+    let quota = succeeded(home.run("quota set --user al --producer-byte-rate 1000"));
+    assert!(quota.stderr.contains(&id), "{}", quota.stderr);
     let cluster = format!("cluster {id} at {address}");
 
     let shown = home.on_terminal("topic delete a", "n\n");

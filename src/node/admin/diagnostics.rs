@@ -12,8 +12,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::guard::is_local;
-use super::{ApiError, Peer};
-use crate::console;
+use super::{ApiError, Peer, check_origin, known_hosts};
 use ringmain_observability::logging::recent;
 use ringmain_services::admin::AdminState;
 use ringmain_services::tasks::spawn_blocking;
@@ -83,7 +82,7 @@ fn admit(state: &AdminState, peer: &Peer, path: &str, headers: &HeaderMap) -> Re
     let hosts = state.config().map(|config| {
         let listeners = config.client_listeners().into_iter();
         let advertised: Vec<_> = listeners.filter_map(|it| it.advertised).collect();
-        console::known_hosts(&config, &advertised)
+        known_hosts(&config, &advertised)
     });
-    console::check(&hosts.unwrap_or_default(), &Method::GET, path, headers)
+    check_origin(&hosts.unwrap_or_default(), &Method::GET, path, headers)
 }

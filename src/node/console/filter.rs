@@ -1,6 +1,5 @@
 //! What every request to the console passes: it keeps other web sites from using a visitor's browser against it.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -10,8 +9,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::time::timeout;
 
 use super::{ApiError, Console};
-use ringmain_config::{BrokerConfig, Endpoint};
-use ringmain_security::audit::shorten;
+use crate::admin::check_origin;
 
 /// Enough for a record of the default `max.message.bytes` in base64.
 pub(super) const BODY_BYTES_MAX: usize = 2 << 20;
@@ -57,47 +55,14 @@ fn timed_out() -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
 }
 
-/// The names that `Host` may have, beside addresses.
-pub(crate) fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String> {
-    let mut hosts = config.console().allowed_hosts;
-    hosts.push("localhost".to_owned());
-    let own = advertised.iter().chain([&config.admin]);
-    hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
-    hosts
-}
-
-pub(crate) fn check(
+fn check(
     hosts: &[String],
     method: &Method,
     path: &str,
     headers: &HeaderMap,
 ) -> Result<(), ApiError> {
+    check_origin(hosts, method, path, headers)?;
     let text = |name: &str| Some(headers.get(name)?.to_str().unwrap_or("?"));
-    let host = text("host").unwrap_or_default();
-    if !is_known_host(hosts, host) {
-        let message = format!(
-            "the console does not answer to the host `{}`; use an address, or add the name to `ringmain.console.allowed.hosts`",
-            shorten(host)
-        );
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_host", message));
-    }
-    // Other sites may link to the page.
-    let is_link =
-        method == Method::GET && path == "/" && text("sec-fetch-mode") == Some("navigate");
-    let is_own_site = matches!(text("sec-fetch-site"), None | Some("same-origin" | "none"));
-    // The scheme is not compared: a proxy may have ended TLS.
-    let is_own_origin = text("origin").is_none_or(|origin| {
-        let authority = origin.split_once("://").map(|it| it.1);
-        authority.is_some_and(|it| it.eq_ignore_ascii_case(host))
-    });
-    if !(is_link || is_own_site && is_own_origin) {
-        let message = "the request comes from another site; open the console itself, and let a proxy pass `Host` on unchanged";
-        return Err(ApiError::new(
-            StatusCode::FORBIDDEN,
-            "cross_origin",
-            message,
-        ));
-    }
     // A browser sends JSON, or DELETE, to another origin only after a preflight, which is refused above.
     let media_type = text("content-type").and_then(|it| it.split(';').next());
     if [Method::POST, Method::PUT, Method::PATCH].contains(method)
@@ -113,44 +78,5 @@ pub(crate) fn check(
     match length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok()) {
         Some(length) if length > BODY_BYTES_MAX => Err(super::extract::too_large()),
         _ => Ok(()),
-    }
-}
-
-/// DNS rebinding needs a name that the other site controls, so any address is fine.
-fn is_known_host(hosts: &[String], authority: &str) -> bool {
-    let name = match authority.rsplit_once(':') {
-        Some((name, port)) if port.parse::<u16>().is_ok() => name,
-        _ => authority,
-    };
-    let bracketed = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
-    bracketed.unwrap_or(name).parse::<IpAddr>().is_ok()
-        || hosts.iter().any(|it| it.eq_ignore_ascii_case(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_host_is_an_address_or_exactly_a_known_name() {
-        let hosts = ["kafka.example".to_owned()];
-        for host in [
-            "10.0.0.1",
-            "10.0.0.1:80",
-            "[::1]",
-            "[::1]:80",
-            "Kafka.Example:9644",
-        ] {
-            assert!(is_known_host(&hosts, host), "{host}");
-        }
-        for host in [
-            "",
-            "127.0.0.1.other.example",
-            "a.kafka.example",
-            "kafka.example.other.example",
-            "kafka.example:80@other.example",
-        ] {
-            assert!(!is_known_host(&hosts, host), "{host}");
-        }
     }
 }

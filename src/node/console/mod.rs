@@ -26,11 +26,10 @@ use axum::http::StatusCode;
 use axum::routing::any;
 use axum::{Router, middleware};
 
-use crate::admin::ApiError;
+use crate::admin::{ApiError, known_hosts};
 use crate::nodes::Nodes;
 use cookies::Logins;
 use extract::{Json, Path, Query};
-pub(crate) use filter::{check, known_hosts};
 pub(crate) use registry::Registry;
 use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_security::node::NodeSecurity;
