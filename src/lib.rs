@@ -1,7 +1,7 @@
 //! Ringmain: a Kafka-compatible broker for Linux. One core, one ring, one log.
 //!
-//! This library keeps the Rust paths of the releases. The code is in the `ringmain-*` crates, which are internal and
-//! have no stable API; `ARCHITECTURE.md` describes them.
+//! This library re-exports items for the integration tests and benchmarks. The code is in the `ringmain-*` crates, which
+//! `ARCHITECTURE.md` describes. None has a stable API.
 #![forbid(unsafe_code)]
 
 mod compat;

@@ -1,4 +1,4 @@
-//! The released Rust paths, each re-exported by name, so that nothing else of the inner crates becomes public.
+//! The paths by which the integration tests and benchmarks reach the inner crates.
 #![allow(deprecated)]
 
 mod adapters;
