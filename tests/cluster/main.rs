@@ -54,6 +54,7 @@ mod schemas;
 mod security;
 mod share_groups;
 mod silent_sockets;
+mod slow_disks;
 mod sole_replicas;
 mod startup;
 mod status;

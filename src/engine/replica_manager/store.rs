@@ -217,6 +217,14 @@ impl<R: Runtime> ReplicaManager<R> {
         self.stores().iter().find(|it| it.logs.get(key).is_some())
     }
 
+    /// The data directory in which this shard has the replica.
+    pub(crate) fn dir_with(&self, key: PartitionKey) -> Option<DirIndex> {
+        match self.stores() {
+            [only] => Some(only.dir),
+            _ => self.store_with(key).map(|it| it.dir),
+        }
+    }
+
     /// The store of this shard in the directory that the map gives the partition.
     pub(crate) fn store_for(&self, key: PartitionKey) -> Option<&Rc<Store<R>>> {
         let dir = self.0.routes.dir_of(key)?;

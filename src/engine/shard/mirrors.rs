@@ -411,6 +411,8 @@ impl PartitionCall for AppendMirrored {
         let shard = Rc::clone(shard);
         Box::pin(async move {
             let (mut replies, mut waits) = (Vec::with_capacity(items.len()), Vec::new());
+            let dir_of = |(key, _): &Self::Item| shard.replicas().dir_with(*key);
+            let dirs: Vec<_> = items.iter().filter_map(dir_of).collect();
             for (key, append) in items {
                 let (from, bytes) = (append.from, append.batches.len() as u64);
                 let partition = shard.resting(key).map_err(MirrorError::from);
@@ -440,7 +442,8 @@ impl PartitionCall for AppendMirrored {
                 }
             };
             let _ = executor::timeout(COMMIT_WAIT_MAX, committed).await;
-            shard.replicas().wait_for_room(|_| true).await;
+            let replicas = shard.replicas();
+            replicas.wait_for_room(|it| dirs.contains(&it.dir)).await;
             replies
         })
     }

@@ -1,4 +1,5 @@
-//! Copies the partitions that one broker of the source leads. The next fetch is under way while the shards append.
+//! Copies the partitions that one broker of the source leads to one data directory, so that a slow disk holds up no other.
+//! The next fetch is under way while the shards append.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +22,15 @@ use ringmain_client::topics::EARLIEST;
 use ringmain_client::{Client, ClientError};
 use ringmain_cluster::controller::links::LinkCommand;
 use ringmain_cluster::links::{FirstCopy, Stop};
+use ringmain_cluster::log_dirs::DirIndex;
 use ringmain_engine::partition::PartitionError;
 use ringmain_engine::partition::mirror::{Cursor, MirrorAppend, MirrorRules, Refusal, SourceRead};
 use ringmain_engine::shard::mirrors::PendingAppends;
 use ringmain_storage::BatchView;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// A fetcher holds two responses at most. One is larger only if its first batch is.
+/// Divided among a node's disks, down to [`PARTITION_BYTES`]. A fetcher holds two responses at most. One is larger only if its
+/// first batch is.
 const FETCH_BYTES: u64 = 8 << 20;
 const PARTITION_BYTES: u64 = 2 << 20;
 /// Above Kafka's default `socket.request.max.bytes`, which bounds a batch.
@@ -40,6 +43,15 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(5);
 const REPORTED_QUOTA_PAUSE_MIN: Duration = Duration::from_secs(1);
 pub(super) const RETRY_TIME: Duration = Duration::from_millis(200);
 const LASTING_RETRY_TIME: Duration = Duration::from_secs(3);
+
+/// What a fetcher copies from and to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FetcherId {
+    /// Of the source's leader.
+    pub address: String,
+    /// `None` for replicas that have no directory yet.
+    pub dir: Option<DirIndex>,
+}
 
 #[derive(Debug, Clone)]
 pub(super) struct Assigned {
@@ -131,12 +143,14 @@ struct Fetcher<'a> {
     retentions: TombstoneRetentions,
     session: FetchSession,
     round: u64,
+    disk_count: u64,
     /// Bytes and offsets of this round.
     copied: (u64, u64),
 }
 
-/// Returns when the broker leads none of this node's partitions any more.
-pub(super) fn run(runner: &Runner, address: &str) {
+/// Returns when the broker leads none of the directory's partitions any more.
+pub(super) fn run(runner: &Runner, id: &FetcherId) {
+    let (subject, dirs) = (format!("{id:?}"), runner.host.state.log_dirs());
     let mut fetcher = Fetcher {
         runner,
         assignment: Arc::default(),
@@ -145,13 +159,14 @@ pub(super) fn run(runner: &Runner, address: &str) {
         retentions: TombstoneRetentions::default(),
         session: FetchSession::default(),
         round: 0,
+        disk_count: dirs.map_or(1, |it| it.iter().count() as u64),
         copied: (0, 0),
     };
     let (mut client, mut pause, mut backoff) = (None, Duration::ZERO, RETRY_TIME);
-    while runner.sleep(pause) && fetcher.follow_assignment(address) {
+    while runner.sleep(pause) && fetcher.follow_assignment(id) {
         let connected = match client.take() {
             Some(client) => Ok(client),
-            None => fetcher.connect(address),
+            None => fetcher.connect(&id.address),
         };
         let result = connected.and_then(|mut connected| {
             pause = fetcher.copy(&mut connected).map_err(explain)?;
@@ -168,18 +183,18 @@ pub(super) fn run(runner: &Runner, address: &str) {
         } else {
             backoff = RETRY_TIME;
         }
-        runner.set_problem(address, result.err());
+        runner.set_problem(&subject, result.err());
         fetcher.publish();
     }
-    runner.set_problem(address, None);
+    runner.set_problem(&subject, None);
 }
 
 impl Fetcher<'_> {
     /// False if there is none.
-    fn follow_assignment(&mut self, address: &str) -> bool {
+    fn follow_assignment(&mut self, id: &FetcherId) -> bool {
         let mut shared = self.runner.shared();
-        let Some(assignment) = shared.assignments.get(address).cloned() else {
-            shared.fetchers.remove(address);
+        let Some(assignment) = shared.assignments.get(id).cloned() else {
+            shared.fetchers.remove(id);
             return false;
         };
         if !Arc::ptr_eq(&assignment, &self.assignment) {
@@ -256,7 +271,10 @@ impl Fetcher<'_> {
             leader_epoch: it.assigned.source_epoch,
             offset: offset.0,
         });
-        let bytes = throttle.map_or(FETCH_BYTES, |(rate, _)| (rate / 4).clamp(1, FETCH_BYTES));
+        let bytes_max = (FETCH_BYTES / self.disk_count).max(PARTITION_BYTES);
+        let bytes = throttle.map_or(bytes_max, |(rate, _)| {
+            (rate / 4 / self.disk_count).clamp(1, bytes_max)
+        });
         let limits = FetchLimits {
             wait_ms: FETCH_WAIT_MS,
             bytes: bytes as i32,

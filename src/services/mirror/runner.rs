@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringmain_base::log::{info, warn};
 
 use super::directory::{self, Trouble};
-use super::fetcher::{self, Assigned};
+use super::fetcher::{self, Assigned, FetcherId};
 use super::progress::Progress;
 use super::source::{Access, SourceMetadata};
 use super::status::{self, Rates};
@@ -18,6 +18,7 @@ use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_cluster::controller::links::LinkCommand;
 use ringmain_cluster::links::{Link, Phase, Stop};
+use ringmain_cluster::log_dirs::Homes;
 use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::{TopicConfig, TopicDefaults};
 use ringmain_engine::partition::mirror::MirrorRules;
@@ -43,10 +44,9 @@ pub(super) struct Shared {
     pub is_directory_stale: bool,
     /// Those with a partition that this node copies.
     pub led_topics: Arc<Vec<Arc<str>>>,
-    /// By the address of the source's leader.
-    pub assignments: BTreeMap<String, Arc<Vec<Assigned>>>,
-    /// The addresses that have a thread.
-    pub fetchers: BTreeSet<String>,
+    pub assignments: BTreeMap<FetcherId, Arc<Vec<Assigned>>>,
+    /// Those that have a thread.
+    pub fetchers: BTreeSet<FetcherId>,
     /// Of the partitions that this node leads, until they are promoted.
     pub progress: BTreeMap<PartitionKey, Progress>,
     /// This node's part of the rate, in bytes per second.
@@ -150,19 +150,23 @@ impl Runner {
     }
 
     fn work(self: &Arc<Self>) {
-        let mut planned: Option<(i64, Arc<SourceMetadata>)> = None;
+        let mut planned: Option<(i64, Arc<SourceMetadata>, Option<Homes>)> = None;
         let (mut sample_at, mut reported) = (Instant::now(), Vec::new());
         while self.doze(TICK) {
             let (image, directory) = (
                 self.host.state.image(),
                 Arc::clone(&self.shared().directory),
             );
-            let is_current = (planned.as_ref()).is_some_and(|(version, it)| {
-                *version == image.version() && Arc::ptr_eq(it, &directory)
+            let homes = self.host.state.log_dirs().map(|it| it.homes());
+            let map = |homes: &Option<Homes>| homes.as_ref().map(|it| Arc::as_ptr(&it.replicas));
+            let is_current = (planned.as_ref()).is_some_and(|(version, source, former)| {
+                *version == image.version()
+                    && Arc::ptr_eq(source, &directory)
+                    && map(former) == map(&homes)
             });
             if !is_current {
-                self.assign(&image, &directory);
-                planned = Some((image.version(), directory));
+                self.assign(&image, &directory, homes.as_ref());
+                planned = Some((image.version(), directory, homes));
             }
             // Only now that the assignments have them as stopped.
             for key in reported.drain(..) {
@@ -184,7 +188,7 @@ impl Runner {
         self.host.state.metrics().node().links().remove(&self.name);
     }
 
-    fn assign(&self, image: &MetadataImage, directory: &SourceMetadata) {
+    fn assign(&self, image: &MetadataImage, directory: &SourceMetadata, homes: Option<&Homes>) {
         let node = self.host.state.node_id();
         let defaults = self
             .host
@@ -192,7 +196,7 @@ impl Runner {
             .config()
             .map(|it| it.topic_defaults)
             .unwrap_or_default();
-        let (mut assignments, mut led) = (BTreeMap::<String, Vec<_>>::new(), BTreeMap::new());
+        let (mut assignments, mut led) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         let mut probes = BTreeMap::new();
         let (mut topics, mut leaders) = (BTreeSet::new(), BTreeSet::new());
         for (id, mirror) in image.links().mirrors_of(&self.name) {
@@ -220,7 +224,10 @@ impl Runner {
                 }
                 match leader {
                     Ok((address, source_epoch)) => assignments
-                        .entry(address.to_owned())
+                        .entry(FetcherId {
+                            address: address.to_owned(),
+                            dir: homes.and_then(|it| it.dir_of(key)),
+                        })
                         .or_default()
                         .push(Assigned {
                             key,
@@ -254,11 +261,7 @@ impl Runner {
             || led.values().flatten().any(|it: &Trouble| !it.is_lasting);
         shared.led_topics = Arc::new(topics);
         shared.assignments.clear();
-        (shared.assignments).extend(
-            assignments
-                .into_iter()
-                .map(|(address, it)| (address, Arc::new(it))),
-        );
+        (shared.assignments).extend(assignments.into_iter().map(|(id, it)| (id, Arc::new(it))));
         shared.progress.retain(|key, _| led.contains_key(key));
         for (key, unassigned) in led {
             let progress = shared.progress.entry(key).or_default();
@@ -288,18 +291,18 @@ impl Runner {
     }
 
     fn start_fetchers(self: &Arc<Self>) {
-        let missing: Vec<String> = {
+        let missing: Vec<FetcherId> = {
             let mut shared = self.shared();
-            let addresses: Vec<String> = shared.assignments.keys().cloned().collect();
-            addresses
+            let wanted: Vec<FetcherId> = shared.assignments.keys().cloned().collect();
+            wanted
                 .into_iter()
                 .filter(|it| shared.fetchers.insert(it.clone()))
                 .collect()
         };
-        for address in missing {
-            let own = address.clone();
+        for id in missing {
+            let own = id.clone();
             if !self.spawn("link-fetcher", move |it| fetcher::run(it, &own)) {
-                self.shared().fetchers.remove(&address);
+                self.shared().fetchers.remove(&id);
             }
         }
     }

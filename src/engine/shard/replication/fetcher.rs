@@ -1,4 +1,7 @@
-//! A follower core's connection to one leader node. Each partition's [`FetchPlan`] decides what is sent.
+//! A follower core's connection to one leader node, for the replicas of one data directory. Each partition's [`FetchPlan`]
+//! decides what is sent.
+//!
+//! While the disk is behind, the fetcher stops reading, and TCP holds the leader back. Other disks have their own connections.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -26,6 +29,7 @@ use crate::shard::messages::PartitionKey;
 use crate::shard::timers::Timers;
 use ringmain_base::id_map::IdMap;
 use ringmain_base::{NodeId, TimestampMs};
+use ringmain_cluster::log_dirs::DirIndex;
 use ringmain_config::cluster::ClusterConfig;
 use ringmain_io::executor;
 use ringmain_io::local::{Gate, Semaphore};
@@ -39,6 +43,7 @@ pub(super) struct FetcherHandle(Rc<Fetcher>);
 struct Fetcher {
     shard: Rc<Shard>,
     leader: NodeId,
+    dir: DirIndex,
     config: ClusterConfig,
     followed: RefCell<IdMap<PartitionKey, Followed>>,
     due: KeyQueue,
@@ -57,10 +62,11 @@ struct Followed {
 }
 
 impl FetcherHandle {
-    pub fn start(shard: &Rc<Shard>, leader: NodeId) -> Self {
+    pub fn start(shard: &Rc<Shard>, leader: NodeId, dir: DirIndex) -> Self {
         let fetcher = Rc::new(Fetcher {
             shard: Rc::clone(shard),
             leader,
+            dir,
             config: shard.replicas().config().cluster(),
             followed: RefCell::default(),
             due: KeyQueue::new(),
@@ -79,7 +85,7 @@ impl FetcherHandle {
         Self(fetcher)
     }
 
-    /// Has the fetcher look at a partition. It drops by itself those that no longer follow its leader on this core.
+    /// Has the fetcher look at a partition. It drops by itself those that have changed their leader, core or disk.
     pub fn follow(&self, key: PartitionKey) {
         let new = || Followed {
             waker: self.0.due.waker(key),
@@ -212,6 +218,7 @@ impl Fetcher {
             .get(key)
             .ok()
             .filter(|it| it.leader() == Some(self.leader))
+            .filter(|_| self.shard.replicas().dir_with(key) == Some(self.dir))
         else {
             all.remove(&key);
             return None;
@@ -271,7 +278,7 @@ impl Fetcher {
                     })
                     .detach();
                 } else if self.shard.replicas().log_dirs().has_map() {
-                    // It must not be cancelled, and the other disks must not wait for a stalled one.
+                    // It must not be cancelled, and the fetcher must outlive a disk that hangs and is replaced.
                     let (this, key) = (Rc::clone(self), fetched.key);
                     let mut applying =
                         executor::spawn_local(async move { this.apply(fetched, batches).await });
@@ -284,7 +291,8 @@ impl Fetcher {
                 }
                 executor::yield_if_needed().await;
             }
-            self.shard.replicas().wait_for_room(|_| true).await;
+            let replicas = self.shard.replicas();
+            replicas.wait_for_room(|it| it.dir == self.dir).await;
         }
     }
 

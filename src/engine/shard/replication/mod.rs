@@ -38,7 +38,8 @@ pub(super) use upkeep::replicate;
 
 /// How long a marker or a verification may take before it is tried again.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections from other brokers that one core serves; further ones are refused. Each core of a peer opens two.
+/// Connections from other brokers that one core serves; further ones are refused. Each core of a peer opens one, and one
+/// for each of its disks.
 const PEER_CONNECTIONS_PER_CORE_MAX: usize = 1024;
 
 type LogLimit = RateLimit<1, 10>;

@@ -1,4 +1,4 @@
-//! Runs the replicas' regular round, with a fetcher for each leader that they follow.
+//! Runs the replicas' regular round, with a fetcher for each leader that they follow and each of their disks.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -45,13 +45,13 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             let key = partition.key();
             shard.update_cut_off(key, partition);
             cut_off += usize::from(partition.is_cut_off());
-            if let Some(leader) = leader {
+            if let Some((leader, dir)) = leader.zip(shard.replicas().dir_with(key)) {
                 if !shard.hears_leader(leader) {
                     partition.notify_consumers();
                 }
                 // A leader that has restarted gets a new connection at once.
-                let id = (leader, live_epoch(&image, leader));
-                let start = || FetcherHandle::start(&shard, leader);
+                let id = (leader, live_epoch(&image, leader), dir);
+                let start = || FetcherHandle::start(&shard, leader, dir);
                 fetchers.entry(id).or_insert_with(start).follow(key);
             }
         };
@@ -60,7 +60,7 @@ pub(crate) async fn replicate(shard: Rc<Shard>, link: ClusterLink) {
             .tick_replication(&image, &config, visit)
             .await;
         let followed = shard.replicas().followed_leaders();
-        fetchers.retain(|(leader, epoch), _| {
+        fetchers.retain(|(leader, epoch, _), _| {
             followed.contains(leader) && *epoch == live_epoch(&image, *leader)
         });
         if shard.peers().has_cut_off_changed.take() {
