@@ -259,6 +259,13 @@ impl BrokerConfig {
             ..TierConfig::of_topic(&self.topic_defaults, overrides)
         })
     }
+
+    /// Whether every replica has the same settings under both.
+    pub fn has_same_replica_settings(&self, other: &Self) -> bool {
+        let tiered = Entries::from([(ENABLE.to_owned(), "true".to_owned())]);
+        self.topic_defaults == other.topic_defaults
+            && self.tier_config(&tiered) == other.tier_config(&tiered)
+    }
 }
 
 /// What is in force for the replicas of a tiered topic. `None` is no limit.
@@ -384,6 +391,24 @@ mod tests {
         let pairs = text.split(' ').filter_map(|it| it.split_once('='));
         let entry = |(key, value): (&str, &str)| (key.replace('~', "ringmain.tier."), value.into());
         pairs.map(entry).collect()
+    }
+
+    #[test]
+    fn only_topic_defaults_and_upload_settings_reach_replicas() {
+        let settings = crate::BrokerSettings::from_static(entries("~url=file:///mnt/tier"));
+        let config = crate::BrokerConfig::from_settings(settings).unwrap();
+        for (change, is_same) in [
+            ("max.connections=5 ringmain.direct.bytes=65536", true),
+            ("log.retention.ms=5", false),
+            ("min.insync.replicas=2", false),
+            ("log.flush.interval.messages=1000", false),
+            ("follower.fetch.last.tiered.offset.enable=true", false),
+            ("~upload.max.delay.ms=5000", false),
+        ] {
+            let changed = config.with_dynamic(entries(change), Entries::new());
+            let found = changed.unwrap().has_same_replica_settings(&config);
+            assert_eq!(found, is_same, "{change}");
+        }
     }
 
     #[test]

@@ -34,9 +34,12 @@ impl<R: Runtime> ReplicaManager<R> {
         let mut former = self.0.image.replace(image.clone());
         self.drop_deleted(&former, image).await;
         let unassigned = self.unassigned_since(&former, image);
+        let former_config = self.config();
         let has_new_settings = self.follow_settings(image);
+        let has_new_defaults =
+            has_new_settings && !self.config().has_same_replica_settings(&former_config);
         let is_catching_up = self.0.is_catching_up.take();
-        if has_new_settings || has_rebuilds || is_catching_up || self.own_id() != former_id {
+        if has_new_defaults || has_rebuilds || is_catching_up || self.own_id() != former_id {
             // The defaults or the roles of all topics may have changed.
             former = MetadataImage::empty("");
         }
@@ -46,13 +49,15 @@ impl<R: Runtime> ReplicaManager<R> {
         for partitions in image.partitions_changed_since(&former) {
             let topic = partitions.topic;
             tiered::log_missing_store(&broker, topic);
-            let config = self.topic_config(topic);
+            let mut config = None;
             for key in partitions.keys() {
+                R::yield_if_needed().await;
                 if self.0.routes.owner_of(key) != self.0.shard
                     || image.is_assigned_elsewhere(key, broker.node_id)
                 {
                     continue;
                 }
+                let config = config.get_or_insert_with(|| self.topic_config(topic));
                 changed.push(key);
                 match self.slot(key) {
                     Some(Slot::Online(partition)) => partition.set_config(config.clone()),
