@@ -1,6 +1,7 @@
 //! Kafka's client properties, as its tools take them with `--command-config`, and librdkafka's.
 
 mod file;
+mod jaas_file;
 mod librdkafka;
 
 use std::collections::BTreeMap;
@@ -14,8 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::kerberos::{KerberosLogin, TicketSource};
 use super::layers::Entries;
+use super::secrets::is_secret;
 use super::security::{SecurityProtocol, SecuritySettings, SentFiles};
-use super::table;
+use super::{jaas, table};
 pub use file::ClientFile;
 
 const SECURITY_PREFIXES: [&str; 3] = ["security.", "ssl.", "sasl."];
@@ -81,9 +83,27 @@ impl ClientProperties {
         let mut entries = Entries::new();
         for property in file::parse(text)? {
             check_key(&property.key).map_err(|it| format!("line {}: {it}", property.line))?;
+            let holds_secret = |key: &String| is_secret(key) || key.contains(".auth.");
+            if !holds_secret(&property.key) && property.joined_keys.iter().any(holds_secret) {
+                // Errors quote addresses and names, and `client.id` is sent to the broker.
+                return Err(format!(
+                    "line {}: a stray backslash joins a secret's line to this value; remove it",
+                    property.line
+                ));
+            }
             entries.insert(property.key, property.value);
         }
         let mut properties = Self::of_entries(entries)?;
+        if properties.protocol.has_sasl()
+            && properties.get(jaas::KEY).is_none()
+            && !librdkafka::has_credentials(&properties.entries)
+            && let Some(options) = std::env::var_os("KAFKA_OPTS")
+        {
+            let mut keys = ["sasl.mechanism", "sasl.mechanisms"].into_iter();
+            let mechanism = keys.find_map(|it| properties.get(it)).unwrap_or("GSSAPI");
+            let login = jaas_file::login(&options, mechanism)?;
+            (properties.entries).extend(login.map(|it| (jaas::KEY.to_owned(), it)));
+        }
         librdkafka::translate(&mut properties.entries, properties.protocol)?;
         Ok(properties)
     }
@@ -274,6 +294,14 @@ mod tests {
             (
                 "security.protocol=ssl\nssl.key.location=/hunter2",
                 "`ssl.key.location` names no readable file",
+            ),
+            (
+                "security.protocol=SSL\\\nssl.key.password=hunter2",
+                "stray backslash",
+            ),
+            (
+                "client.id=a\\\nbasic.auth.user.info=a:hunter2",
+                "stray backslash",
             ),
             ("security.protocol=TLS", "use PLAINTEXT, SSL"),
             ("security.protocol=", "use PLAINTEXT, SSL"),

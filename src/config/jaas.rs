@@ -2,7 +2,9 @@
 //! the text, since it holds passwords.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::iter::Peekable;
+use std::path::Path;
 use std::str::Chars;
 
 pub const KEY: &str = "sasl.jaas.config";
@@ -15,6 +17,19 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 pub struct LoginEntry {
     pub module: String,
     pub options: BTreeMap<String, String>,
+}
+
+impl LoginEntry {
+    /// Taken literally, a reference to a system property would be a password that anyone can guess.
+    pub(super) fn check_literal(&self) -> Result<(), &'static str> {
+        let is_reference = |it: &String| it.split_once("${").is_some_and(|it| it.1.contains('}'));
+        match self.options.values().any(is_reference) {
+            true => Err(
+                "a value refers to a system property, which only a JVM has; write the value itself",
+            ),
+            false => Ok(()),
+        }
+    }
 }
 
 type Sections = BTreeMap<String, Vec<LoginEntry>>;
@@ -33,6 +48,11 @@ pub fn parse_entry(text: &str) -> Result<LoginEntry, &'static str> {
         }
     };
     parse().map_err(|problem| likely_cause(text, problem))
+}
+
+/// The JAAS file among a JVM's options.
+pub(super) fn named_file(kafka_options: &OsStr) -> Option<&Path> {
+    crate::environment::java_file_property(kafka_options, "java.security.auth.login.config")
 }
 
 pub(super) fn parse_file(text: &str) -> Result<Sections, String> {
@@ -67,16 +87,8 @@ fn read_sections(tokens: &mut Tokens<'_>) -> Result<Sections, &'static str> {
                 Some(Token::Close) if matches!(tokens.read()?, Some(Token::Semicolon)) => break,
                 _ => return Err("a section must end with `};`"),
             };
-            // Taken literally, it would be a password that anyone can guess.
-            if name.ends_with(SECTION)
-                && entry
-                    .options
-                    .values()
-                    .any(|it| it.split_once("${").is_some_and(|it| it.1.contains('}')))
-            {
-                return Err(
-                    "a value refers to a system property, which only a JVM has; write the value itself",
-                );
+            if name.ends_with(SECTION) {
+                entry.check_literal()?;
             }
             entries.push(entry);
         }

@@ -148,6 +148,30 @@ fn the_users_of_a_jaas_file_log_in() {
             Some(code)
         );
     }
+
+    let section = |options: &str| format!("KafkaClient {{ {module} username=ops {options}; }};");
+    let kerberos = "KafkaClient { com.sun.security.auth.module.Krb5LoginModule required; };";
+    let own = "sasl.username=ops\nsasl.password=right";
+    for (jaas, properties, code, advice) in [
+        (&*section("password=right"), "", 0, ""),
+        (&section("password=wrong"), "", 1, ""),
+        (&section("password=wrong"), own, 0, ""),
+        (&section("password=\"${secret}\""), "", 2, "system property"),
+        (kerberos, "", 2, "KafkaClient has no"),
+        ("KafkaClient {", "", 2, "which KAFKA_OPTS names"),
+    ] {
+        let (file, client) = (home.path().join("client.conf"), home.path().join("c"));
+        fs::write(&file, jaas).unwrap();
+        let common = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN";
+        fs::write(&client, format!("{common}\n{properties}")).unwrap();
+        let mut command = crate::runner::command(&ready.kafka, &["topic", "list"]);
+        let option = format!("-Djava.security.auth.login.config={}", file.display());
+        command.arg("--command-config").arg(client);
+        command.env("KAFKA_OPTS", option);
+        let ended = crate::runner::finish(command, b"");
+        assert_eq!(ended.code, Some(code), "{jaas}: {}", ended.stderr);
+        assert!(ended.stderr.contains(advice), "{jaas}: {}", ended.stderr);
+    }
 }
 
 #[test]

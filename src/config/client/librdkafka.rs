@@ -52,6 +52,11 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
         .chain([USERNAME, PASSWORD, EXTENSIONS, KEYTAB, PRINCIPAL])
 }
 
+pub(super) fn has_credentials(entries: &Entries) -> bool {
+    let mut keys = LITERALS.into_iter().chain([KEYTAB]);
+    keys.any(|key| entries.get(key).is_some_and(|it| !it.is_empty()))
+}
+
 /// Doubles the backslashes in credentials, which are literal, as in all of librdkafka's files.
 pub(super) fn escape_literals(text: &str) -> String {
     let lines = text

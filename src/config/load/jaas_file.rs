@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use super::{Loading, Place};
-use crate::environment::java_file_property;
 use crate::jaas::{self, LoginEntry, SECTION};
 use crate::layers::BrokerSettings;
 use crate::security::{
@@ -13,7 +12,6 @@ use crate::security::{
 };
 use crate::{listeners, providers};
 
-const PROPERTY: &str = "java.security.auth.login.config";
 const MECHANISMS: [(&str, &str); 5] = [
     ("gssapi", KERBEROS_MODULE),
     ("plain", PLAIN_MODULE),
@@ -63,7 +61,7 @@ impl Loading {
 
 fn named_file(environment: &[(OsString, OsString)]) -> Option<&Path> {
     let (_, options) = environment.iter().find(|(name, _)| name == "KAFKA_OPTS")?;
-    java_file_property(options, PROPERTY)
+    jaas::named_file(options)
 }
 
 /// Kafka takes each option from the first entry of the module that has it.

@@ -59,6 +59,18 @@ def log_in(commands: Commands) -> None:
         assert read[-1:] == [value], f"with {properties} and {variables}: read {read}, not {value}"
 
 
+def jaas_file(commands: Commands) -> None:
+    """Its KafkaClient section goes before the tickets of another user."""
+    servers, kdc = commands.servers, commands.servers.kdc
+    properties, path = java_properties(servers, KerberosLogin()), servers.home / "client.jaas"
+    path.write_text(f"KafkaClient {{ {properties.pop('sasl.jaas.config')} }};")
+    words = ["acl", "list", "--command-config", commands.file(properties)]
+    tickets = {"KRB5CCNAME": f"FILE:{kdc.kinit('admin')}"}
+    commands.run(*words, **tickets)
+    done = commands.attempt(*words, **tickets, KAFKA_OPTS=f"-Djava.security.auth.login.config={path}")
+    assert done.returncode == 1 and "CLUSTER_AUTHORIZATION_FAILED" in done.stderr, done
+
+
 def without_credentials(commands: Commands) -> None:
     """The error names the file."""
     servers, kdc = commands.servers, commands.servers.kdc
