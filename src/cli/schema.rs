@@ -25,7 +25,8 @@ Examples:
 
 These work with any registry that has Confluent's API. In --command-config, they read
 schema.registry.url, basic.auth.user.info, bearer.auth.token and schema.registry.ssl.*. Without
-those, they use ssl.*, and the SASL credentials if the registry is Ringmain's.")]
+those, they use ssl.*, and the SASL credentials for https:// on a broker's host, or with
+basic.auth.credentials.source=SASL_INHERIT.")]
 pub(super) struct SchemaArgs {
     #[command(subcommand)]
     command: SchemaCommand,

@@ -37,7 +37,7 @@ pub struct Cluster {
 }
 
 /// As in Kafka's clients, an address may start with a listener's name, which says nothing about the protocol.
-fn bootstrap_addresses(bootstrap: &str) -> Vec<&str> {
+pub fn bootstrap_addresses(bootstrap: &str) -> Vec<&str> {
     let items = bootstrap.split(',').map(str::trim);
     let items = items.filter(|it| !it.is_empty());
     items

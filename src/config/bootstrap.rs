@@ -4,8 +4,6 @@
 //! as written and not resolved: a name with several addresses may lead to this node now and to the running cluster a
 //! moment later.
 
-use std::net::IpAddr;
-
 use super::cluster::{
     ControllerListener, VOTERS, has_broker_role, has_controller_role, inter_broker_listener,
     parse_voter,
@@ -162,11 +160,7 @@ fn inter_broker_address(settings: &BrokerSettings) -> Option<Endpoint> {
 }
 
 fn is_loopback(address: &Endpoint) -> bool {
-    is_localhost(address)
-        || address
-            .host
-            .parse()
-            .is_ok_and(|ip: IpAddr| ip.is_loopback())
+    crate::endpoint::is_loopback(&address.host)
 }
 
 fn is_localhost(address: &Endpoint) -> bool {

@@ -10,6 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use ringmain_base::compact::SortCompact;
 
+/// Whether `host` names this machine's loopback interface, without a look-up.
+pub fn is_loopback(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+    host.eq_ignore_ascii_case("localhost")
+        || address.is_ok_and(|it| it.to_canonical().is_loopback())
+}
+
 /// A host name or address and a TCP port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Endpoint {

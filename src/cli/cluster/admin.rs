@@ -92,7 +92,7 @@ pub(crate) fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> 
     if host.is_empty() || ip.is_some_and(|it| it.is_unspecified()) {
         return Some(format!("{}:{port}", host_of(broker).ok()?));
     }
-    let is_private = host == "localhost" || ip.is_some_and(|it| it.is_loopback());
+    let is_private = ringmain_config::endpoint::is_loopback(host);
     (is_loopback || !is_private).then(|| listener.to_owned())
 }
 

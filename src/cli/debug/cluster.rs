@@ -19,6 +19,7 @@ use ringmain_client::connection::host_of;
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
+use ringmain_tools::command::http_credentials::PLAINTEXT_CREDENTIALS;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 
 /// Files and their routes, beside the status.
@@ -472,7 +473,7 @@ fn page_failure(error: String, address: &str) -> String {
 fn with_login_advice(error: String, address: &str) -> String {
     match error.contains("not sent over plain HTTP") {
         true => format!(
-            "it requires a log-in, and has no TLS; give --admin {address} to send it the credentials of a configuration without TLS"
+            "it requires a log-in, and has no TLS; to send it the credentials unencrypted, give --admin http://{address}, and for another host set {PLAINTEXT_CREDENTIALS}=true in --command-config"
         ),
         false => error,
     }

@@ -10,6 +10,7 @@ use ringmain_config::client::ClientFile;
 use ringmain_config::security::SecurityProtocol;
 use ringmain_config::{Entries, jaas};
 use ringmain_tools::command::Failure;
+use ringmain_tools::command::http_credentials::PLAINTEXT_CREDENTIALS;
 use ringmain_tools::command::options::parse_pair;
 use ringmain_tools::command::profile::{ADMIN, BOOTSTRAP, REGISTRY, is_relative_path};
 
@@ -22,9 +23,10 @@ const MECHANISM_DEFAULT: &str = "SCRAM-SHA-256";
 const TRUST_PREFIXES: [&str; 2] = ["ssl.truststore.", "ssl.ca."];
 
 const READ_PREFIXES: [&str; 4] = ["security.", "ssl.", "sasl.", "schema.registry.ssl."];
-const READ_KEYS: [&str; 6] = [
+const READ_KEYS: [&str; 7] = [
     BOOTSTRAP,
     ADMIN,
+    PLAINTEXT_CREDENTIALS,
     REGISTRY,
     "client.id",
     "metadata.broker.list",

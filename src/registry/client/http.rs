@@ -9,6 +9,7 @@ use super::{Transport, UNREACHABLE};
 use crate::RegistryError;
 use crate::api::Request;
 use crate::service::Response;
+use ringmain_config::endpoint::is_loopback;
 use ringmain_config::security::SecuritySettings;
 use ringmain_security::tls::Https;
 
@@ -46,10 +47,13 @@ impl HttpTransport {
             .timeout_global(Some(timeout))
             .http_status_as_error(false)
             .max_redirects(0);
+        // A proxy would see the credentials in plain HTTP, and has a loopback interface of its own.
+        let is_proxied = uri.as_ref().is_some_and(|it| {
+            it.scheme_str() == Some("https") && !it.host().is_some_and(is_loopback)
+        });
+        let config = config.proxy(ureq::Proxy::try_from_env().filter(|_| is_proxied));
         let agent = match uri.as_ref().and_then(http::Uri::scheme_str) {
             Some("https") => Https::load(tls).map_err(|it| it.0)?.agent(config.build()),
-            // A proxy would see the credentials.
-            Some("http") if authorization.is_some() => config.proxy(None).build().new_agent(),
             Some("http") => config.build().new_agent(),
             // Without the URL in the message: it may hold a password.
             _ => return Err("give the registry's URL as http://HOST:PORT or https://HOST:PORT, without credentials".to_owned()),
@@ -62,7 +66,8 @@ impl HttpTransport {
         })
     }
 
-    /// For a cluster's credentials, which must not reach somebody else's registry by mistake.
+    /// For a cluster's credentials, of which somebody else's registry has no use. Any server can name the realm, so the caller
+    /// must trust this one for another reason.
     pub fn authorizing_only_to_ringmain(self) -> Self {
         self.awaits_challenge.store(true, Ordering::Relaxed);
         self
@@ -85,11 +90,10 @@ impl HttpTransport {
         let mut response = response
             .map_err(|it| it.to_string())?
             .map_err(|it| it.to_string())?;
-        let challenge = response.headers().get(http::header::WWW_AUTHENTICATE);
-        let challenge = challenge
-            .and_then(|it| it.to_str().ok())
-            .unwrap_or_default();
-        if awaits_challenge && response.status() == 401 && challenge.contains(RINGMAIN_REALM) {
+        let challenges = response.headers().get_all(http::header::WWW_AUTHENTICATE);
+        let is_ringmain =
+            (challenges.iter()).any(|it| it.to_str().is_ok_and(|it| it.contains(RINGMAIN_REALM)));
+        if awaits_challenge && response.status() == 401 && is_ringmain {
             self.awaits_challenge.store(false, Ordering::Relaxed);
             return self.exchange(request);
         }

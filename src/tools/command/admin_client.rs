@@ -8,6 +8,7 @@ use serde_json::Value;
 use ureq::RequestBuilder;
 
 use super::client_config::CommandConfigArgs;
+use super::http_credentials::{host_of, may_travel_to, withheld_advice};
 use super::options::ConnectArgs;
 use super::{Failure, Target};
 use ringmain_client::ConnectOptions;
@@ -48,11 +49,12 @@ impl AdminClient {
         let has_tls = has_tls.unwrap_or(connector.has_tls());
         let settings = config.properties().security_settings();
         let tls = has_tls.then(|| Https::load(&settings));
+        let origin = format!("{}://{authority}", if has_tls { "https" } else { "http" });
         Ok(Self {
             address: address.to_owned(),
-            origin: format!("{}://{authority}", if has_tls { "https" } else { "http" }),
             tls: tls.transpose().map_err(Failure::usage)?,
-            may_send_credentials: has_tls || !connector.has_tls(),
+            may_send_credentials: may_travel_to(&origin, &config),
+            origin,
             config,
             connector,
         })
@@ -123,14 +125,12 @@ impl AdminClient {
     ) -> Result<(u16, Vec<u8>), String> {
         let admin = &self.address;
         let sasl = self.connector.sasl().filter(|_| self.may_send_credentials);
-        let mut config = ureq::Agent::config_builder()
+        // Commands reach a node directly, also by Kafka's protocol. A proxy in a node's environment is for its object store.
+        let config = ureq::Agent::config_builder()
+            .proxy(None)
             .timeout_global(Some(timeout))
             .http_status_as_error(false)
             .max_redirects(0);
-        // A proxy would see the credentials.
-        if self.tls.is_none() && sasl.is_some() {
-            config = config.proxy(None);
-        }
         let agent = match &self.tls {
             Some(tls) => tls.clone().agent(config.build()),
             None => config.build().new_agent(),
@@ -167,13 +167,12 @@ impl AdminClient {
     }
 
     fn explain(&self, error: &ureq::Error) -> String {
+        let withheld = format!("it requires a log-in, and {}", withheld_advice());
         let advice = match error {
             ureq::Error::StatusCode(401) if self.connector.sasl().is_none() => {
                 "it requires a log-in; give --command-config FILE with SASL credentials"
             }
-            ureq::Error::StatusCode(401) if !self.may_send_credentials => {
-                "it requires a log-in, and the credentials of a TLS configuration are not sent over plain HTTP; use https://"
-            }
+            ureq::Error::StatusCode(401) if !self.may_send_credentials => &withheld,
             ureq::Error::StatusCode(401) => {
                 "the log-in failed; check the credentials in --command-config"
             }
@@ -201,13 +200,6 @@ pub(super) fn split_address(address: &str) -> Option<(Option<bool>, &str)> {
     let authority = authority.trim_end_matches('/');
     let is_valid = !authority.is_empty() && !authority.contains(['/', '@', '?', '#']);
     is_valid.then_some((has_tls, authority))
-}
-
-/// Empty if `url` is malformed, which the request reports.
-pub(super) fn host_of(url: &str) -> String {
-    let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();
-    let host = uri.host().unwrap_or_default();
-    host.trim_matches(['[', ']']).to_owned()
 }
 
 fn authorized<B>(request: RequestBuilder<B>, authorization: Option<String>) -> RequestBuilder<B> {

@@ -6,6 +6,7 @@
 
 mod admin_client;
 pub mod client_config;
+pub mod http_credentials;
 pub mod interrupt;
 mod listing;
 pub mod options;

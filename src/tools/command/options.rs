@@ -45,9 +45,12 @@ impl ConnectArgs {
         }
     }
 
+    pub(super) fn bootstrap(&self) -> &str {
+        self.config.bootstrap(self.bootstrap.as_deref())
+    }
+
     pub fn connect(&self) -> Result<Cluster, Failure> {
-        let bootstrap = self.config.bootstrap(self.bootstrap.as_deref());
-        let connected = Cluster::connect_with(bootstrap, &self.connector());
+        let connected = Cluster::connect_with(self.bootstrap(), &self.connector());
         connected.map_err(|error| self.config.explain_failure(error))
     }
 

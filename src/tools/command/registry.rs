@@ -8,14 +8,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
-use super::admin_client::host_of;
 use super::client_config::{CommandConfigArgs, SOLE_REGISTRY};
+use super::http_credentials::{host_of, is_ticket, may_travel_to, withheld_advice};
 use super::options::parse_timeout;
 use super::profile::REGISTRY;
 use super::{ConnectArgs, Failure, Target, tell};
 use ringmain_client::ConnectOptions;
-use ringmain_client::connector::Connector;
-use ringmain_config::client::ClientProperties;
+use ringmain_client::cluster::bootstrap_addresses;
 use ringmain_config::schema_registry::LISTEN;
 use ringmain_registry::RegistryError;
 use ringmain_registry::api::Request;
@@ -27,6 +26,7 @@ const FLAG: &str = "--registry";
 pub(super) const VARIABLE: &str = "RINGMAIN_REGISTRY";
 const URL_DEFAULT: &str = "http://127.0.0.1:8081";
 const USER_INFO: &str = "basic.auth.user.info";
+const INHERIT: &str = "basic.auth.credentials.source=SASL_INHERIT";
 const TOKEN: &str = "bearer.auth.token";
 
 /// For commands that use a registry only on request.
@@ -55,7 +55,7 @@ impl RegistryOption {
             return Ok(None);
         }
         let (urls, config) = choose(&given, option, &connect.config)?;
-        client(&urls, &config, connect.timeout).map(Some)
+        client(&urls, &config, connect.bootstrap(), connect.timeout).map(Some)
     }
 }
 
@@ -75,7 +75,11 @@ pub struct RegistryArgs {
 impl RegistryArgs {
     pub fn client(&self) -> Result<RegistryClient, Failure> {
         let (urls, config) = self.choose()?;
-        client(&urls, &config, self.timeout)
+        let variable = std::env::var("RINGMAIN_BOOTSTRAP").ok();
+        // With a profile, only `--bootstrap` could replace its brokers, and this command has no such option.
+        let bootstrap =
+            config.bootstrap(variable.as_deref().filter(|_| config.profile().is_none()));
+        client(&urls, &config, bootstrap, self.timeout)
     }
 
     /// For a destructive command to name.
@@ -139,11 +143,12 @@ impl From<RegistryError> for Failure {
 fn client(
     urls: &str,
     config: &CommandConfigArgs,
+    bootstrap: &str,
     timeout: Duration,
 ) -> Result<RegistryClient, Failure> {
     let mut servers = Vec::new();
     for url in urls.split(',') {
-        let server = Server::new(url.trim(), config, timeout);
+        let server = Server::new(url.trim(), config, bootstrap, timeout);
         servers.push(server.map_err(|it| Failure::usage(config.explain(&it)))?);
     }
     let current = AtomicUsize::new(0);
@@ -187,14 +192,22 @@ enum Login {
     Own(&'static str),
     /// The cluster's, because the file says so.
     Inherited,
-    /// The cluster's, if the server asks for them as Ringmain's registry does.
+    /// The cluster's, if the server asks for them as Ringmain's registry does. Either it has a trusted certificate for a
+    /// broker's host, or they are a Kerberos ticket.
     IfRingmain,
-    /// None, since the cluster's would leave the protection of TLS.
+    /// None, since nothing shows that the server belongs to the cluster.
+    Unrelated,
+    /// None, since they would travel unencrypted without the user's consent.
     Withheld,
 }
 
 impl Server {
-    fn new(url: &str, config: &CommandConfigArgs, timeout: Duration) -> Result<Self, String> {
+    fn new(
+        url: &str,
+        config: &CommandConfigArgs,
+        bootstrap: &str,
+        timeout: Duration,
+    ) -> Result<Self, String> {
         let (properties, connector) = (
             config.properties(),
             config.connector(ConnectOptions::default()),
@@ -205,12 +218,13 @@ impl Server {
                 "give the registry's URL without credentials, and {USER_INFO}=USER:PASSWORD in --command-config"
             ));
         }
+        let names_scheme = url.contains("://");
         let url = match url.split_once("://") {
             Some((scheme, rest)) => format!("{}://{rest}", scheme.to_ascii_lowercase()),
             None if connector.has_tls() => format!("https://{url}"),
             None => format!("http://{url}"),
         };
-        let (login, authorization) = login(&properties, &connector, &url)?;
+        let (login, authorization) = login(config, bootstrap, &url, names_scheme)?;
         let tls = properties.schema_registry_tls()?;
         let mut transport = HttpTransport::new(&url, &tls, authorization, timeout)?;
         if matches!(login, Login::IfRingmain) {
@@ -267,19 +281,29 @@ impl Login {
             Self::IfRingmain => format!(
                 "check the SASL credentials in --command-config, which only Ringmain's registry gets; for another, add {USER_INFO}=USER:PASSWORD"
             ),
-            Self::Withheld => format!(
-                "the SASL credentials of a TLS configuration are not sent over plain HTTP; use https://, or add {USER_INFO}=USER:PASSWORD to --command-config"
+            Self::Unrelated => format!(
+                "add {USER_INFO}=USER:PASSWORD to --command-config, or {INHERIT} to send it the SASL credentials"
             ),
+            Self::Withheld => withheld_advice(),
         }
     }
 }
 
+/// A user who writes `http://` and gives the registry its own credentials has chosen to send those unencrypted.
 fn login(
-    properties: &ClientProperties,
-    connector: &Connector,
+    config: &CommandConfigArgs,
+    bootstrap: &str,
     url: &str,
+    names_scheme: bool,
 ) -> Result<(Login, Option<Authorization>), String> {
-    let (has_tls, host) = (url.starts_with("https:"), host_of(url));
+    let (properties, connector) = (
+        config.properties(),
+        config.connector(ConnectOptions::default()),
+    );
+    let (host, may_travel) = (host_of(url), may_travel_to(url, config));
+    let mut brokers = bootstrap_addresses(bootstrap).into_iter();
+    let is_broker =
+        url.starts_with("https:") && brokers.any(|it| host_of(it).eq_ignore_ascii_case(&host));
     let get = |key: &str| {
         let prefixed = properties.get(&format!("schema.registry.{key}"));
         prefixed.or(properties.get(key)).map(str::trim)
@@ -297,12 +321,17 @@ fn login(
         (Some(info), None) if !info.contains(':') => Err(format!(
             "write {USER_INFO} in --command-config as USER:PASSWORD"
         )),
+        (Some(_), None) | (None, Some(_)) if !(names_scheme || may_travel) => {
+            Ok((Login::Withheld, None))
+        }
         (Some(info), None) => own(USER_INFO, format!("Basic {}", STANDARD.encode(info))),
         (None, Some(token)) => own(TOKEN, format!("Bearer {token}")),
         (None, None) if connector.sasl().is_none() => Ok((Login::None, None)),
-        (None, None) if connector.has_tls() && !has_tls => Ok((Login::Withheld, None)),
+        (None, None) if !may_travel => Ok((Login::Withheld, None)),
+        (None, None) if !(inherits || is_broker || is_ticket(config)) => {
+            Ok((Login::Unrelated, None))
+        }
         (None, None) => {
-            let connector = connector.clone();
             let authorization: Authorization = Box::new(move || {
                 let sasl = connector.sasl().ok_or("there are no SASL credentials")?;
                 sasl.http_authorization(&host).map_err(|it| it.to_string())

@@ -9,9 +9,9 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::{ORDER, assert_fails};
-use crate::runner::run;
+use crate::runner::{command, finish, run};
 use crate::support::calls::create_topic;
-use crate::support::{Broker, temp_dir};
+use crate::support::{Broker, reserve_port, temp_dir};
 
 /// `app:app-secret`
 const BASIC: &str = "Basic YXBwOmFwcC1zZWNyZXQ=";
@@ -174,7 +174,7 @@ fn the_clusters_password_goes_only_where_it_belongs() {
     let file = dir.path().join("client.properties");
     let inherit = "basic.auth.credentials.source=SASL_INHERIT";
     for (realm, protocol, extra, refusal) in [
-        ("Ringmain", "SASL_PLAINTEXT", "", None),
+        ("Ringmain", "SASL_PLAINTEXT", "", Some(inherit)),
         ("Theirs", "SASL_PLAINTEXT", inherit, None),
         (
             "Theirs",
@@ -225,5 +225,76 @@ fn the_clusters_password_goes_only_where_it_belongs() {
             Some(advice) => assert_fails(ended, 1, advice),
             None => ended.ok(),
         };
+    }
+}
+
+/// Linux connects 0.0.0.0 to this machine, while a command cannot tell that from another host.
+#[test]
+fn credentials_go_unencrypted_to_another_host_only_with_consent() {
+    let dir = temp_dir();
+    let file = dir.path().join("client.properties");
+    let inherit = "basic.auth.credentials.source=SASL_INHERIT";
+    let consent = "ringmain.http.plaintext.credentials=true";
+    let own = "basic.auth.user.info=app:app-secret";
+    let (registry, admin) = (
+        "schema config --registry",
+        "cluster status --can-stop 1 --admin",
+    );
+    for (line, server, extra, is_sent) in [
+        (admin, "127.0.0.1", "", true),
+        (admin, "0.0.0.0", "", false),
+        (admin, "http://0.0.0.0", "", false),
+        (admin, "0.0.0.0", consent, true),
+        (registry, "http://0.0.0.0", "", false),
+        (registry, "http://0.0.0.0", consent, false),
+        (registry, "http://0.0.0.0", inherit, false),
+        (registry, "0.0.0.0", &format!("{inherit}\n{consent}"), true),
+        (registry, "0.0.0.0", own, false),
+        (registry, "http://0.0.0.0", own, true),
+    ] {
+        let mock = Mock::start("Ringmain");
+        let properties = format!("security.protocol=SASL_PLAINTEXT\n{SASL}\n{extra}");
+        fs::write(&file, properties).unwrap();
+        let address = mock.url.replace("http://127.0.0.1", server);
+        let options = [&address, "--command-config", file.to_str().unwrap()];
+        let words: Vec<&str> = line.split(' ').chain(options).collect();
+        let ended = run("0.0.0.0:9092", &words, b"");
+        let row = format!("{line} {server} {extra}: {}", ended.stderr);
+        let seen = mock.authorizations.lock().unwrap();
+        assert_eq!(!seen.is_empty(), is_sent, "{row}");
+        let advice = if extra == consent { inherit } else { consent };
+        assert!(is_sent || ended.stderr.contains(advice), "{row}");
+    }
+}
+
+#[test]
+fn a_proxy_in_the_environment_captures_no_request_to_a_node() {
+    let (broker, mock) = (Broker::start(), Mock::start("Theirs"));
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    proxy.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", proxy.local_addr().unwrap());
+    let (_port, closed) = reserve_port();
+    for (line, expected) in [
+        (
+            format!("cluster status --admin {}", broker.ready().admin),
+            "",
+        ),
+        (
+            format!("schema list --registry {}", mock.url),
+            "cannot log in",
+        ),
+        (
+            format!("schema list --registry https://{closed}"),
+            "no response",
+        ),
+    ] {
+        let words: Vec<&str> = line.split(' ').chain(["--timeout", "3"]).collect();
+        let mut command = command(&broker.bootstrap(), &words);
+        command.envs(["HTTPS_PROXY", "http_proxy", "ALL_PROXY"].map(|it| (it, &url)));
+        command.env_remove("NO_PROXY").env_remove("no_proxy");
+        let ended = finish(command, b"");
+        assert!(proxy.accept().is_err(), "{line}");
+        assert!(ended.stderr.contains(expected), "{line}: {}", ended.stderr);
+        assert_eq!(ended.code == Some(0), expected.is_empty(), "{line}");
     }
 }

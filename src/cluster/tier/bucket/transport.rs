@@ -14,6 +14,7 @@ use object_store::client::{
     HttpResponse, HttpResponseBody, HttpService,
 };
 use reqwest::{Body, Certificate, NoProxy, Proxy, header, redirect};
+use ringmain_config::endpoint::is_loopback;
 use tokio::time::{Instant, sleep_until};
 
 use super::REQUESTS_MAX;
@@ -231,7 +232,8 @@ pub(super) fn http_client(config: &S3Config, url: &str) -> Result<reqwest::Clien
     let mut proxies = ["HTTPS_PROXY", "https_proxy"]
         .map(std::env::var)
         .into_iter();
-    if let Some(url) = proxies.find_map(|it| it.ok().filter(|it| !it.is_empty())) {
+    let is_local = reqwest::Url::parse(url).is_ok_and(|it| it.host_str().is_some_and(is_loopback));
+    if let Some(url) = proxies.find_map(|it| it.ok().filter(|it| !it.is_empty() && !is_local)) {
         // The URL may hold a password.
         let proxy = Proxy::https(url).map_err(|_| "HTTPS_PROXY is not a URL".to_owned())?;
         builder = builder.proxy(proxy.no_proxy(NoProxy::from_env()));
