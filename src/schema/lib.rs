@@ -5,6 +5,7 @@
 //! Deliberately absent: I/O. An `import` or a `$ref` resolves only against the [`Import`]s that the caller gives.
 
 mod avro;
+mod decimal;
 pub mod json;
 mod json_schema;
 pub mod limits;

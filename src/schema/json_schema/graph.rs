@@ -7,7 +7,7 @@
 //! {"type": ["string", "null"], "maxLength": 3, "enum": ["a", null]}  =>  All(Enum, Any(String, Null))
 //! ```
 
-use super::decimal::Decimal;
+use crate::decimal::Decimal;
 
 /// An index into [`Graph::nodes`]. Equal nodes of one graph have the same id.
 pub(super) type Id = u32;

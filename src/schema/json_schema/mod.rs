@@ -1,13 +1,12 @@
 //! JSON Schema: drafts 4, 6, 7 (the default), 2019-09 and 2020-12.
 //!
-//! Reading order: [`text`] prints a schema. [`load`] turns it into a [`graph`], with the help of [`references`],
-//! [`decimal`] and [`pattern`]. [`compare`] and [`validate`] work on graphs.
+//! Reading order: [`text`] prints a schema. [`load`] turns it into a [`graph`], with the help of [`references`]
+//! and [`pattern`]. [`compare`] and [`validate`] work on graphs.
 //!
 //! Deliberately absent: checks of `format`, which is an annotation, and dynamic scopes. `$dynamicRef` and `$recursiveRef`
 //! resolve as `$ref` does.
 
 mod compare;
-mod decimal;
 mod graph;
 mod load;
 mod pattern;

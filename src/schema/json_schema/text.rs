@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use super::decimal::{self, Decimal};
+use crate::decimal::{self, Decimal};
 use crate::json::{Json, Quoted};
 use crate::{SchemaError, limits};
 

@@ -6,13 +6,13 @@ use std::fmt;
 
 use fancy_regex::{Regex, RegexBuilder};
 
-use super::decimal::Decimal;
 use super::graph::{
     self, Array, Bound, Combined, Criterion, Graph, Id, Kind, Number, Object, Text,
 };
 use super::text::{self, Brief, Segment};
 use super::{Budget, pattern};
 use crate::SchemaError;
+use crate::decimal::Decimal;
 use crate::json::Json;
 use crate::limits::{self, COMPARISON_STEPS_MAX};
 

@@ -2,8 +2,8 @@
 
 use super::Loader;
 use crate::SchemaError;
+use crate::decimal::Decimal;
 use crate::json::Json;
-use crate::json_schema::decimal::Decimal;
 use crate::json_schema::graph::{Array, Bound, Bounds, Kind, Number, Object, Rest, Text};
 use crate::json_schema::pattern;
 use crate::json_schema::references::{Draft, Place};

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// `digits` times ten to the power of `exponent`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Decimal {
+pub(crate) struct Decimal {
     is_negative: bool,
     /// Without zeros at either end, and so empty for zero.
     digits: String,
@@ -84,7 +84,7 @@ impl fmt::Display for Decimal {
 }
 
 /// A JSON number as Java's `BigDecimal` prints it: `1.50` stays, and `15e2` becomes `1.5E+3`. `None` beyond its range.
-pub(super) fn java_spelling(text: &str) -> Option<String> {
+pub(crate) fn java_spelling(text: &str) -> Option<String> {
     let (digits, exponent) = split(text);
     i32::try_from(-exponent).ok()?;
     Some(spell(text.starts_with('-'), &digits, exponent))
