@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::str::FromStr;
 
 /// `digits` times ten to the power of `exponent`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -27,6 +28,17 @@ impl Decimal {
             },
             digits: digits.to_owned(),
         }
+    }
+
+    /// This number times ten to the power of `scale`. `None` unless that is an integer of at most `digits_max` digits.
+    pub fn unscaled(&self, scale: usize, digits_max: usize) -> Option<String> {
+        if self.is_zero() {
+            return Some("0".to_owned());
+        }
+        let zeros = usize::try_from(self.exponent + scale as i64).ok()?;
+        let sign = if self.is_negative { "-" } else { "" };
+        (self.digits.len() + zeros <= digits_max)
+            .then(|| [sign, &self.digits, &"0".repeat(zeros)].concat())
     }
 
     pub fn digit_count(&self) -> usize {
@@ -83,6 +95,29 @@ impl fmt::Display for Decimal {
     }
 }
 
+/// Whether a string has a number, which may differ from JSON's by a `+` and by leading zeros.
+pub(crate) fn is_number(text: &str) -> bool {
+    text.parse::<f64>().is_ok() && text.contains(|it: char| it.is_ascii_digit())
+}
+
+/// The nearest `f32` or `f64`. `None` if that is infinite, zero for a number that is not, or another integer than the one written.
+pub(crate) fn nearest_real<T: FromStr + Into<f64> + fmt::LowerExp + Copy>(text: &str) -> Option<T> {
+    let value: T = text.parse().ok()?;
+    let wide: f64 = value.into();
+    let is_large_integer = text.len() > 7 && !text.contains(['.', 'e', 'E']);
+    let must_be_kept = is_large_integer || wide == 0.0;
+    (wide.is_finite() && (!must_be_kept || is_kept(text, value))).then_some(value)
+}
+
+/// Whether the finite `value` is the number in `text`: exactly, or in its shortest spelling.
+pub(crate) fn is_kept<T: Into<f64> + fmt::LowerExp + Copy>(text: &str, value: T) -> bool {
+    let (written, wide) = (Decimal::new(text), value.into());
+    let is_written = |spelling: String| Decimal::new(&spelling) == written;
+    is_written(format!("{value:e}"))
+        || is_written(format!("{wide:e}"))
+        || wide.fract() == 0.0 && is_written(format!("{wide:.0}"))
+}
+
 /// A JSON number as Java's `BigDecimal` prints it: `1.50` stays, and `15e2` becomes `1.5E+3`. `None` beyond its range.
 pub(crate) fn java_spelling(text: &str) -> Option<String> {
     let (digits, exponent) = split(text);
@@ -91,7 +126,7 @@ pub(crate) fn java_spelling(text: &str) -> Option<String> {
 }
 
 /// The digits without leading zeros, and the power of ten of the last one.
-fn split(text: &str) -> (String, i64) {
+pub(crate) fn split(text: &str) -> (String, i64) {
     const EXPONENT_MAX: i64 = 1 << 60;
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -101,11 +136,23 @@ fn split(text: &str) -> (String, i64) {
         Err(_) => EXPONENT_MAX,
     };
     let digits = whole.chars().chain(fraction.chars());
-    let digits = digits.skip_while(|it| matches!(it, '-' | '0')).collect();
+    let digits = digits
+        .skip_while(|it| matches!(it, '+' | '-' | '0'))
+        .collect();
     (digits, exponent - fraction.len() as i64)
 }
 
 fn spell(is_negative: bool, digits: &str, exponent: i64) -> String {
+    spell_with_zeros(is_negative, digits, exponent, 5)
+}
+
+/// It has an exponent if that is positive, or if more than `zeros_max` zeros would follow the point.
+pub(crate) fn spell_with_zeros(
+    is_negative: bool,
+    digits: &str,
+    exponent: i64,
+    zeros_max: i64,
+) -> String {
     let (sign, digits) = match digits {
         "" => ("", "0"),
         _ => (if is_negative { "-" } else { "" }, digits),
@@ -113,7 +160,7 @@ fn spell(is_negative: bool, digits: &str, exponent: i64) -> String {
     let whole_count = digits.len() as i64 + exponent;
     if exponent == 0 {
         [sign, digits].concat()
-    } else if exponent > 0 || whole_count < -5 {
+    } else if exponent > 0 || whole_count < -zeros_max {
         let (first, rest) = digits.split_at(1);
         let point = if rest.is_empty() { "" } else { "." };
         format!("{sign}{first}{point}{rest}E{:+}", whole_count - 1)

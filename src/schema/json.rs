@@ -2,7 +2,7 @@
 //!
 //! `serde_json` keeps them only with features that would change every other user of it in the binary.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::{self, Write};
 
 use crate::{SchemaError, limits};
@@ -22,12 +22,17 @@ pub enum Json {
 
 impl Json {
     pub fn parse(text: &str) -> Result<Self, SchemaError> {
-        Parser::new(text, false).document()
+        Parser::new(text, Dialect::Standard).document()
+    }
+
+    /// Refuses a repeated name, since one of its values would be lost.
+    pub(crate) fn parse_record(text: &str) -> Result<Self, SchemaError> {
+        Parser::new(text, Dialect::UniqueNames).document()
     }
 
     /// Also takes `//` and `/* */` comments, as Java's Avro does.
     pub(crate) fn parse_with_comments(text: &str) -> Result<Self, SchemaError> {
-        Parser::new(text, true).document()
+        Parser::new(text, Dialect::WithComments).document()
     }
 
     /// Takes time in proportion to the number of members.
@@ -114,18 +119,25 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Dialect {
+    Standard,
+    WithComments,
+    UniqueNames,
+}
+
 struct Parser<'a> {
     text: &'a str,
     at: usize,
-    takes_comments: bool,
+    dialect: Dialect,
 }
 
 impl<'a> Parser<'a> {
-    fn new(text: &'a str, takes_comments: bool) -> Self {
+    fn new(text: &'a str, dialect: Dialect) -> Self {
         Self {
             text,
             at: 0,
-            takes_comments,
+            dialect,
         }
     }
 
@@ -169,7 +181,17 @@ impl<'a> Parser<'a> {
             }
             members.push((name, self.value(depth)?));
         }
-        Ok(Json::Object(merge_repeated(members)))
+        if self.dialect != Dialect::UniqueNames {
+            return Ok(Json::Object(merge_repeated(members)));
+        }
+        let mut names = HashSet::with_capacity(members.len());
+        match members.iter().find(|it| !names.insert(&it.0)) {
+            Some((name, _)) => Err(SchemaError::Invalid(format!(
+                "an object has `{:.200}` twice; remove one",
+                name.escape_debug().to_string()
+            ))),
+            None => Ok(Json::Object(members)),
+        }
     }
 
     fn has_next(&mut self, close: &str, is_first: bool) -> Result<bool, SchemaError> {
@@ -211,12 +233,13 @@ impl<'a> Parser<'a> {
 
     /// The first byte after whitespace and comments, which it skips.
     fn peek(&mut self) -> Option<u8> {
+        let takes_comments = self.dialect == Dialect::WithComments;
         loop {
             let rest = self.rest();
             let skipped = match rest.as_bytes() {
                 [b' ' | b'\t' | b'\n' | b'\r', ..] => Some(1),
-                [b'/', b'/', ..] if self.takes_comments => rest.find('\n').or(Some(rest.len())),
-                [b'/', b'*', ..] if self.takes_comments => rest[2..].find("*/").map(|it| it + 4),
+                [b'/', b'/', ..] if takes_comments => rest.find('\n').or(Some(rest.len())),
+                [b'/', b'*', ..] if takes_comments => rest[2..].find("*/").map(|it| it + 4),
                 _ => None,
             };
             match skipped {

@@ -1,6 +1,6 @@
 //! Parses, prints and compares schemas, and converts their records to and from JSON.
 //!
-//! Reading order: this file, [`limits`], [`json`], then one folder for each format.
+//! Reading order: this file, [`limits`], [`json`], [`decimal`], [`time`], then one folder for each format.
 //!
 //! Deliberately absent: I/O. An `import` or a `$ref` resolves only against the [`Import`]s that the caller gives.
 
@@ -10,6 +10,7 @@ pub mod json;
 mod json_schema;
 pub mod limits;
 mod protobuf;
+mod time;
 
 use std::fmt;
 
@@ -120,6 +121,26 @@ impl Sides {
     };
 }
 
+/// How JSON has the values of Avro's logical types.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Notation {
+    /// As people write them, such as `"12.50"`.
+    Logical,
+    /// As the bytes or numbers that are stored. Release 0.4.0 printed them so.
+    Underlying,
+}
+
+/// A decoded key or value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record {
+    /// One line.
+    pub json: String,
+    /// The full name of a Protobuf message other than the first.
+    pub message: Option<String>,
+    /// Whether it has Protobuf fields that its schema lacks, and that are therefore not in `json`.
+    pub has_unknown_fields: bool,
+}
+
 /// A parsed schema with its imports.
 pub struct Schema(Parsed);
 
@@ -195,28 +216,53 @@ impl Schema {
         }
     }
 
-    /// A record as one line of JSON. `payload` is what follows the schema's id, and so includes Protobuf's message indexes.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
-        each_format!(self, it => it.decode(payload))
+    /// `payload` is what follows the schema's id, and so includes Protobuf's message indexes. Where these can mean several
+    /// messages, `message` decides.
+    pub fn decode_record(
+        &self,
+        payload: &[u8],
+        message: Option<&str>,
+    ) -> Result<Record, SchemaError> {
+        let json = match &self.0 {
+            Parsed::Protobuf(it) => return it.decode_record(payload, message),
+            Parsed::Avro(it) => it.decode(payload)?,
+            Parsed::Json(it) => it.decode(payload)?,
+        };
+        Ok(Record {
+            json,
+            message: None,
+            has_unknown_fields: false,
+        })
     }
 
-    /// The full name of the Protobuf message in `payload`, unless it is the first.
-    pub fn message_of(&self, payload: &[u8]) -> Option<String> {
-        match &self.0 {
-            Parsed::Protobuf(it) => it.message_of(payload),
-            Parsed::Avro(_) | Parsed::Json(_) => None,
-        }
+    /// Only the JSON of [`Self::decode_record`].
+    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
+        self.decode_record(payload, None).map(|it| it.json)
     }
 
     /// The reverse of [`Self::decode`]. `message` names a Protobuf message other than the first.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {
+        self.encode_in(Notation::Logical, json, message)
+    }
+
+    pub fn encode_in(
+        &self,
+        notation: Notation,
+        json: &str,
+        message: Option<&str>,
+    ) -> Result<Vec<u8>, SchemaError> {
         match &self.0 {
             Parsed::Protobuf(it) => it.encode(json, message),
             _ if message.is_some() => Err(SchemaError::Invalid(
                 "only Protobuf schemas have messages; name none".to_owned(),
             )),
-            Parsed::Avro(it) => it.encode(json),
+            Parsed::Avro(it) => it.encode(json, notation),
             Parsed::Json(it) => it.encode(json),
         }
+    }
+
+    /// Whether the [`Notation`] matters.
+    pub fn has_logical_types(&self) -> bool {
+        matches!(&self.0, Parsed::Avro(it) if it.has_logical_types())
     }
 }

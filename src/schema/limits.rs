@@ -18,6 +18,8 @@ pub const COMPARISON_STEPS_MAX: usize = 2_000_000;
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 /// Of a decoded record's JSON.
 pub const DECODED_BYTES_MAX: usize = 16 << 20;
+/// Of one of Avro's decimals. Converting them takes quadratic time.
+pub const DECIMAL_DIGITS_MAX: usize = 2_000;
 
 /// What is left of [`COMPARISON_STEPS_MAX`]. A step is work of constant size, such as looking at one field.
 #[derive(Debug)]

@@ -110,6 +110,8 @@ pub struct ConsumeArgs {
     #[command(flatten)]
     registry: RegistryOption,
     #[command(flatten)]
+    messages: decoding::MessageArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -136,7 +138,9 @@ impl ConsumeArgs {
 }
 
 pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
-    let registry = args.registry.client(&args.connect, false)?;
+    let registry = args
+        .registry
+        .client(&args.connect, args.messages.is_given())?;
     let selection = args.patterns.selection(&args.topics)?;
     let mut cluster = args.connect.connect()?;
     let (names, watch) = select(&args, selection, &mut cluster)?;
@@ -152,7 +156,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         _ => Failure::from(error),
     })?;
     let format = args.format();
-    let decoding = registry.map(|it| Decoding::new(it, format.shows_key_and_value()));
+    let decoding = registry.map(|it| Decoding::new(it, &format, args.messages.clone()));
     let mut printing = Printing::new(&format, decoding, args.count, args.read_committed)?;
     printing.set_topics(&topics);
     if let Some(group) = &args.group {

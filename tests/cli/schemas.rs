@@ -1,6 +1,7 @@
 //! `ringmain schema`, `--registry`, and the registry in `cluster dev` and `cluster status`.
 
 mod cluster;
+mod copies;
 mod outside;
 mod records;
 

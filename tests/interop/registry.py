@@ -2,6 +2,7 @@
 
 A program changes the registry at the first URL and reads it at the last. It prints a line for each of its
 checks, and exits with 0 if all have passed. Programs run one at a time, since they change global settings.
+`RINGMAIN_BINARY` has the commands.
 """
 
 import os
@@ -14,6 +15,7 @@ from nodes import Cluster
 
 PROGRAMS = {
     "confluent-kafka-registry": ("python", "confluent_registry.py"),
+    "confluent-kafka-commands": ("python", "confluent_commands.py"),
     "franz-go-registry": ("go", "franzregistry"),
 }
 
@@ -31,7 +33,7 @@ def run_registry(broker: Broker | Cluster, target: str, names: set[str]) -> list
         started = time.monotonic()
         done = subprocess.run(
             [*runner.command([program]), broker.bootstrap, *broker.registry_urls()],
-            env=os.environ | runner.environment(),
+            env=os.environ | runner.environment() | {"RINGMAIN_BINARY": os.path.abspath(broker.binary)},
             capture_output=True,
             text=True,
             timeout=600,

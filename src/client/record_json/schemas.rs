@@ -23,6 +23,28 @@ pub struct SchemaTag {
     /// A Protobuf message other than the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// Whether Avro's logical types are as people write them. Release 0.4.0 printed their stored values, and lacked this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logical_types: Option<bool>,
+    /// The payload in base64, if encoding the JSON does not give it back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored: Option<String>,
+    /// Whether `stored` has Protobuf fields that the JSON lacks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unknown_fields: bool,
+}
+
+impl SchemaTag {
+    /// Without what differs from record to record.
+    pub fn schema_only(&self) -> Self {
+        Self {
+            id: self.id,
+            guid: self.guid.clone(),
+            format: self.format,
+            message: self.message.clone(),
+            ..Self::default()
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +66,7 @@ pub struct WrittenParts<'a> {
     pub key: Option<&'a RawValue>,
     #[serde(default, borrow, deserialize_with = "present")]
     pub value: Option<&'a RawValue>,
+    pub offset: Option<serde::de::IgnoredAny>,
 }
 
 /// Tells a null from a missing field.

@@ -3,6 +3,7 @@
 //! The id is in a header, as byte 1 and a GUID, or else before the payload, as byte 0 and a big-endian 32-bit number.
 //! Protobuf's message indexes follow the id in both cases.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,8 +13,9 @@ use uuid::Uuid;
 use super::{Registered, RegistryClient, escaped};
 use crate::RegistryError;
 use ringmain_base::schema_ids::SchemaId;
+use ringmain_schema::json::Json;
 use ringmain_schema::limits::TOTAL_BYTES_MAX;
-use ringmain_schema::{Format, Schema};
+use ringmain_schema::{Format, Notation, Record, Schema, SchemaError};
 
 const CACHED_SCHEMAS_MAX: usize = 256;
 /// Of their texts and references. Parsed, they may take forty times as much.
@@ -31,7 +33,7 @@ pub struct Part<'a> {
     pub header: Option<&'a [u8]>,
 }
 
-impl Part<'_> {
+impl<'a> Part<'a> {
     pub fn header_name(is_key: bool) -> &'static str {
         if is_key {
             "__key_schema_id"
@@ -41,7 +43,7 @@ impl Part<'_> {
     }
 
     /// With what follows the id in the header or in the bytes.
-    pub fn id(&self) -> Option<(SchemaId, &[u8])> {
+    pub fn id(&self) -> Option<(SchemaId, &'a [u8])> {
         match self.header.unwrap_or(self.bytes).split_first()? {
             (0, rest) => rest
                 .split_first_chunk()
@@ -54,14 +56,24 @@ impl Part<'_> {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decoded {
-    /// One line.
-    pub json: String,
+pub struct Decoded<'a> {
+    pub record: Record,
     pub id: SchemaId,
     pub format: Format,
-    /// A Protobuf message other than the first.
-    pub message: Option<String>,
+    schema: Arc<(Format, Schema)>,
+    payload: Cow<'a, [u8]>,
+}
+
+impl Decoded<'_> {
+    pub fn has_logical_types(&self) -> bool {
+        self.schema.1.has_logical_types()
+    }
+
+    /// The payload, unless encoding the JSON gives it back. A copy needs it to be exact.
+    pub fn irreproducible_payload(&self) -> Option<&[u8]> {
+        let again = (self.schema.1).encode(&self.record.json, self.record.message.as_deref());
+        (again.as_deref() != Ok(&*self.payload)).then_some(&*self.payload)
+    }
 }
 
 type Fetched = Result<Arc<(Format, Schema)>, RegistryError>;
@@ -82,29 +94,33 @@ impl Decoder {
         }
     }
 
-    /// `None` if the part has no id. Any bytes that start with 0 look as if they had one.
-    pub fn decode(&mut self, part: Part<'_>) -> Option<Result<Decoded, RegistryError>> {
+    /// `None` if the part has no id. Any bytes that start with 0 look as if they had one. `message` decides where Protobuf's
+    /// indexes can mean several.
+    pub fn decode<'a>(
+        &mut self,
+        part: Part<'a>,
+        message: Option<&str>,
+    ) -> Option<Result<Decoded<'a>, RegistryError>> {
         let (id, rest) = part.id()?;
         let subject = format!(
             "{}-{}",
             part.topic,
             if part.is_key { "key" } else { "value" }
         );
-        Some(self.schema(id, subject).and_then(|found| {
-            let (format, schema) = (found.0, &found.1);
-            let payload = match part.header {
-                Some(_) => &[rest, part.bytes].concat(),
-                None => rest,
-            };
-            let json = schema.decode(payload).map_err(|it| {
+        let payload = match part.header {
+            Some(_) => Cow::Owned([rest, part.bytes].concat()),
+            None => Cow::Borrowed(rest),
+        };
+        Some(self.schema(id, subject).and_then(|schema| {
+            let record = schema.1.decode_record(&payload, message).map_err(|it| {
                 RegistryError::new(422, format!("the record does not match its schema: {it}"))
             })?;
-            let message = schema.message_of(payload);
             Ok(Decoded {
-                json,
+                record,
                 id,
-                format,
-                message,
+                format: schema.0,
+                schema,
+                payload,
             })
         }))
     }
@@ -167,17 +183,95 @@ pub struct Encoder {
     pub message: Option<String>,
 }
 
+/// What a line of `consume --json` says about the record that it was printed from.
+pub struct Original<'a> {
+    /// Whether its schema is the encoder's.
+    pub has_same_schema: bool,
+    pub message: Option<&'a str>,
+    /// `None` in lines of release 0.4.0, and in those that people write.
+    pub notation: Option<Notation>,
+    /// Lines that people write seldom have one.
+    pub has_offset: bool,
+    /// See [`Decoded::irreproducible_payload`].
+    pub payload: Option<&'a [u8]>,
+    pub has_unknown_fields: bool,
+}
+
 impl Encoder {
     /// The error names the field.
-    pub fn encode(&self, json: &str) -> Result<Vec<u8>, String> {
-        let payload = self.schema.encode(json, self.message.as_deref());
-        Ok([
-            &[0][..],
-            &self.id.to_be_bytes(),
-            &payload.map_err(|it| it.to_string())?,
-        ]
-        .concat())
+    pub fn encode(&self, json: &str) -> Result<Vec<u8>, SchemaError> {
+        let payload = self.schema.encode(json, self.message.as_deref())?;
+        Ok(self.with_id(&payload))
     }
+
+    /// Writes the original's payload if that still means `json`. Otherwise it encodes `json`, unless data would be lost.
+    pub fn copy(&self, json: &str, original: &Original<'_>) -> Result<Vec<u8>, CopyError> {
+        let encoded = self.payload(json, original);
+        let is_allowed = original.has_same_schema || encoded.is_ok();
+        match original.payload {
+            Some(payload)
+                if is_allowed
+                    && original.message == self.message.as_deref()
+                    && self.means(payload, json, encoded.as_deref().ok()) =>
+            {
+                Ok(self.with_id(payload))
+            }
+            _ if original.has_unknown_fields && encoded.is_ok() => Err(CopyError::UnknownFields),
+            _ => Ok(self.with_id(&encoded?)),
+        }
+    }
+
+    /// A line without a notation is taken for 0.4.0's only if it can be nothing else. A mistyped decimal is valid bytes too.
+    fn payload(&self, json: &str, original: &Original<'_>) -> Result<Vec<u8>, CopyError> {
+        let encode = |notation| (self.schema).encode_in(notation, json, self.message.as_deref());
+        let first = encode(original.notation.unwrap_or(Notation::Logical));
+        if original.notation.is_some() || !self.schema.has_logical_types() {
+            return Ok(first?);
+        }
+        let is_valid = |payload: &[u8]| {
+            let shown = self.schema.decode(payload);
+            shown.is_ok_and(|it| self.schema.encode(&it, None).is_ok())
+        };
+        match (first, encode(Notation::Underlying)) {
+            (Ok(logical), Ok(underlying)) if logical == underlying => Ok(logical),
+            (Err(_), Ok(underlying)) if original.has_offset && is_valid(&underlying) => {
+                Ok(underlying)
+            }
+            (_, Ok(_)) => Err(CopyError::UnknownNotation),
+            (first, Err(_)) => Ok(first?),
+        }
+    }
+
+    /// A filter such as `jq` may have changed the order of members and the spelling of values.
+    fn means(&self, payload: &[u8], json: &str, encoded: Option<&[u8]>) -> bool {
+        let message = self.message.as_deref();
+        let Ok(record) = self.schema.decode_record(payload, message) else {
+            return false;
+        };
+        let is_same_json = || Json::parse(json).is_ok_and(|it| Ok(it) == Json::parse(&record.json));
+        let is_same_encoded = || {
+            encoded.is_some()
+                && self.schema.encode(&record.json, message).as_deref().ok() == encoded
+        };
+        record.message == self.message
+            && (record.json == json || is_same_json() || is_same_encoded())
+    }
+
+    fn with_id(&self, payload: &[u8]) -> Vec<u8> {
+        [&[0][..], &self.id.to_be_bytes(), payload].concat()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    #[error(transparent)]
+    Mismatch(#[from] SchemaError),
+    #[error("it has unknown fields, which a change of its JSON or its schema would lose")]
+    UnknownFields,
+    #[error(
+        "its logical types can be read as text, or as the stored bytes that release 0.4.0 printed"
+    )]
+    UnknownNotation,
 }
 
 #[cfg(test)]
@@ -208,7 +302,10 @@ mod tests {
                 bytes: &[0, 0, 0, 0, id],
                 header: None,
             };
-            assert_eq!(decoder.decode(part).unwrap().unwrap().json, "null");
+            assert_eq!(
+                decoder.decode(part, None).unwrap().unwrap().record.json,
+                "null"
+            );
             assert_eq!(decoder.schemas.len(), cached);
         }
     }

@@ -5,8 +5,10 @@
 
 use std::fmt::{self, Write};
 
+use super::logical::Logical;
 use super::name::{Part, Path};
 use super::types::{Kind, Record, Shape, Type, TypeId, Types, Union};
+use super::wire::Input;
 use super::{invalid, located, values};
 use crate::SchemaError;
 use crate::json::Quoted;
@@ -19,7 +21,17 @@ pub(super) fn decode(types: &Types, payload: &[u8]) -> Result<String, SchemaErro
         output: Output(String::new()),
         path: Vec::new(),
     };
-    match decoder.any(types.root, 0) {
+    let root = &types[types.root];
+    let done = match root.kind {
+        Kind::Bytes => {
+            decoder.input = Input(&[]);
+            decoder
+                .output
+                .binary(root, top_level_bytes(root.logical, payload))
+        }
+        _ => decoder.any(types.root, 0),
+    };
+    match done {
         Err(error @ SchemaError::Invalid(_)) => {
             Err(located(error, format_args!("{}", Path(&decoder.path))))
         }
@@ -30,6 +42,20 @@ pub(super) fn decode(types: &Types, payload: &[u8]) -> Result<String, SchemaErro
                 "bytes are left after the end of the record: {count}"
             )),
         },
+    }
+}
+
+/// Confluent's serializers write these without a length, and release 0.4.0 wrote one. It can be told from the value
+/// only if the logical type rules out the whole payload.
+fn top_level_bytes(logical: Option<Logical>, payload: &[u8]) -> &[u8] {
+    let mut input = Input(payload);
+    match (logical, input.bytes()) {
+        (Some(it), Ok(rest))
+            if input.0.is_empty() && !it.allows_bytes(payload) && it.allows_bytes(rest) =>
+        {
+            rest
+        }
+        _ => payload,
     }
 }
 
@@ -45,7 +71,7 @@ impl<'a> Decoder<'a> {
     fn any(&mut self, id: TypeId, depth: usize) -> Result<(), SchemaError> {
         let it = &self.types[id];
         match &it.shape {
-            Shape::Primitive => self.primitive(it.kind),
+            Shape::Primitive => self.primitive(it),
             Shape::Items(items) => self.blocks(*items, it.kind == Kind::Map, deeper(depth)?),
             Shape::Union(union) => self.union(union, depth),
             Shape::Record(record) => self.record(record, deeper(depth)?),
@@ -53,23 +79,26 @@ impl<'a> Decoder<'a> {
                 let position = self.input.position(it.symbols.len(), "symbol")?;
                 self.output.string(&it.symbols[position])
             }
-            Shape::Fixed(size) => self.output.bytes(self.input.take(*size)?),
+            Shape::Fixed(size) => self.output.binary(it, self.input.take(*size)?),
         }
     }
 
-    fn primitive(&mut self, kind: Kind) -> Result<(), SchemaError> {
+    fn primitive(&mut self, it: &Type) -> Result<(), SchemaError> {
         let Self { input, output, .. } = self;
-        match kind {
+        match it.kind {
             Kind::Boolean => match input.array()? {
                 [0] => output.put("false"),
                 [1] => output.put("true"),
                 [byte] => invalid(format_args!("{byte} is not a boolean")),
             },
             Kind::Int | Kind::Long => match input.long()? {
-                value if kind == Kind::Int && i32::try_from(value).is_err() => {
+                value if it.kind == Kind::Int && i32::try_from(value).is_err() => {
                     invalid(format_args!("{value} does not fit an int"))
                 }
-                value => output.print(format_args!("{value}")),
+                value => match it.logical.and_then(|it| it.print_count(value)) {
+                    Some(text) => output.string(&text),
+                    None => output.print(format_args!("{value}")),
+                },
             },
             Kind::Float => {
                 let value = f32::from_le_bytes(input.array()?);
@@ -79,7 +108,7 @@ impl<'a> Decoder<'a> {
                 let value = f64::from_le_bytes(input.array()?);
                 output.real(value, &value)
             }
-            Kind::Bytes => output.bytes(input.bytes()?),
+            Kind::Bytes => output.binary(it, input.bytes()?),
             Kind::String => output.string(input.string()?),
             _ => output.put("null"),
         }
@@ -144,6 +173,16 @@ fn needs_wrapper(union: &Union, branch: &Type, mut value: Input<'_>) -> bool {
     if has_rival(Kind::NUMBERS) || has_rival(Kind::TEXTS) || has_rival(Kind::OBJECTS) {
         return true;
     }
+    let has_logical_rival = match branch.kind {
+        Kind::Int | Kind::Long | Kind::Float | Kind::Double => {
+            union.for_numbers.len() > 1 || branch.logical.is_some() && union.for_strings.len() > 1
+        }
+        Kind::Bytes | Kind::Fixed => union.logical_count > usize::from(branch.logical.is_some()),
+        _ => false,
+    };
+    if has_logical_rival {
+        return true;
+    }
     match (&branch.shape, branch.kind) {
         (Shape::Record(record), _) => {
             matches!(&record.fields[..], [only] if is_wrapper_key(&only.name))
@@ -159,65 +198,6 @@ fn needs_wrapper(union: &Union, branch: &Type, mut value: Input<'_>) -> bool {
             .array()
             .is_ok_and(|it| !f64::from_le_bytes(it).is_finite()),
         _ => false,
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Input<'a>(&'a [u8]);
-
-impl<'a> Input<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], SchemaError> {
-        self.0
-            .split_off(..count)
-            .map_or_else(|| invalid(format_args!("the record ends too early")), Ok)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
-        Ok(self.take(N)?.try_into().expect("it has N bytes"))
-    }
-
-    fn long(&mut self) -> Result<i64, SchemaError> {
-        let mut zigzag = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array()?;
-            if shift == 63 && byte > 1 {
-                break;
-            }
-            zigzag |= u64::from(byte & 0x7F) << shift;
-            if byte < 0x80 {
-                return Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
-            }
-        }
-        invalid(format_args!("an integer has more than 64 bits"))
-    }
-
-    fn position(&mut self, count: usize, what: &str) -> Result<usize, SchemaError> {
-        let value = self.long()?;
-        match usize::try_from(value) {
-            Ok(position) if position < count => Ok(position),
-            _ => invalid(format_args!("there is no {what} at position {value}")),
-        }
-    }
-
-    /// A negative count is followed by the block's size, for readers that skip it.
-    fn block_count(&mut self) -> Result<u64, SchemaError> {
-        let count = self.long()?;
-        if count < 0 {
-            self.long()?;
-        }
-        Ok(count.unsigned_abs())
-    }
-
-    fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {
-        let length = self.long()?;
-        match usize::try_from(length) {
-            Ok(length) => self.take(length),
-            Err(_) => invalid(format_args!("{length} is not a length")),
-        }
-    }
-
-    fn string(&mut self) -> Result<&'a str, SchemaError> {
-        str::from_utf8(self.bytes()?).or_else(|_| invalid(format_args!("a string is not UTF-8")))
     }
 }
 
@@ -251,8 +231,14 @@ impl Output {
         self.print(format_args!("{}:", Quoted(text)))
     }
 
-    /// Each byte is the character with its number.
-    fn bytes(&mut self, bytes: &[u8]) -> Result<(), SchemaError> {
+    /// Without a logical type, each byte is the character with its number.
+    fn binary(&mut self, it: &Type, bytes: &[u8]) -> Result<(), SchemaError> {
+        if let Some(logical) = it.logical {
+            return match logical.print_bytes(bytes) {
+                Some(text) => self.string(&text),
+                None => invalid(format_args!("the bytes are not {logical}")),
+            };
+        }
         if bytes.len() > DECODED_BYTES_MAX {
             return Err(too_large(fmt::Error));
         }

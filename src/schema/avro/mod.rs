@@ -1,14 +1,15 @@
 //! Avro, as Java's Avro 1.12 treats it inside Confluent's registry.
 //!
 //! Reading order: [`types`] and [`name`], then [`parse`] with [`defaults`] and [`values`], [`print`] with [`normalize`],
-//! [`compare`] with [`report`], and [`decode`] with [`encode`].
+//! [`compare`] with [`report`], and [`decode`] and [`encode`] with [`wire`] and [`logical`].
 //!
-//! Deliberately absent: reading a record with another schema than its writer's, and conversions of logical types.
+//! Deliberately absent: reading a record with another schema than its writer's.
 
 mod compare;
 mod decode;
 mod defaults;
 mod encode;
+mod logical;
 mod name;
 mod normalize;
 mod parse;
@@ -18,9 +19,10 @@ mod report;
 mod tests;
 mod types;
 mod values;
+mod wire;
 
 use crate::limits::{self, Steps};
-use crate::{Checks, Import, Incompatibility, SchemaError, Sides};
+use crate::{Checks, Import, Incompatibility, Notation, SchemaError, Sides};
 use print::Form;
 use types::Types;
 
@@ -88,8 +90,12 @@ impl Schema {
         decode::decode(&self.types, payload)
     }
 
-    pub fn encode(&self, json: &str) -> Result<Vec<u8>, SchemaError> {
-        encode::encode(&self.types, json)
+    pub fn encode(&self, json: &str, notation: Notation) -> Result<Vec<u8>, SchemaError> {
+        encode::encode(&self.types, json, notation)
+    }
+
+    pub fn has_logical_types(&self) -> bool {
+        self.types.has_logical_types
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::ops::Index;
 
+use super::logical::Logical;
 use super::name::{Brief, Name};
 use crate::json::Json;
 
@@ -20,6 +21,7 @@ pub(super) struct Types {
     pub imported: Vec<TypeId>,
     /// The full names of all types in the imports.
     pub imported_names: HashSet<String>,
+    pub has_logical_types: bool,
 }
 
 impl Index<TypeId> for Types {
@@ -35,6 +37,7 @@ pub(super) struct Type {
     pub shape: Shape,
     pub named: Option<Box<Named>>,
     pub properties: Members,
+    pub logical: Option<Logical>,
 }
 
 impl Type {
@@ -44,6 +47,7 @@ impl Type {
             shape,
             named: None,
             properties: Vec::new(),
+            logical: None,
         }
     }
 
@@ -167,7 +171,7 @@ pub(super) struct Enum {
     pub has_valid_default: bool,
 }
 
-/// The lookups give positions in `branches`, in ascending order.
+/// The lookups give positions in `branches`, in ascending order unless stated.
 #[derive(Default)]
 pub(super) struct Union {
     pub branches: Vec<TypeId>,
@@ -175,9 +179,39 @@ pub(super) struct Union {
     pub by_simple_name: HashMap<String, Vec<usize>>,
     pub with_aliases: Vec<usize>,
     pub by_kind: [Vec<usize>; Kind::NAMES.len()],
+    pub logical_count: usize,
+    /// The branches that a user's number can mean.
+    pub for_numbers: Vec<usize>,
+    /// Likewise for a string, but in order of preference.
+    pub for_strings: Vec<usize>,
 }
 
 impl Union {
+    /// A string goes to a branch that keeps it as text, or else to a logical type. It is taken for bytes only if it can mean
+    /// nothing else, so that a mistyped date or decimal is refused.
+    pub fn rank_branches(&mut self, types: &[Type]) {
+        let those = |is_wanted: &dyn Fn(&Type) -> bool| -> Vec<usize> {
+            let positions = 0..self.branches.len();
+            positions
+                .filter(|it| is_wanted(&types[self.branches[*it].0]))
+                .collect()
+        };
+        let logical_count = those(&|it| it.logical.is_some()).len();
+        let takes_bytes = logical_count + self.count_of(&[Kind::String]) == 0;
+        let takes_reals = self.count_of(Kind::TEXTS) == 0;
+        let for_strings = [
+            those(&|it| matches!(it.kind, Kind::String | Kind::Enum)),
+            those(&|it| it.logical.is_some() && it.kind != Kind::String),
+            those(&|it| takes_bytes && matches!(it.kind, Kind::Bytes | Kind::Fixed)),
+            those(&|it| takes_reals && Kind::REALS.contains(&it.kind)),
+        ];
+        self.for_numbers = those(&|it| {
+            Kind::NUMBERS.contains(&it.kind) || it.logical.is_some_and(Logical::is_decimal)
+        });
+        self.for_strings = for_strings.concat();
+        self.logical_count = logical_count;
+    }
+
     pub fn count_of(&self, kinds: &[Kind]) -> usize {
         kinds
             .iter()
@@ -192,7 +226,7 @@ impl Union {
         firsts.min().map(|it| self.branches[*it])
     }
 
-    /// The positions of the branches whose values are the same sort of JSON as `value`.
+    /// The positions of the branches whose values are the same sort of JSON as `value`, without logical types.
     pub fn candidates(&self, value: &Json) -> impl Iterator<Item = usize> {
         let kinds = match value {
             Json::Null => &[Kind::Null],

@@ -1,16 +1,16 @@
 //! JSON Schema: drafts 4, 6, 7 (the default), 2019-09 and 2020-12.
 //!
-//! Reading order: [`text`] prints a schema. [`load`] turns it into a [`graph`], with the help of [`references`]
-//! and [`pattern`]. [`compare`] and [`validate`] work on graphs.
+//! Reading order: [`text`] prints a schema. [`load`] turns it into a [`graph`], with the help of [`references`],
+//! [`scopes`] and [`pattern`]. [`compare`] and [`validate`] work on graphs.
 //!
-//! Deliberately absent: checks of `format`, which is an annotation, and dynamic scopes. `$dynamicRef` and `$recursiveRef`
-//! resolve as `$ref` does.
+//! Deliberately absent: checks of `format`, which is an annotation.
 
 mod compare;
 mod graph;
 mod load;
 mod pattern;
 mod references;
+mod scopes;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -25,6 +25,7 @@ pub(crate) struct Schema {
     json: Json,
     /// A stored schema that exceeds a limit still has its text.
     graph: Result<Graph, SchemaError>,
+    patterns: validate::Patterns,
 }
 
 impl Schema {
@@ -42,7 +43,11 @@ impl Schema {
         }
         match load::load(&json, imports, is_strict) {
             Err(error) if is_strict => Err(error),
-            graph => Ok(Self { json, graph }),
+            graph => Ok(Self {
+                json,
+                graph,
+                patterns: validate::Patterns::default(),
+            }),
         }
     }
 
@@ -85,8 +90,8 @@ impl Schema {
 
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, SchemaError> {
         check_record_size(json.len())?;
-        let record = Json::parse(json)?;
-        validate::validate(self.graph()?, &record, json.len())?;
+        let record = Json::parse_record(json)?;
+        validate::validate(self.graph()?, &self.patterns, &record, json.len())?;
         Ok(record.to_string().into_bytes())
     }
 

@@ -1,9 +1,11 @@
 //! Finds what a `$ref` points to, in a schema and its imports.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::ptr;
 
 use super::Budget;
+use super::scopes::{RECURSIVE_ANCHOR, Scope, Scopes};
 use super::text::Brief;
 use crate::SchemaError;
 use crate::json::Json;
@@ -52,9 +54,17 @@ pub(super) struct Place<'a> {
     pub is_imported: bool,
     /// An index into [`References::resources`].
     resource: usize,
+    scope: Scope,
 }
 
+/// What makes two places the same schema.
+pub(super) type Identity = (*const Json, Scope);
+
 impl<'a> Place<'a> {
+    pub fn identity(self) -> Identity {
+        (self.json, self.scope)
+    }
+
     pub fn at(self, json: &'a Json) -> Self {
         Self { json, ..self }
     }
@@ -79,6 +89,8 @@ pub(super) struct References<'a> {
     /// Imports by their names as written, for when a base URI leads elsewhere.
     by_name: HashMap<String, usize>,
     anchors: HashMap<(usize, &'a str), Place<'a>>,
+    dynamic_anchors: HashMap<(usize, &'a str), Place<'a>>,
+    scopes: Scopes<'a>,
     /// Of the objects that pointers have passed through.
     members: HashMap<*const Json, HashMap<&'a str, &'a Json>>,
     /// In bytes. A long base URI is copied for each relative one.
@@ -93,10 +105,12 @@ impl<'a> References<'a> {
             by_address: HashMap::new(),
             by_name: HashMap::new(),
             anchors: HashMap::new(),
+            dynamic_anchors: HashMap::new(),
+            scopes: Scopes::new(),
             members: HashMap::new(),
             budget: Budget {
                 left: 4 * TOTAL_BYTES_MAX,
-                problem: "the schema's URIs and constants are too long once they are resolved; shorten them",
+                problem: "the schema's URIs, constants and dynamic references are too large once they are resolved; simplify them",
             },
         };
         let draft = Draft::of_document(root).unwrap_or(Draft::V7);
@@ -105,6 +119,7 @@ impl<'a> References<'a> {
             draft,
             is_imported: false,
             resource: 0,
+            scope: Scope::default(),
         };
         this.add_resource(String::new(), root);
         this.scan(root)?;
@@ -118,6 +133,7 @@ impl<'a> References<'a> {
                 draft: Draft::of_document(json).unwrap_or(draft),
                 is_imported: true,
                 resource: 0,
+                scope: Scope::default(),
             };
             let uri = this.absolute(root, name)?;
             let place = this.add_resource(uri, place);
@@ -133,12 +149,59 @@ impl<'a> References<'a> {
     }
 
     /// Applies the `$id` of the schema at `place`.
-    pub fn enter(&self, place: Place<'a>) -> Place<'a> {
+    fn enter(&self, place: Place<'a>) -> Place<'a> {
         let resource = self.by_address.get(&ptr::from_ref(place.json));
         resource.map_or(place, |it| self.resources[*it].1)
     }
 
-    pub fn resolve(&mut self, from: Place<'a>, uri: &str) -> Result<Target<'a>, SchemaError> {
+    /// Goes from `outer` to the schema at `place`, whose resource joins the dynamic scope.
+    pub fn descend(
+        &mut self,
+        outer: Place<'a>,
+        place: Place<'a>,
+    ) -> Result<Place<'a>, SchemaError> {
+        let place = self.enter(place);
+        let scope = self
+            .scopes
+            .enter(outer.scope, place.resource, &mut self.budget)?;
+        Ok(Place { scope, ..place })
+    }
+
+    /// Charges for loading `place`, if that can happen in several scopes.
+    pub fn charge_copy(&mut self, place: Place<'a>) -> Result<(), SchemaError> {
+        match place.scope == Scope::default() {
+            true => Ok(()),
+            false => self.budget.take(64 + 4 * place.json.to_string().len()),
+        }
+    }
+
+    /// `keyword` is `$ref`, `$dynamicRef` or `$recursiveRef`.
+    pub fn resolve(
+        &mut self,
+        from: Place<'a>,
+        keyword: &str,
+        uri: &str,
+    ) -> Result<Target<'a>, SchemaError> {
+        let first = match self.resolve_static(from, uri)? {
+            Target::Schema(place) => place,
+            other => return Ok(other),
+        };
+        let anchor = match keyword {
+            "$dynamicRef" => uri.split_once('#').map(|it| it.1),
+            "$recursiveRef" => Some(RECURSIVE_ANCHOR),
+            _ => None,
+        };
+        // The reference is dynamic only if it leads to such an anchor in the first place.
+        let dynamic = anchor.and_then(|name| {
+            let place_in = |resource| self.dynamic_anchors.get(&(resource, name)).copied();
+            place_in(first.resource).filter(|it| ptr::eq(it.json, first.json))?;
+            place_in(self.scopes.outermost(from.scope, name)?)
+        });
+        self.descend(from, dynamic.unwrap_or(first))
+            .map(Target::Schema)
+    }
+
+    fn resolve_static(&mut self, from: Place<'a>, uri: &str) -> Result<Target<'a>, SchemaError> {
         let (document, fragment) = uri.split_once('#').unwrap_or((uri, ""));
         let resource = match document {
             "" => Some(from.resource),
@@ -227,6 +290,14 @@ impl<'a> References<'a> {
                     self.anchors
                         .entry((place.resource, anchor))
                         .or_insert(place);
+                    if keyword == "$dynamicAnchor" {
+                        self.add_dynamic_anchor(anchor, place);
+                    }
+                }
+                ("$recursiveAnchor", Json::Bool(true))
+                    if self.by_address.contains_key(&ptr::from_ref(place.json)) =>
+                {
+                    self.add_dynamic_anchor(RECURSIVE_ANCHOR, place);
                 }
                 ("const" | "default" | "enum" | "examples", _) => {}
                 (
@@ -238,6 +309,13 @@ impl<'a> References<'a> {
             }
         }
         Ok(())
+    }
+
+    fn add_dynamic_anchor(&mut self, name: &'a str, place: Place<'a>) {
+        if let Entry::Vacant(it) = self.dynamic_anchors.entry((place.resource, name)) {
+            it.insert(place);
+            self.scopes.add_anchor(place.resource, name);
+        }
     }
 
     fn add_resource(&mut self, uri: String, mut place: Place<'a>) -> Place<'a> {

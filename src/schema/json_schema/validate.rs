@@ -1,8 +1,8 @@
 //! Checks a record against a schema.
 
-use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::sync::Mutex;
 
 use fancy_regex::{Regex, RegexBuilder};
 
@@ -19,20 +19,42 @@ use crate::limits::{self, COMPARISON_STEPS_MAX};
 const STEPS_PER_BYTE: usize = 64;
 /// What compiling a pattern costs.
 const PATTERN_STEPS: usize = 1_000;
+const KEPT_PATTERNS_MAX: usize = 256;
 
-pub(super) fn validate(graph: &Graph, record: &Json, size_bytes: usize) -> Result<(), SchemaError> {
+/// The patterns that earlier records have compiled.
+#[derive(Default)]
+pub(super) struct Patterns(Mutex<HashMap<String, Regex>>);
+
+impl Patterns {
+    fn replace(&self, patterns: HashMap<String, Regex>) -> HashMap<String, Regex> {
+        let kept = self.0.lock();
+        kept.map(|mut it| std::mem::replace(&mut *it, patterns))
+            .unwrap_or_default()
+    }
+}
+
+pub(super) fn validate(
+    graph: &Graph,
+    patterns: &Patterns,
+    record: &Json,
+    size_bytes: usize,
+) -> Result<(), SchemaError> {
     let mut validator = Validator {
         graph,
         budget: Budget {
             left: COMPARISON_STEPS_MAX + STEPS_PER_BYTE * size_bytes,
             problem: "validating the record takes too many steps; simplify the schema",
         },
-        patterns: HashMap::new(),
+        patterns: patterns.replace(HashMap::new()),
         path: Vec::new(),
         evaluated: Vec::new(),
         depth: 0,
     };
-    validator.schema(graph.root, record).map_err(|it| match it {
+    let outcome = validator.schema(graph.root, record);
+    if validator.patterns.len() <= KEPT_PATTERNS_MAX {
+        patterns.replace(validator.patterns);
+    }
+    outcome.map_err(|it| match it {
         Failure::Mismatch { sentence, .. } => SchemaError::Invalid(sentence),
         Failure::Error(error) => error,
     })
@@ -58,7 +80,7 @@ type Outcome = Result<(), Failure>;
 struct Validator<'a, 'g> {
     graph: &'g Graph,
     budget: Budget,
-    patterns: HashMap<&'g str, Regex>,
+    patterns: HashMap<String, Regex>,
     path: Vec<Segment<'a>>,
     /// The indexes of the current value's members or items that a subschema has accepted.
     evaluated: Vec<usize>,
@@ -351,15 +373,13 @@ impl<'a, 'g: 'a> Validator<'a, 'g> {
 
     fn is_match(&mut self, pattern: &'g str, text: &str) -> Result<bool, SchemaError> {
         self.budget.take(1 + (pattern.len() + text.len()) / 16)?;
-        let regex = match self.patterns.entry(pattern) {
-            Entry::Occupied(it) => it.into_mut(),
-            Entry::Vacant(it) => {
-                self.budget.take(PATTERN_STEPS)?;
-                let built = RegexBuilder::new(&pattern::with_ascii_classes(pattern)).build();
-                it.insert(built.map_err(|it| unusable("pattern", pattern, &it))?)
-            }
-        };
-        (regex.is_match(text)).map_err(|it| unusable("pattern", pattern, &it))
+        if !self.patterns.contains_key(pattern) {
+            self.budget.take(PATTERN_STEPS)?;
+            let built = RegexBuilder::new(&pattern::with_ascii_classes(pattern)).build();
+            let regex = built.map_err(|it| unusable("pattern", pattern, &it))?;
+            self.patterns.insert(pattern.to_owned(), regex);
+        }
+        (self.patterns[pattern].is_match(text)).map_err(|it| unusable("pattern", pattern, &it))
     }
 
     fn fail(&mut self, predicate: fmt::Arguments<'_>) -> Outcome {

@@ -65,7 +65,7 @@ impl Message {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Members {
     pub fields: Vec<Field>,
-    /// As in Confluent, groups are printed, but not compared, decoded or put in descriptors.
+    /// As in Confluent, groups are printed, but not compared or put in descriptors.
     pub groups: Vec<Group>,
 }
 
@@ -196,6 +196,17 @@ impl Setting {
 pub(super) fn option<'a>(options: &'a [Setting], name: &str) -> Option<&'a str> {
     let is_it = |it: &&Setting| !it.is_custom && it.name == name;
     options.iter().rfind(is_it)?.value.text()
+}
+
+/// The value of an edition's feature, which is written as `features.name = A` or as `features = { name: A }`.
+pub(super) fn feature<'a>(options: &'a [Setting], name: &str) -> Option<&'a str> {
+    let mut standard = options.iter().rev().filter(|it| !it.is_custom);
+    standard.find_map(|it| match (it.name.strip_prefix("features")?, &it.value) {
+        ("", Value::Map(entries)) => entries.iter().find(|it| it.0 == name)?.1.text(),
+        ("", Value::Path(rest)) if rest.name == name => rest.value.text(),
+        (rest, value) if rest.strip_prefix('.') == Some(name) => value.text(),
+        _ => None,
+    })
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

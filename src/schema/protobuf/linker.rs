@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::ast::{self, Extend, File, Label, Message, Syntax};
+use super::ast::{self, Extend, File, Group, Label, Message, Syntax};
 use super::budget::Budget;
 use super::known;
 use super::types::{
@@ -64,8 +64,50 @@ struct Linker<'a> {
     types: Types,
     lookups: Budget,
     /// What is declared, and waits until all names are.
-    messages: Vec<(Id, &'a File, &'a Message)>,
-    extends: Vec<(Id, &'a File, &'a Extend)>,
+    messages: Vec<(Id, Features, &'a Message)>,
+    extends: Vec<(Id, Features, &'a Extend)>,
+}
+
+/// How fields and enums behave: by the file's syntax, unless an edition's features say otherwise. These count under any
+/// syntax, because the text of a descriptor has them without its edition.
+#[derive(Clone, Copy)]
+struct Features {
+    is_proto3: bool,
+    is_packed: bool,
+    is_delimited: bool,
+    has_presence: bool,
+    is_required: bool,
+    has_closed_enums: bool,
+}
+
+impl Features {
+    fn of_file(file: &File) -> Self {
+        let by_syntax = Self {
+            is_proto3: file.is_proto3(),
+            is_packed: !matches!(file.syntax, None | Some(Syntax::Proto2)),
+            is_delimited: false,
+            has_presence: !file.is_proto3(),
+            is_required: false,
+            // A file without a syntax may have been an edition.
+            has_closed_enums: file.syntax == Some(Syntax::Proto2),
+        };
+        by_syntax.with(&file.options)
+    }
+
+    fn with(self, options: &[ast::Setting]) -> Self {
+        let is = |name, value| ast::feature(options, name).map(|it| it == value);
+        let is_packed = ast::option(options, "packed").map(|it| it == "true");
+        Self {
+            is_packed: is_packed
+                .or(is("repeated_field_encoding", "PACKED"))
+                .unwrap_or(self.is_packed),
+            is_delimited: is("message_encoding", "DELIMITED").unwrap_or(self.is_delimited),
+            has_presence: is("field_presence", "IMPLICIT").map_or(self.has_presence, |it| !it),
+            is_required: is("field_presence", "LEGACY_REQUIRED").unwrap_or(self.is_required),
+            has_closed_enums: is("enum_type", "CLOSED").unwrap_or(self.has_closed_enums),
+            ..self
+        }
+    }
 }
 
 impl<'a> Linker<'a> {
@@ -79,8 +121,9 @@ impl<'a> Linker<'a> {
                 None => self.declare(package, part, Definition::Package),
             };
         }
-        let messages = self.declare_types(package, file, &file.messages, &file.enums);
-        (self.extends).extend(file.extends.iter().map(|it| (package, file, it)));
+        let features = Features::of_file(file);
+        let messages = self.declare_types(package, features, &file.messages, &file.enums);
+        (self.extends).extend(file.extends.iter().map(|it| (package, features, it)));
         self.types.files.push(Arc::new(Source {
             path: path.to_owned(),
             package,
@@ -92,12 +135,12 @@ impl<'a> Linker<'a> {
     fn declare_types(
         &mut self,
         scope: Id,
-        file: &'a File,
+        file: Features,
         messages: &'a [Message],
         enums: &[ast::Enum],
     ) -> Vec<Id> {
         for it in enums {
-            self.declare(scope, &it.name, Definition::Enum(enum_type(it)));
+            self.declare(scope, &it.name, Definition::Enum(enum_type(file, it)));
         }
         let mut ids = Vec::new();
         for it in messages {
@@ -145,34 +188,97 @@ impl<'a> Linker<'a> {
         id
     }
 
-    fn define_message(&mut self, id: Id, file: &File, it: &Message) -> Result<(), SchemaError> {
+    fn define_message(
+        &mut self,
+        id: Id,
+        mut file: Features,
+        it: &Message,
+    ) -> Result<(), SchemaError> {
+        let is_map_entry = ast::option(&it.options, "map_entry") == Some("true");
+        file.is_delimited &= !is_map_entry;
+        self.define_fields(id, id, file, &mut it.fields())?;
+        let members = it
+            .oneofs
+            .iter()
+            .enumerate()
+            .map(|(index, it)| (&it.members, Some(index)));
+        let mut groups = Vec::new();
+        for (members, oneof) in members.chain([(&it.members, None)]) {
+            for group in &members.groups {
+                groups.push(self.group(id, file, group, oneof)?);
+            }
+        }
+        groups.sort_by_key(|it| it.number);
+
+        let message = self.message_mut(id);
+        for group in &groups {
+            for name in [&group.name, &group.type_name, &ast::camel_case(&group.name)] {
+                message.by_name.entry(name.clone()).or_insert(group.number);
+            }
+            message.required_count += usize::from(group.label == Some(Label::Required));
+        }
+        message.implied_count = groups.len() + it.fields().filter(|it| it.0.key.is_some()).count();
+        message.groups = groups;
+        message.oneofs = it.oneofs.iter().map(|it| it.name.clone()).collect();
+        message.is_map_entry = is_map_entry && is_entry(&message.fields);
+        Ok(())
+    }
+
+    /// Of the message `id`. Their types are looked up from `scope`.
+    fn define_fields(
+        &mut self,
+        id: Id,
+        scope: Id,
+        file: Features,
+        declared: &mut dyn Iterator<Item = (&ast::Field, Option<usize>)>,
+    ) -> Result<(), SchemaError> {
         let mut fields = Vec::new();
-        for (field, oneof) in it.fields() {
+        for (field, oneof) in declared {
             let json_name = ast::option(&field.options, "json_name").map(str::to_owned);
             let json_name = json_name.unwrap_or_else(|| ast::camel_case(&field.name));
-            fields.push((self.member(id, file, field, oneof)?, json_name));
+            fields.push((self.member(scope, file, field, oneof)?, json_name));
         }
         fields.reverse();
         fields.sort_by_key(|it| it.0.number);
         fields.dedup_by_key(|it| it.0.number);
 
         let message = self.message_mut(id);
-        for (index, (field, json_name)) in fields.into_iter().enumerate() {
-            message.by_name.entry(json_name).or_insert(index);
-            message.by_name.insert(field.name.clone(), index);
+        for (field, json_name) in fields {
+            message.by_name.entry(json_name).or_insert(field.number);
+            message.by_name.insert(field.name.clone(), field.number);
             message.required_count += usize::from(field.label == Some(Label::Required));
             message.fields.push(field);
         }
-        message.oneofs = it.oneofs.iter().map(|it| it.name.clone()).collect();
-        message.is_map_entry =
-            ast::option(&it.options, "map_entry") == Some("true") && is_entry(&message.fields);
         Ok(())
+    }
+
+    /// A group is a message, and a field that has its name in lower case.
+    fn group(
+        &mut self,
+        scope: Id,
+        file: Features,
+        it: &Group,
+        oneof: Option<usize>,
+    ) -> Result<Member, SchemaError> {
+        let id = self.add_late(scope, &it.name, Definition::Message(MessageType::default()));
+        self.define_fields(id, scope, file, &mut it.fields.iter().map(|it| (it, None)))?;
+        Ok(Member {
+            label: it.label,
+            oneof,
+            is_delimited: true,
+            ..plain_member(
+                &it.name.to_ascii_lowercase(),
+                it.number,
+                Kind::Message(id),
+                &it.name,
+            )
+        })
     }
 
     fn define_extensions(
         &mut self,
         scope: Id,
-        file: &File,
+        file: Features,
         it: &Extend,
     ) -> Result<(), SchemaError> {
         let extendee = self.types.resolve(scope, &it.extendee, &mut self.lookups)?;
@@ -191,16 +297,21 @@ impl<'a> Linker<'a> {
     fn member(
         &mut self,
         scope: Id,
-        file: &File,
+        file: Features,
         field: &ast::Field,
         oneof: Option<usize>,
     ) -> Result<Member, SchemaError> {
         let mut kind = (self.types).resolve(scope, &field.type_name, &mut self.lookups)?;
-        let mut label = field.label;
+        let features = file.with(&field.options);
+        let mut label = if features.is_required {
+            Some(Label::Required)
+        } else {
+            field.label
+        };
         if let Some(key) = field.key {
             let fields = vec![
-                entry_member("key", 1, Kind::Scalar(key), key.name()),
-                entry_member("value", 2, kind, &field.type_name),
+                plain_member("key", 1, Kind::Scalar(key), key.name()),
+                plain_member("value", 2, kind, &field.type_name),
             ];
             let entry = Definition::Message(MessageType {
                 fields,
@@ -210,9 +321,8 @@ impl<'a> Linker<'a> {
             kind = Kind::Message(self.add_late(scope, &ast::entry_name(&field.name), entry));
             label = Some(Label::Repeated);
         }
-        let is_proto2 = matches!(file.syntax, None | Some(Syntax::Proto2));
-        let wants_packing =
-            ast::option(&field.options, "packed").map_or(!is_proto2, |it| it == "true");
+        // A descriptor's text has `optional` on every field, unless it is proto3.
+        let is_optional = label == Some(Label::Optional) && file.is_proto3;
         Ok(Member {
             name: field.name.clone(),
             number: field.number,
@@ -220,9 +330,11 @@ impl<'a> Linker<'a> {
             kind,
             type_name: field.type_name.clone(),
             oneof,
-            is_packed: wants_packing && WireType::of(kind) != WireType::Bytes,
-            has_presence: !file.is_proto3()
-                || label.is_some()
+            is_packed: features.is_packed && WireType::of(kind) != WireType::Bytes,
+            is_delimited: features.is_delimited,
+            has_presence: features.has_presence
+                || is_optional
+                || matches!(label, Some(Label::Required | Label::Repeated))
                 || oneof.is_some()
                 || matches!(kind, Kind::Message(_)),
         })
@@ -240,11 +352,12 @@ impl<'a> Linker<'a> {
     }
 }
 
-fn enum_type(it: &ast::Enum) -> EnumType {
+fn enum_type(file: Features, it: &ast::Enum) -> EnumType {
     let constants = it.constants.iter().rev();
     EnumType {
         numbers: (constants.clone().map(|it| (it.name.clone(), it.number))).collect(),
         names: constants.map(|it| (it.number, it.name.clone())).collect(),
+        is_closed: file.with(&it.options).has_closed_enums,
     }
 }
 
@@ -255,7 +368,7 @@ fn is_entry(fields: &[Member]) -> bool {
         && (value.name.as_str(), value.number, value.is_repeated()) == ("value", 2, false)
 }
 
-fn entry_member(name: &str, number: i32, kind: Kind, type_name: &str) -> Member {
+fn plain_member(name: &str, number: i32, kind: Kind, type_name: &str) -> Member {
     Member {
         name: name.to_owned(),
         number,
@@ -264,6 +377,7 @@ fn entry_member(name: &str, number: i32, kind: Kind, type_name: &str) -> Member 
         type_name: type_name.to_owned(),
         oneof: None,
         is_packed: false,
+        is_delimited: false,
         has_presence: true,
     }
 }

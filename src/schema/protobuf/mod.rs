@@ -27,7 +27,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
 use crate::limits::{Steps, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
-use crate::{Checks, Import, Incompatibility, SchemaError, Sides};
+use crate::{Checks, Import, Incompatibility, Record, SchemaError, Sides};
 use ast::File;
 use budget::Budget;
 use text::Extensions;
@@ -122,12 +122,12 @@ impl Schema {
         compare::incompatibilities(self.types()?, writer.types()?, sides, steps)
     }
 
-    pub fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
-        record::decode(self.types()?, self.top_messages()?, payload)
-    }
-
-    pub fn message_of(&self, payload: &[u8]) -> Option<String> {
-        record::message_of(self.types().ok()?, self.top_messages().ok()?, payload)
+    pub fn decode_record(
+        &self,
+        payload: &[u8],
+        message: Option<&str>,
+    ) -> Result<Record, SchemaError> {
+        record::decode(self.types()?, self.top_messages()?, payload, message)
     }
 
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, SchemaError> {

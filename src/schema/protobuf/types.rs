@@ -70,12 +70,16 @@ pub(super) enum Special {
 pub(super) struct MessageType {
     /// Sorted by number, with each number once.
     pub fields: Vec<Member>,
-    /// Indexes into `fields`, by declared name and by name in JSON.
-    pub by_name: HashMap<String, usize>,
+    /// Likewise. They are apart because only records use them.
+    pub groups: Vec<Member>,
+    /// The numbers of both, by declared name and by name in JSON.
+    pub by_name: HashMap<String, i32>,
     pub required_count: usize,
     pub oneofs: Vec<String>,
-    /// As message indexes count them: without the entries that `map<…>` implies.
+    /// Without the messages that `map<…>` and groups imply.
     pub nested: Vec<Id>,
+    /// How many of those there are.
+    pub implied_count: usize,
     /// If so, `fields` are a valid key and a value.
     pub is_map_entry: bool,
 }
@@ -86,8 +90,15 @@ impl MessageType {
         Some(&self.fields[index.ok()?])
     }
 
+    pub fn field_or_group(&self, number: i32) -> Option<&Member> {
+        self.field(number).or_else(|| {
+            let index = self.groups.binary_search_by_key(&number, |it| it.number);
+            Some(&self.groups[index.ok()?])
+        })
+    }
+
     pub fn field_named(&self, name: &str) -> Option<&Member> {
-        Some(&self.fields[*self.by_name.get(name)?])
+        self.field_or_group(*self.by_name.get(name)?)
     }
 }
 
@@ -96,6 +107,8 @@ pub(super) struct EnumType {
     pub numbers: HashMap<String, i32>,
     /// The first of any aliases.
     pub names: HashMap<i32, String>,
+    /// Whether readers set aside a number that has no name.
+    pub is_closed: bool,
 }
 
 /// A field. A map is a repeated message.
@@ -109,6 +122,8 @@ pub(super) struct Member {
     pub type_name: String,
     pub oneof: Option<usize>,
     pub is_packed: bool,
+    /// Whether a message is written as a group.
+    pub is_delimited: bool,
     /// Whether zero differs from no value.
     pub has_presence: bool,
 }

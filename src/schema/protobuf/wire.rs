@@ -10,8 +10,13 @@ pub enum WireType {
     Varint = 0,
     Fixed64 = 1,
     Bytes = 2,
+    /// A message between this tag and one that ends it: a group, or a field with the encoding `DELIMITED`.
+    Group = 3,
     Fixed32 = 5,
 }
+
+/// The wire type of the tag that ends a group.
+const GROUP_END: u64 = 4;
 
 impl WireType {
     pub(super) fn of(kind: Kind) -> Self {
@@ -44,39 +49,55 @@ pub struct Tagged<'a> {
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Skips groups.
     pub fn field(&mut self) -> Result<Option<Tagged<'a>>, SchemaError> {
-        let mut open_groups = 0_usize;
-        while open_groups > 0 || !self.0.is_empty() {
-            let tag = self.varint()?;
-            if !(1..=FIELD_NUMBER_MAX as u64).contains(&(tag >> 3)) {
-                return Err(malformed("a field's number is out of range"));
-            }
-            let wire_type = match tag & 7 {
-                0 => WireType::Varint,
-                1 => WireType::Fixed64,
-                2 => WireType::Bytes,
-                5 => WireType::Fixed32,
-                3 => {
-                    open_groups += 1;
-                    continue;
-                }
-                4 if open_groups > 0 => {
-                    open_groups -= 1;
-                    continue;
-                }
-                _ => return Err(malformed("a field has an invalid wire type")),
-            };
-            let raw = self.value(wire_type)?;
-            if open_groups == 0 {
-                return Ok(Some(Tagged {
-                    number: (tag >> 3) as i32,
-                    wire_type,
-                    raw,
-                }));
+        if self.0.is_empty() {
+            return Ok(None);
+        }
+        let (number, Some(wire_type)) = self.tag()? else {
+            return Err(malformed("a field has an invalid wire type"));
+        };
+        let raw = match wire_type {
+            WireType::Group => self.group(number)?,
+            _ => self.value(wire_type)?,
+        };
+        Ok(Some(Tagged {
+            number,
+            wire_type,
+            raw,
+        }))
+    }
+
+    /// The end of a group has no wire type.
+    fn tag(&mut self) -> Result<(i32, Option<WireType>), SchemaError> {
+        let tag = self.varint()?;
+        if !(1..=FIELD_NUMBER_MAX as u64).contains(&(tag >> 3)) {
+            return Err(malformed("a field's number is out of range"));
+        }
+        let wire_type = match tag & 7 {
+            0 => Some(WireType::Varint),
+            1 => Some(WireType::Fixed64),
+            2 => Some(WireType::Bytes),
+            3 => Some(WireType::Group),
+            GROUP_END => None,
+            5 => Some(WireType::Fixed32),
+            _ => return Err(malformed("a field has an invalid wire type")),
+        };
+        Ok(((tag >> 3) as i32, wire_type))
+    }
+
+    /// What lies between a group's tags.
+    fn group(&mut self, number: i32) -> Result<Raw<'a>, SchemaError> {
+        let (start, mut inner_groups) = (self.0, 0_usize);
+        loop {
+            let bytes = &start[..start.len() - self.0.len()];
+            match self.tag()? {
+                (_, Some(WireType::Group)) => inner_groups += 1,
+                (_, Some(wire_type)) => _ = self.value(wire_type)?,
+                (_, None) if inner_groups > 0 => inner_groups -= 1,
+                (end, None) if end == number => return Ok(Raw { bits: 0, bytes }),
+                (_, None) => return Err(malformed("a group ends with another field's number")),
             }
         }
-        Ok(None)
     }
 
     pub fn value(&mut self, wire_type: WireType) -> Result<Raw<'a>, SchemaError> {
@@ -87,6 +108,7 @@ impl<'a> Reader<'a> {
             WireType::Fixed64 => raw.bits = little_endian(self.take(8)?),
             WireType::Fixed32 => raw.bits = little_endian(self.take(4)?),
             WireType::Bytes => raw.bytes = self.varint().and_then(|it| self.take(it))?,
+            WireType::Group => return Err(malformed("a group has no tag")),
         }
         Ok(raw)
     }
@@ -148,12 +170,16 @@ impl Writer {
         self.varint((number as u64) << 3 | wire_type as u64);
     }
 
+    pub fn end_group(&mut self, number: i32) {
+        self.varint((number as u64) << 3 | GROUP_END);
+    }
+
     /// A number without its tag.
     pub fn bits(&mut self, wire_type: WireType, bits: u64) {
         match wire_type {
             WireType::Fixed64 => self.0.extend(bits.to_le_bytes()),
             WireType::Fixed32 => self.0.extend((bits as u32).to_le_bytes()),
-            WireType::Varint | WireType::Bytes => self.varint(bits),
+            WireType::Varint | WireType::Bytes | WireType::Group => self.varint(bits),
         }
     }
 

@@ -2,11 +2,15 @@
 
 use std::collections::HashSet;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
+use super::format::RecordFormat;
 use crate::command::Failure;
-use crate::record_json::{DecodedPart, DecodedRecord, SchemaTag};
+use crate::record_json::{DecodedPart, DecodedRecord, JsonBytes, SchemaTag};
 use ringmain_base::schema_ids::SchemaId;
 use ringmain_protocol::contents::RecordContents;
 use ringmain_registry::RegistryError;
@@ -18,18 +22,39 @@ const WARNINGS_MAX: usize = 10;
 /// The `error_code` of a record that does not match its schema.
 const MISMATCH: u32 = 422;
 
+#[derive(Debug, Clone, Args)]
+pub struct MessageArgs {
+    /// Protobuf message of those values whose message indexes can mean several
+    #[arg(long, value_name = "NAME")]
+    value_message: Option<String>,
+    /// The same for keys
+    #[arg(long, value_name = "NAME")]
+    key_message: Option<String>,
+}
+
+impl MessageArgs {
+    pub fn is_given(&self) -> bool {
+        self.value_message.is_some() || self.key_message.is_some()
+    }
+}
+
 pub struct Decoding {
     decoder: Decoder,
+    messages: MessageArgs,
+    /// Whether the output is JSON lines, from which `produce` must be able to make an exact copy.
+    is_for_copy: bool,
     /// Whether the output has keys, and values.
     shown: [bool; 2],
     causes: HashSet<(String, bool, String)>,
 }
 
 impl Decoding {
-    pub fn new(client: RegistryClient, shown: [bool; 2]) -> Self {
+    pub fn new(client: RegistryClient, format: &RecordFormat, messages: MessageArgs) -> Self {
         Self {
             decoder: Decoder::new(client),
-            shown,
+            messages,
+            is_for_copy: matches!(format, RecordFormat::Json),
+            shown: format.shows_key_and_value(),
             causes: HashSet::new(),
         }
     }
@@ -78,10 +103,21 @@ impl Decoding {
     }
 
     fn decode_part(&mut self, part: Part<'_>) -> Option<Result<DecodedPart, RegistryError>> {
-        Some(self.decoder.decode(part)?.and_then(|decoded| {
-            let schema = tag_of(&decoded);
-            let json = RawValue::from_string(decoded.json);
-            let json = json.map_err(|error| RegistryError::new(MISMATCH, error))?;
+        let message = match part.is_key {
+            true => self.messages.key_message.as_deref(),
+            false => self.messages.value_message.as_deref(),
+        };
+        Some(self.decoder.decode(part, message)?.and_then(|decoded| {
+            let mismatch = |error: serde_json::Error| RegistryError::new(MISMATCH, error);
+            let mut schema = tag_of(&decoded);
+            if self.is_for_copy {
+                // `produce` would refuse the line of a record such as `{"base64":"?"}`.
+                serde_json::from_str::<JsonBytes<'_>>(&decoded.record.json).map_err(mismatch)?;
+                schema.stored = decoded
+                    .irreproducible_payload()
+                    .map(|it| STANDARD.encode(it));
+            }
+            let json = RawValue::from_string(decoded.record.json).map_err(mismatch)?;
             Ok(DecodedPart { json, schema })
         }))
     }
@@ -97,7 +133,7 @@ impl Decoding {
     }
 }
 
-fn tag_of(decoded: &Decoded) -> SchemaTag {
+fn tag_of(decoded: &Decoded<'_>) -> SchemaTag {
     let (id, guid) = match decoded.id {
         SchemaId::Id(id) => (Some(id), None),
         SchemaId::Guid(guid) => (None, Some(Uuid::from_bytes(guid).to_string())),
@@ -106,6 +142,9 @@ fn tag_of(decoded: &Decoded) -> SchemaTag {
         id,
         guid,
         format: Some(decoded.format),
-        message: decoded.message.clone(),
+        message: decoded.record.message.clone(),
+        logical_types: decoded.has_logical_types().then_some(true),
+        stored: None,
+        unknown_fields: decoded.record.has_unknown_fields,
     }
 }

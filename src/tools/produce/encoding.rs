@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde::Deserialize;
 
@@ -10,8 +12,9 @@ use crate::command::registry::{RegistryOption, SubjectVersion, parse_subject_ver
 use crate::command::{ConnectArgs, Failure};
 use crate::record_json::{ReadRecord, SchemaTag, WrittenParts, is_binary};
 use ringmain_registry::RegistryError;
-use ringmain_registry::client::records::{Encoder, Part};
+use ringmain_registry::client::records::{CopyError, Encoder, Original, Part};
 use ringmain_registry::client::{Registered, RegistryClient, escaped};
+use ringmain_schema::{Notation, SchemaError};
 
 /// Of the schemas that lines name, for keys and for values each.
 const CACHED_SCHEMAS_MAX: usize = 256;
@@ -112,8 +115,15 @@ impl Encoders {
             } else {
                 &mut self.value
             };
+            let header = Part::header_name(is_key);
+            let has_id = |bytes: &[u8]| {
+                matches!(bytes, [0, _, _, _, _, ..])
+                    || record.headers.0.iter().any(|it| it.key == header)
+            };
             let encoded = match (json.map(|it| it.get()), tag, bytes.as_deref()) {
-                (Some(json), Some(Some(tag)), _) => part.encode_tagged(json, tag)?,
+                (Some(json), Some(Some(tag)), _) => {
+                    part.encode_tagged(json, tag, written.offset.is_some())?
+                }
                 (_, _, None) => match default_key.filter(|_| is_key) {
                     Some(key) => part.encode(key)?,
                     None => continue,
@@ -122,7 +132,7 @@ impl Encoders {
                 _ if part.default.is_none() => continue,
                 (Some(json), ..) if is_binary(json) => continue,
                 // As `consume --json` prints it without a registry.
-                (Some(json), _, Some([0, _, _, _, _, ..])) if json.starts_with('"') => {
+                (Some(json), _, Some(bytes)) if json.starts_with('"') && has_id(bytes) => {
                     let name = part.name;
                     return Err(format!(
                         "its {name} seems to have a schema's id already; to send it unchanged, give --registry ''"
@@ -134,7 +144,7 @@ impl Encoders {
             };
             *bytes = Some(Cow::Owned(encoded));
             // Readers would prefer it to the id before the payload.
-            (record.headers.0).retain(|it| it.key != Part::header_name(is_key));
+            (record.headers.0).retain(|it| it.key != header);
         }
         Ok(())
     }
@@ -166,7 +176,8 @@ struct PartEncoder {
     choice: Choice,
     /// For lines that name no schema; the error says why there is none. `None` if they stay as they are.
     default: Option<Result<Encoder, String>>,
-    tagged: HashMap<SchemaTag, Encoder>,
+    /// With whether the encoder has the tag's own schema.
+    tagged: HashMap<SchemaTag, (Encoder, bool)>,
 }
 
 impl PartEncoder {
@@ -205,11 +216,18 @@ impl PartEncoder {
                 self.name
             )
         })?;
-        self.encode_with(default.as_ref()?, json)
+        let encoder = default.as_ref()?;
+        (encoder.encode(json)).map_err(|reason| self.mismatch(encoder, json, &reason))
     }
 
-    fn encode_tagged(&mut self, json: &str, tag: &SchemaTag) -> Result<Vec<u8>, String> {
-        if !self.tagged.contains_key(tag) {
+    fn encode_tagged(
+        &mut self,
+        json: &str,
+        tag: &SchemaTag,
+        has_offset: bool,
+    ) -> Result<Vec<u8>, String> {
+        let (name, key) = (self.name, tag.schema_only());
+        if !self.tagged.contains_key(&key) {
             if self.tagged.len() >= CACHED_SCHEMAS_MAX {
                 self.tagged.clear();
             }
@@ -219,21 +237,49 @@ impl PartEncoder {
                 404 => self.why_missing(&error),
                 _ => error.message,
             })?;
-            self.tagged.insert(tag.clone(), encoder);
+            let is_own = self.id_of(tag).is_ok_and(|it| it == Some(encoder.id));
+            self.tagged.insert(key.clone(), (encoder, is_own));
         }
-        self.encode_with(&self.tagged[tag], json)
+        let (encoder, is_own) = &self.tagged[&key];
+        let payload = tag
+            .stored
+            .as_ref()
+            .map(|it| STANDARD.decode(it))
+            .transpose();
+        let payload = payload.map_err(|it| format!("`{name}_schema.stored` is no base64: {it}"))?;
+        let original = Original {
+            has_same_schema: *is_own,
+            message: tag.message.as_deref(),
+            notation: (tag.logical_types).map(|it| {
+                if it {
+                    Notation::Logical
+                } else {
+                    Notation::Underlying
+                }
+            }),
+            has_offset,
+            payload: payload.as_deref(),
+            has_unknown_fields: tag.unknown_fields,
+        };
+        encoder.copy(json, &original).map_err(|error| match &error {
+            CopyError::Mismatch(reason) => self.mismatch(encoder, json, reason),
+            CopyError::UnknownFields => format!(
+                "its {name} is refused, because {error}; to drop them, remove `{name}_schema.unknown_fields` from the line"
+            ),
+            CopyError::UnknownNotation => format!(
+                "its {name} is refused, because {error}; set `{name}_schema.logical_types` to true for text, or to false for that release's output"
+            ),
+        })
     }
 
-    fn encode_with(&self, encoder: &Encoder, json: &str) -> Result<Vec<u8>, String> {
+    fn mismatch(&self, encoder: &Encoder, json: &str, reason: &SchemaError) -> String {
         let (name, id) = (self.name, encoder.id);
-        encoder.encode(json).map_err(|reason| {
-            match serde_json::from_str::<serde::de::IgnoredAny>(json) {
-                Ok(_) => format!("its {name} does not match the schema with id {id}: {reason}"),
-                Err(_) => format!(
-                    "its {name} is not JSON; write each record on one line, and put a string in double quotes"
-                ),
-            }
-        })
+        match serde_json::from_str::<serde::de::IgnoredAny>(json) {
+            Ok(_) => format!("its {name} does not match the schema with id {id}: {reason}"),
+            Err(_) => format!(
+                "its {name} is not JSON; write each record on one line, and put a string in double quotes"
+            ),
+        }
     }
 
     fn chosen(&self) -> Result<Registered, RegistryError> {

@@ -12,7 +12,7 @@ const PROTO: &str = r#"syntax = "proto3"; package shop;
     message Order { int32 id = 1; } message Refund { string why = 1; }"#;
 const OBJECT: &str = r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#;
 
-fn start(topics: &[&str]) -> Registry {
+pub(super) fn start(topics: &[&str]) -> Registry {
     let it = Registry::start();
     for topic in topics {
         it.without(&format!("topic create {topic} --partitions 1"), "")
@@ -21,12 +21,12 @@ fn start(topics: &[&str]) -> Registry {
     it
 }
 
-fn field(ended: &Ended, name: &str) -> Vec<Value> {
+pub(super) fn field(ended: &Ended, name: &str) -> Vec<Value> {
     let records = ended.text().lines().map(serde_json::from_str::<Value>);
     records.map(|it| it.unwrap()[name].take()).collect()
 }
 
-fn binary(bytes: &[u8]) -> Value {
+pub(super) fn binary(bytes: &[u8]) -> Value {
     json!({"base64": STANDARD.encode(bytes)})
 }
 
@@ -72,6 +72,13 @@ fn a_dump_without_a_registry_is_not_encoded_twice() {
     let dump = it.without("consume t --json", "").ok();
     assert_fails(
         it.run("produce t --json", dump.text()),
+        1,
+        "give --registry ''",
+    );
+    let with_header =
+        r#"{"value":"\u0002a","headers":{"__value_schema_id":"\u0000\u0000\u0000\u0000\u0001"}}"#;
+    assert_fails(
+        it.run("produce t --json", with_header),
         1,
         "give --registry ''",
     );

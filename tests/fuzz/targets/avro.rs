@@ -71,8 +71,12 @@ fn check_record(schema: &Schema, payload: &[u8]) -> bool {
     assert!(json.len() <= DECODED_BYTES_MAX);
     // A few bytes can stand for millions of nulls, which would slow the search.
     if json.len() < 10_000 {
-        // The first round may merge equal keys of a map.
-        let bytes = schema.encode(&json, None).unwrap();
+        // Encoding refuses equal keys in a map, and values that their logical type does not allow.
+        let Ok(bytes) = schema.encode(&json, None) else {
+            let is_limited = ["logicalType", "\"map\""].map(|it| schema.text().contains(it));
+            assert_ne!(is_limited, [false; 2], "{json}");
+            return true;
+        };
         let again = schema.decode(&bytes).unwrap();
         assert_eq!(schema.encode(&again, None).unwrap(), bytes);
     }

@@ -78,7 +78,7 @@ impl Decode for PageDecoder {
         part.id()?;
         let began = Instant::now();
         let result = match self.time_spent < DECODING_TIME_MAX + self.waited() {
-            true => self.decoder.decode(part)?,
+            true => self.decoder.decode(part, None)?,
             false => Err(RegistryError::new(
                 LIMITED,
                 "decoding this page takes too long; read from this record's offset",
@@ -89,8 +89,8 @@ impl Decode for PageDecoder {
             Ok(decoded) => Ok(Decoded {
                 id: decoded.id,
                 format: decoded.format.name(),
-                size: decoded.json.len(),
-                text: decoded.json,
+                size: decoded.record.json.len(),
+                text: decoded.record.json,
             }),
             Err(error) => Err(self.reason(&error)),
         })

@@ -4,6 +4,7 @@ mod scope;
 
 use std::collections::HashMap;
 
+use super::logical::Logical;
 use super::name::{Brief, Name, check_name};
 use super::types::{
     Enum, Field, Kind, Named, Record, Shape, Type, TypeId, Types, Union, without_repeats,
@@ -46,9 +47,12 @@ pub(super) fn parse(
     let imported_names = parser.scope.names();
     let own_start = parser.scope.len();
     parser.is_strict = checks != Checks::Lenient;
+    let root = parser.document(text)?;
+    let list = parser.scope.into_list();
     let types = Types {
-        root: parser.document(text)?,
-        list: parser.scope.into_list(),
+        root,
+        has_logical_types: list.iter().any(|it| it.logical.is_some()),
+        list,
         imported,
         imported_names,
     };
@@ -299,6 +303,7 @@ fn with_properties(kind: Kind, shape: Shape, json: &Json) -> Type {
     properties.retain(|(name, _)| kind != Kind::Enum || name != "default");
     Type {
         properties,
+        logical: Logical::of(kind, &shape, json),
         ..Type::new(kind, shape)
     }
 }

@@ -203,6 +203,7 @@ impl Scope {
                         }
                     }
                 }
+                union.rank_branches(&self.list);
                 Shape::Union(union)
             }
             other => other,

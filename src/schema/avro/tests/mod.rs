@@ -1,6 +1,7 @@
 mod comparing;
 mod generator;
 mod hostile;
+mod logical;
 mod oracle;
 mod parsing;
 mod records;

@@ -2,7 +2,8 @@ use rand::rngs::Xoshiro256PlusPlus as Random;
 use rand::{Rng, RngExt, SeedableRng};
 
 use super::*;
-use crate::avro::types::{Kind, Shape, TypeId, Types};
+use crate::avro::logical::Logical;
+use crate::avro::types::{Kind, Shape, Type, TypeId, Types};
 
 const MAP_OF_INTS: &str = "{'type':'map','values':'int'}";
 
@@ -16,11 +17,17 @@ fn records_convert_both_ways() {
             b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x01",
             "-9223372036854775808",
         ),
-        ("{'type':'int','logicalType':'date'}", b"\x80\x01", "64"),
+        (
+            "{'type':'int','logicalType':'date'}",
+            b"\x80\x01",
+            "'1970-03-06'",
+        ),
         ("'float'", &0.1f32.to_le_bytes(), "0.1"),
         ("'double'", &f64::NEG_INFINITY.to_le_bytes(), "'-Infinity'"),
         ("'string'", "\x06é\n".as_bytes(), "'é\\n'"),
-        ("'bytes'", b"\x04\x00\xFF", "'\\u0000ÿ'"),
+        ("'bytes'", b"\x00\xFF", "'\\u0000ÿ'"),
+        ("'bytes'", b"\x02a", "'\\u0002a'"),
+        (&field("'bytes'"), b"\x04\x00\xFF", "{'a':'\\u0000ÿ'}"),
         ("{'type':'fixed','name':'F','size':2}", b"ab", "'ab'"),
         (
             "{'type':'enum','name':'E','symbols':['A','B']}",
@@ -106,8 +113,67 @@ fn encoding_takes_wrappers_and_fills_in_defaults() {
 }
 
 #[test]
+fn a_union_takes_the_branch_that_changes_the_value_least() {
+    let records = |first: &str, second: &str| {
+        let with = |name, it: &str| record(name, &format!("{{'name':'a','type':'{it}'}}"));
+        format!("[{},{}]", with("A", first), with("B", second))
+    };
+    for (schema, json, shown) in [
+        ("['bytes','string']", "'blåbær'", "{'string':'blåbær'}"),
+        ("['bytes','string']", "'abc'", "{'string':'abc'}"),
+        ("['bytes','string']", "{'bytes':'å'}", "{'bytes':'å'}"),
+        (
+            "[{'type':'fixed','name':'F','size':1},'string']",
+            "'å'",
+            "{'string':'å'}",
+        ),
+        (
+            "['bytes',{'type':'enum','name':'E','symbols':['A']}]",
+            "'A'",
+            "{'E':'A'}",
+        ),
+        ("['float','double']", "1.5", "{'float':1.5}"),
+        ("['float','double']", "0.1", "{'double':0.1}"),
+        (
+            "['float','double']",
+            "0.1000000000000000000001",
+            "{'double':0.1}",
+        ),
+        ("['float','int']", "16777217", "{'int':16777217}"),
+        (
+            "['double','long']",
+            "9007199254740993",
+            "{'long':9007199254740993}",
+        ),
+        ("['int','float']", "0.1", "{'float':0.1}"),
+        (&records("bytes", "string"), "{'a':'å'}", "{'B':{'a':'å'}}"),
+        (&records("float", "double"), "{'a':0.1}", "{'B':{'a':0.1}}"),
+        (&records("int", "bytes"), "{'a':'å'}", "{'B':{'a':'å'}}"),
+    ] {
+        let it = parse(schema);
+        let payload = it.encode(&quoted(json), None).unwrap();
+        assert_eq!(it.decode(&payload), Ok(quoted(shown)), "{schema}");
+    }
+}
+
+#[test]
 fn errors_of_encoding_name_the_field() {
     for (rest, json, problem) in [
+        (
+            "'int'",
+            "{'a':1,'a':2}",
+            "an object has `a` twice; remove one",
+        ),
+        (
+            "'float'",
+            "{'a':1e-60}",
+            "field `a`: expected float, found 1e-60",
+        ),
+        (
+            "'double'",
+            "{'a':9007199254740993}",
+            "field `a`: expected double, found 9007199254740993",
+        ),
         (
             "'int'",
             "{'a':1,'b':1}",
@@ -235,9 +301,13 @@ fn decoding_and_encoding_give_the_same_bytes() {
         for _ in 0..20 {
             writer.payload.clear();
             if writer.any(schema.types.root, 12).is_some() {
+                if schema.types[schema.types.root].kind == Kind::Bytes {
+                    // At the top level they have no length.
+                    writer.payload.remove(0);
+                }
                 let json = schema.decode(&writer.payload).unwrap();
                 assert_eq!(
-                    schema.encode(&json).as_ref(),
+                    schema.encode(&json, crate::Notation::Logical).as_ref(),
                     Ok(&writer.payload),
                     "seed {seed}: {json}"
                 );
@@ -260,6 +330,7 @@ impl Writer<'_> {
     fn any(&mut self, id: TypeId, depth: usize) -> Option<()> {
         let (it, depth) = (&self.types[id], depth.checked_sub(1)?);
         match &it.shape {
+            _ if it.logical.is_some() => self.logical(it)?,
             Shape::Primitive => self.primitive(it.kind),
             Shape::Fixed(size) => self
                 .payload
@@ -284,6 +355,18 @@ impl Writer<'_> {
                 }
                 self.payload.extend((count > 0).then_some(0));
             }
+        }
+        Some(())
+    }
+
+    /// Random bytes would not be values of the type.
+    fn logical(&mut self, it: &Type) -> Option<()> {
+        match (it.kind, &it.shape) {
+            (Kind::Int | Kind::Long, _) => drop(self.position(80_000_000)?),
+            (Kind::String, _) => self.string("01234567-89ab-cdef-0123-456789ABCDEF"),
+            (_, Shape::Fixed(size)) => self.payload.extend(vec![0xFF; *size]),
+            _ if it.logical == Some(Logical::BigDecimal) => self.string("\x02\x07\x02"),
+            _ => self.string("\x07"),
         }
         Some(())
     }

@@ -6,11 +6,10 @@
 mod types;
 
 use std::collections::HashMap;
-use std::ptr;
 
 use self::types::Type;
 use super::graph::{Combined, Criterion, Graph, Id, Kind, Node};
-use super::references::{Draft, Place, References, Target};
+use super::references::{Draft, Identity, Place, References, Target};
 use super::text::{self, Brief};
 use crate::json::Json;
 use crate::{Import, SchemaError};
@@ -40,8 +39,11 @@ pub(super) fn load(
     let root = loader.schema(loader.references.root())?;
     // References wait in a list, so that only the nesting of the text takes stack.
     let mut targets = Vec::new();
-    while let Some(place) = loader.referenced.get(targets.len()) {
-        targets.push(loader.schema(*place)?);
+    while let Some(place) = loader.referenced.get(targets.len()).copied() {
+        if !loader.loaded.contains_key(&place.identity()) {
+            loader.references.charge_copy(place)?;
+        }
+        targets.push(loader.schema(place)?);
     }
     let mut nodes: Vec<_> = (0..loader.ids.len()).map(|_| node(Kind::Nothing)).collect();
     for (node, id) in loader.ids {
@@ -59,9 +61,9 @@ struct Loader<'a> {
     references: References<'a>,
     is_strict: bool,
     ids: HashMap<Node, Id>,
-    loaded: HashMap<*const Json, Id>,
+    loaded: HashMap<Identity, Id>,
     /// Indexes into `referenced`.
-    slots: HashMap<*const Json, usize>,
+    slots: HashMap<Identity, usize>,
     referenced: Vec<Place<'a>>,
 }
 
@@ -78,16 +80,16 @@ impl<'a> Loader<'a> {
                 return Ok(ANYTHING);
             }
         }
-        if let Some(id) = self.loaded.get(&ptr::from_ref(place.json)) {
+        let place = self.references.descend(place, place)?;
+        if let Some(id) = self.loaded.get(&place.identity()) {
             return Ok(*id);
         }
-        let place = self.references.enter(place);
         let node = match place.get("$ref") {
-            Some(uri) if !place.draft.is_modern() => node(self.reference(uri)?),
+            Some(uri) if !place.draft.is_modern() => node(self.reference("$ref", uri)?),
             _ => self.keywords(place)?,
         };
         let id = self.intern(node);
-        self.loaded.insert(place.json, id);
+        self.loaded.insert(place.identity(), id);
         Ok(id)
     }
 
@@ -153,7 +155,7 @@ impl<'a> Loader<'a> {
     fn applicators(&mut self, place: Place<'a>, parts: &mut Vec<Node>) -> Result<(), SchemaError> {
         for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
             if let Some(uri) = place.get(keyword).filter(|_| place.draft.is_modern()) {
-                parts.push(node(self.reference(uri)?));
+                parts.push(node(self.reference(keyword, uri)?));
             }
         }
         for (keyword, criterion) in [
@@ -227,13 +229,13 @@ impl<'a> Loader<'a> {
         Ok(types)
     }
 
-    fn reference(&mut self, place: Place<'a>) -> Result<Kind, SchemaError> {
+    fn reference(&mut self, keyword: &str, place: Place<'a>) -> Result<Kind, SchemaError> {
         let Some(uri) = self.string(Some(place))? else {
             return Ok(Kind::Anything);
         };
-        match self.references.resolve(place, uri)? {
+        match self.references.resolve(place, keyword, uri)? {
             Target::Schema(target) => {
-                let slot = self.slots.entry(target.json).or_insert_with(|| {
+                let slot = self.slots.entry(target.identity()).or_insert_with(|| {
                     self.referenced.push(target);
                     self.referenced.len() - 1
                 });

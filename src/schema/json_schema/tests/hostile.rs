@@ -162,3 +162,17 @@ fn records_end_at_a_limit() {
         chain(60, "{'allOf':[NEXT,NEXT]}", "{}").encode("1")
     ));
 }
+
+#[test]
+fn exponentially_many_dynamic_scopes_reach_a_limit() {
+    let resources = list(60, |it| {
+        let (level, next) = (it / 2, (it / 2 + 1) % 30 * 2);
+        let ways = list(2, |way| format!("{{'$ref':'r{}'}}", next + way));
+        format!("'{it}':{{'$id':'r{it}','$dynamicAnchor':'a{level}','items':{{'anyOf':[{ways}]}}}}")
+    });
+    assert!(is_limit(parse(
+        &format!("{{V2020,'$defs':{{{resources}}}}}"),
+        &[],
+        STRICT
+    )));
+}

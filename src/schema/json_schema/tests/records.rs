@@ -51,3 +51,42 @@ fn encoding_names_what_the_schema_refuses() {
         assert!(error.contains(cells[3]), "{row}: {error}");
     }
 }
+
+#[test]
+fn a_dynamic_reference_leads_to_the_outermost_anchor_on_its_way() {
+    let list = "{V2020,'items':{'$dynamicRef':'#item'},'$defs':{'any':{'$dynamicAnchor':'item'}}}";
+    let tree = "{V2019,'$recursiveAnchor':true,'properties':{'next':{'$recursiveRef':'#'}}}";
+    let fixed = list.replace("$dynamicAnchor", "$anchor");
+    let list_of = |it: &str| {
+        format!(
+            "{{'$id':'{it}s','$ref':'list','$defs':{{'it':{{'$dynamicAnchor':'item','type':'{it}'}}}}}}"
+        )
+    };
+    let lists = format!(
+        "{{V2020,'properties':{{'s':{},'n':{}}}}}",
+        list_of("string"),
+        list_of("number")
+    );
+    let strict_tree = "{V2019,'$recursiveAnchor':true,'$ref':'tree','unevaluatedProperties':false}";
+    for (text, list, record, is_valid) in [
+        (&*lists, list, "{'s':['a'],'n':[1]}", true),
+        (&lists, list, "{'s':[1]}", false),
+        (&lists, list, "{'n':['a']}", false),
+        (&lists, &fixed, "{'s':[1]}", true),
+        (strict_tree, list, "{'next':{'next':{}}}", true),
+        (strict_tree, list, "{'next':{'nxet':{}}}", false),
+        (
+            &strict_tree.replace("true", "false"),
+            list,
+            "{'next':{'nxet':{}}}",
+            true,
+        ),
+    ] {
+        let it = parse(text, &[("list", list), ("tree", tree)], STRICT).unwrap();
+        assert_eq!(
+            it.encode(&json(record)).is_ok(),
+            is_valid,
+            "{text} {record}"
+        );
+    }
+}

@@ -1,29 +1,37 @@
 //! Prints a message as JSON. Like other libraries, it skips unknown fields and those with the wrong wire type.
+//!
+//! A message is read both with a length and as a group, since the text of a descriptor does not say which fields are groups.
 
 use std::collections::HashMap;
 use std::fmt::Write;
 
 use super::{invalid, located, scalars, well_known};
-use crate::SchemaError;
 use crate::json::Quoted;
 use crate::limits::{DECODED_BYTES_MAX, deeper};
 use crate::protobuf::ast::{Scalar, camel_case};
 use crate::protobuf::budget::Budget;
 use crate::protobuf::types::{Id, Kind, Member, Special, Types};
 use crate::protobuf::wire::{Raw, Reader, WireType};
+use crate::{Record, SchemaError};
 
 type Done = Result<(), SchemaError>;
 
-pub(super) fn decode(types: &Types, id: Id, bytes: &[u8]) -> Result<String, SchemaError> {
+/// Leaves the name of the message to the caller.
+pub(super) fn decode(types: &Types, id: Id, bytes: &[u8]) -> Result<Record, SchemaError> {
     let mut decoder = Decoder {
         types,
         out: String::new(),
         path: Vec::new(),
         fields: Budget::record_fields(),
+        has_unknown_fields: false,
     };
     let done = decoder.message(id, &[whole(bytes)], 0);
     match done.and_then(|()| decoder.check_size()) {
-        Ok(()) => Ok(decoder.out),
+        Ok(()) => Ok(Record {
+            json: decoder.out,
+            message: None,
+            has_unknown_fields: decoder.has_unknown_fields,
+        }),
         Err(error) => Err(located(error, types, id, &decoder.path)),
     }
 }
@@ -34,6 +42,7 @@ struct Decoder<'a> {
     /// After an error, the fields that lead to it.
     path: Vec<&'a str>,
     fields: Budget,
+    has_unknown_fields: bool,
 }
 
 /// One appearance of a field.
@@ -103,7 +112,7 @@ impl<'a> Decoder<'a> {
     /// With the extension's id, if it is one.
     fn find(&self, id: Id, number: i32) -> Option<(&'a Member, Option<Id>)> {
         let types = self.types;
-        match types.message(id).field(number) {
+        match types.message(id).field_or_group(number) {
             Some(field) => Some((field, None)),
             None => {
                 (types.extensions.get(&(id, number))).map(|it| (types.extension(*it), Some(*it)))
@@ -118,13 +127,19 @@ impl<'a> Decoder<'a> {
         for part in parts {
             let mut reader = Reader(part.raw.bytes);
             while let Some(it) = reader.field()? {
-                self.fields.take(1)?;
+                let is_group = it.wire_type == WireType::Group;
+                // A group has no length, so each level of nesting reads it again.
+                self.fields
+                    .take(1 + usize::from(is_group) * it.raw.bytes.len() / 64)?;
                 let Some((field, _)) = self.find(id, it.number) else {
+                    self.has_unknown_fields = true;
                     continue;
                 };
-                let is_packed = it.wire_type != WireType::of(field.kind);
+                let is_packed = it.wire_type != WireType::of(field.kind)
+                    && !(is_group && matches!(field.kind, Kind::Message(_)));
                 let can_be_packed = field.is_repeated() && it.wire_type == WireType::Bytes;
                 if is_packed && !can_be_packed && field.kind != Kind::Unknown {
+                    self.has_unknown_fields = true;
                     continue;
                 }
                 let list = match field.oneof {

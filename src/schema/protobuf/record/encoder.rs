@@ -1,6 +1,6 @@
 //! Writes a message from JSON. A field can have its declared name or its name in JSON.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::{invalid, located, scalars, well_known};
 use crate::SchemaError;
@@ -102,7 +102,12 @@ impl<'a> Encoder<'a> {
                 .is_err()
         };
         if fields.iter().map(|it| it.0).filter(is_required).count() < message.required_count
-            && let Some(field) = message.fields.iter().filter(is_required).find(is_missing)
+            && let Some(field) = message
+                .fields
+                .iter()
+                .chain(&message.groups)
+                .filter(is_required)
+                .find(is_missing)
         {
             return Err(self.refuse(&field.name, "it is required"));
         }
@@ -168,6 +173,7 @@ impl<'a> Encoder<'a> {
         members: &'a Members,
         depth: usize,
     ) -> Done {
+        let mut keys = HashSet::new();
         for (name, json) in members {
             self.path.push(name);
             let start = self.out.open(number);
@@ -176,6 +182,9 @@ impl<'a> Encoder<'a> {
                 _ => Json::String(name.clone()),
             };
             self.plain(entry.0, &key, true)?;
+            if !keys.insert(self.out.0[start..].to_vec()) {
+                return Err(invalid("the map has this key twice"));
+            }
             self.value(entry.1, json, true, depth)?;
             self.out.close(start);
             self.path.pop();
@@ -187,6 +196,12 @@ impl<'a> Encoder<'a> {
         let Kind::Message(id) = field.kind else {
             return self.plain(field, json, writes_zero);
         };
+        if field.is_delimited {
+            self.out.tag(field.number, WireType::Group);
+            self.message(id, json, depth)?;
+            self.out.end_group(field.number);
+            return Ok(());
+        }
         let start = self.out.open(field.number);
         self.message(id, json, depth)?;
         self.out.close(start);
@@ -216,15 +231,20 @@ impl<'a> Encoder<'a> {
         match field.kind {
             Kind::Scalar(scalar) => scalars::parse(scalar, json),
             Kind::Enum(id) if *json == Json::Null && self.types[id].special.is_some() => Ok(0),
-            Kind::Enum(id) => match json
-                .as_str()
-                .and_then(|it| self.types.enumeration(id).numbers.get(it))
-            {
-                Some(number) => Ok(*number as u64),
-                None => scalars::parse(Scalar::Int32, json).map_err(|_| {
-                    invalid(format!("expected a constant of `{type_name}`, or a number"))
-                }),
-            },
+            Kind::Enum(id) => {
+                let it = self.types.enumeration(id);
+                if let Some(number) = json.as_str().and_then(|name| it.numbers.get(name)) {
+                    return Ok(*number as u64);
+                }
+                let bits = scalars::parse(Scalar::Int32, json).ok();
+                let bits =
+                    bits.filter(|bits| !it.is_closed || it.names.contains_key(&(*bits as i32)));
+                bits.ok_or_else(|| {
+                    invalid(format!(
+                        "expected a constant of `{type_name}`, or its number"
+                    ))
+                })
+            }
             _ => Err(invalid(format!("its type `{type_name}` is unknown"))),
         }
     }

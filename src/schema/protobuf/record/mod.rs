@@ -3,6 +3,10 @@
 //! ```text
 //! count | index … | message       zigzag varints; a count of 0 stands for the one index 0
 //! ```
+//!
+//! Serializers disagree on the index of a nested message. Java's counts the messages in the registered text, as we do when
+//! we write. Those for Go, Python and .NET count in the compiled descriptor, which also has a message for each map and group.
+//! The text does not say where those were among the others, so an index can mean several messages, and the payload must decide.
 
 mod decoder;
 mod encoder;
@@ -13,20 +17,59 @@ use super::budget::JSON_BYTES_MAX;
 use super::types::{Id, Types};
 use super::wire::{Reader, Writer, unzigzag, zigzag};
 use crate::json::Json;
-use crate::{SchemaError, limits};
+use crate::{Record, SchemaError, limits};
 
-/// `top` are the messages that the first index counts.
-pub(super) fn decode(types: &Types, top: &[Id], payload: &[u8]) -> Result<String, SchemaError> {
+/// Of the messages that one record's indexes can mean. Each is tried.
+const CANDIDATES_MAX: usize = 64;
+
+/// `top` are the messages that the first index counts. `name` chooses among those that the indexes can mean.
+pub(super) fn decode(
+    types: &Types,
+    top: &[Id],
+    payload: &[u8],
+    name: Option<&str>,
+) -> Result<Record, SchemaError> {
     let mut reader = Reader(payload);
-    let id = read_indexes(types, top, &mut reader).ok_or_else(|| {
-        SchemaError::Invalid("the record's message indexes lead to no message".to_owned())
-    })?;
-    decoder::decode(types, id, reader.0)
+    let mut candidates = read_indexes(types, top, &mut reader).unwrap_or_default();
+    if let (Some(name), [_, _, ..]) = (name, &candidates[..]) {
+        let chosen = named(types, top, name)?;
+        if candidates.contains(&chosen) {
+            candidates = vec![chosen];
+        }
+    }
+    let (id, record) = match candidates[..] {
+        [] => return Err(invalid("the record's message indexes lead to no message")),
+        [id] => (id, decoder::decode(types, id, reader.0)?),
+        _ => only_fit(types, &candidates, reader.0)?,
+    };
+    Ok(Record {
+        message: (top.first() != Some(&id)).then(|| types.full_name(id)),
+        ..record
+    })
 }
 
-pub(super) fn message_of(types: &Types, top: &[Id], payload: &[u8]) -> Option<String> {
-    let id = read_indexes(types, top, &mut Reader(payload))?;
-    (top.first() != Some(&id)).then(|| types.full_name(id))
+/// The one candidate that has all fields of the payload.
+fn only_fit(types: &Types, candidates: &[Id], bytes: &[u8]) -> Result<(Id, Record), SchemaError> {
+    let undecided = |ids: &[Id]| {
+        let (first, second) = (types.full_name(ids[0]), types.full_name(ids[1]));
+        invalid(format!(
+            "it can be `{first}` or `{second}`, since serializers count maps differently in message indexes; name the message to `ringmain consume` with --value-message or --key-message"
+        ))
+    };
+    if candidates.len() > CANDIDATES_MAX {
+        return Err(undecided(candidates));
+    }
+    let mut found = None;
+    for id in candidates {
+        match (decoder::decode(types, *id, bytes), &found) {
+            (Err(SchemaError::Invalid(_)), _) => {}
+            (Err(limit), _) => return Err(limit),
+            (Ok(record), _) if record.has_unknown_fields => {}
+            (Ok(_), Some((other, _))) => return Err(undecided(&[*other, *id])),
+            (Ok(record), None) => found = Some((*id, record)),
+        }
+    }
+    found.ok_or_else(|| undecided(candidates))
 }
 
 pub(super) fn encode(
@@ -50,18 +93,35 @@ pub(super) fn encode(
         [0] => out.varint(0),
         all => ([all.len()].iter().chain(all)).for_each(|it| out.varint(zigzag(*it as i64))),
     }
-    encoder::encode(types, id, &Json::parse(json)?, out)
+    encoder::encode(types, id, &Json::parse_record(json)?, out)
 }
 
-/// Each index descends one level, so a large count fails early.
-fn read_indexes(types: &Types, top: &[Id], reader: &mut Reader<'_>) -> Option<Id> {
+/// The messages that they can mean. Each index descends one level, so a large count fails early.
+fn read_indexes(types: &Types, top: &[Id], reader: &mut Reader<'_>) -> Option<Vec<Id>> {
     let mut next = || usize::try_from(unzigzag(reader.varint().ok()?)).ok();
-    let (mut id, mut level) = (*top.first()?, top);
-    for _ in 0..next()? {
-        id = *level.get(next()?)?;
-        level = &types.message(id).nested;
+    let count = next()?;
+    let mut candidates = vec![*top.get(if count == 0 { 0 } else { next()? })?];
+    for _ in 1..count {
+        let index = next()?;
+        let within = |parent: &Id| {
+            let parent = types.message(*parent);
+            let first = index.saturating_sub(parent.implied_count);
+            parent
+                .nested
+                .iter()
+                .skip(first)
+                .take(index - first + 1)
+                .copied()
+        };
+        let is_record = |it: &Id| !types.message(*it).is_map_entry;
+        candidates = candidates
+            .iter()
+            .flat_map(within)
+            .filter(is_record)
+            .collect();
+        candidates.first()?;
     }
-    Some(id)
+    Some(candidates)
 }
 
 fn indexes(types: &Types, top: &[Id], mut id: Id) -> Vec<usize> {

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::invalid;
 use crate::SchemaError;
+use crate::decimal::{self, Decimal};
 use crate::json::{Json, Quoted};
 use crate::protobuf::ast::Scalar;
 use crate::protobuf::wire::{Raw, unzigzag, zigzag};
@@ -67,25 +68,19 @@ fn number(scalar: Scalar, text: &str) -> Option<u64> {
         Int64 | Sfixed64 => i64::try_from(integer(text)?).ok()? as u64,
         Uint64 | Fixed64 => u64::try_from(integer(text)?).ok()?,
         Sint64 => zigzag(i64::try_from(integer(text)?).ok()?),
-        Float => (text
-            .parse::<f32>()
-            .ok()
-            .filter(|it| it.is_finite() || is_special)?)
-        .to_bits()
-        .into(),
-        Double => (text
-            .parse::<f64>()
-            .ok()
-            .filter(|it| it.is_finite() || is_special)?)
-        .to_bits(),
+        Float if is_special => text.parse::<f32>().ok()?.to_bits().into(),
+        Double if is_special => text.parse::<f64>().ok()?.to_bits(),
+        Float => decimal::nearest_real::<f32>(text)?.to_bits().into(),
+        Double => decimal::nearest_real::<f64>(text)?.to_bits(),
         Bool | String | Bytes => return None,
     })
 }
 
-/// Also takes `1e3` and `1.0`, as far as a double is exact.
+/// Also takes `1e3` and `1.0`.
 fn integer(text: &str) -> Option<i128> {
+    const DIGITS_MAX: usize = 20;
     text.parse().ok().or_else(|| {
-        let number: f64 = text.parse().ok()?;
-        (number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64).then_some(number as i128)
+        let number = decimal::is_number(text).then(|| Decimal::new(text))?;
+        number.unscaled(0, DIGITS_MAX)?.parse().ok()
     })
 }

@@ -1,10 +1,9 @@
 //! The well-known types that are strings in JSON.
 
 use jiff::SignedDuration;
-use jiff::civil::{DateTime, datetime};
-use jiff::fmt::temporal::Pieces;
 
-const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+use crate::time::{self, fraction};
+
 /// The years 1 to 9999.
 const TIMESTAMP_SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
 /// 10,000 years.
@@ -16,19 +15,14 @@ pub(super) fn print_timestamp(seconds: i64, nanos: i32) -> Option<String> {
         .ok()
         .filter(|it| *it < NANOS_PER_SECOND)?;
     let seconds = Some(seconds).filter(|it| TIMESTAMP_SECONDS.contains(it))?;
-    let time = EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()?;
-    Some(format!("{time}{}Z", fraction(nanos)))
+    Some(time::print(SignedDuration::new(seconds, nanos as i32))? + "Z")
 }
 
 pub(super) fn parse_timestamp(text: &str) -> Option<(i64, i32)> {
-    let pieces = Pieces::parse(text).ok()?;
-    let time = pieces.time()?;
-    let whole = pieces
-        .date()
-        .at(time.hour(), time.minute(), time.second(), 0);
-    let offset = i64::from(pieces.to_numeric_offset()?.seconds());
-    let seconds = whole.duration_since(EPOCH).as_secs() - offset;
-    (TIMESTAMP_SECONDS.contains(&seconds)).then_some((seconds, time.subsec_nanosecond()))
+    let nanos = time::parse_instant(text)?.as_nanos();
+    let seconds = nanos.div_euclid(NANOS_PER_SECOND.into()) as i64;
+    let nanos = nanos.rem_euclid(NANOS_PER_SECOND.into()) as i32;
+    (TIMESTAMP_SECONDS.contains(&seconds)).then_some((seconds, nanos))
 }
 
 pub(super) fn print_duration(seconds: i64, nanos: i32) -> Option<String> {
@@ -65,11 +59,4 @@ pub(super) fn snake_case(path: &str) -> String {
         snake.push(character.to_ascii_lowercase());
     }
     snake
-}
-
-/// With 0, 3, 6 or 9 digits.
-fn fraction(nanos: u32) -> String {
-    let digits = format!(".{nanos:09}");
-    let digits = digits.trim_end_matches("000");
-    digits.trim_end_matches('.').to_owned()
 }

@@ -10,6 +10,12 @@ use crate::{Checks, Import, SchemaError};
 
 const STRICT: Checks = Checks::Strict { defaults: false };
 
+impl Schema {
+    fn decode(&self, payload: &[u8]) -> Result<String, SchemaError> {
+        self.decode_record(payload, None).map(|it| it.json)
+    }
+}
+
 fn parse_with(text: &str, imports: &[(&str, &str)], checks: Checks) -> Result<Schema, SchemaError> {
     let imports: Vec<_> = imports
         .iter()

@@ -170,6 +170,142 @@ fn indexes_name_the_message_and_skip_implied_entries() {
 }
 
 #[test]
+fn the_payload_decides_where_indexes_may_count_map_entries() {
+    let schema = proto3(
+        "message Trip { map<string, string> tags = 1;
+            message Stop { string city = 1; bool is_last = 3; } message Leg { int32 km = 1; bool is_paid = 3; } }",
+    );
+    let read = |payload: &[u8], name| {
+        let record = schema.decode_record(payload, name);
+        record.map_or_else(
+            |it| it.to_string(),
+            |it| format!("{} {}", it.message.unwrap(), it.json),
+        )
+    };
+    let rows: &[(&[u8], Option<&str>, &str)] = &[
+        (b"\x04\0\0\x18\x01", None, r#"Trip.Stop {"is_last":true}"#),
+        (b"\x04\0\x02\x0A\x01a", None, r#"Trip.Stop {"city":"a"}"#),
+        (b"\x04\0\x02\x08\x07", None, r#"Trip.Leg {"km":7}"#),
+        (
+            b"\x04\0\x04\x18\x01",
+            Some("Stop"),
+            r#"Trip.Leg {"is_paid":true}"#,
+        ),
+        (
+            b"\x04\0\x02\x18\x01",
+            None,
+            "it can be `Trip.Stop` or `Trip.Leg`",
+        ),
+        (
+            b"\x04\0\x02\x20\x01",
+            None,
+            "it can be `Trip.Stop` or `Trip.Leg`",
+        ),
+        (
+            b"\x04\0\x02\x18\x01",
+            Some("Stop"),
+            r#"Trip.Stop {"is_last":true}"#,
+        ),
+        (
+            b"\x04\0\x06",
+            None,
+            "the record's message indexes lead to no message",
+        ),
+    ];
+    for (payload, name, expected) in rows {
+        let found = read(payload, *name);
+        assert!(found.starts_with(expected), "{payload:?}: {found}");
+    }
+}
+
+#[test]
+fn groups_and_features_of_editions_decide_the_wire_format() {
+    const DELIMITED: &str = "option features.message_encoding = DELIMITED;";
+    let rows: &[(&str, &str, &str, &[u8])] = &[
+        (
+            "",
+            "N a = 1 [features.message_encoding = DELIMITED];",
+            r#"{"a":{"x":1}}"#,
+            b"\x0B\x08\x01\x0C",
+        ),
+        (
+            "",
+            "repeated M a = 1 [features = { message_encoding: DELIMITED }];",
+            r#"{"a":[{"a":[{}]},{}]}"#,
+            b"\x0B\x0B\x0C\x0C\x0B\x0C",
+        ),
+        (
+            DELIMITED,
+            "oneof o { N a = 1; }",
+            r#"{"a":{}}"#,
+            b"\x0B\x0C",
+        ),
+        (
+            DELIMITED,
+            "N a = 1 [features.message_encoding = LENGTH_PREFIXED];",
+            r#"{"a":{}}"#,
+            b"\x0A\0",
+        ),
+        (
+            DELIMITED,
+            "map<bool, N> a = 1;",
+            r#"{"a":{"true":{}}}"#,
+            b"\x0A\x04\x08\x01\x12\0",
+        ),
+        (
+            DELIMITED,
+            "repeated E a = 1; message E { option map_entry = true; bool key = 1; N value = 2; }",
+            r#"{"a":{"true":{}}}"#,
+            b"\x0A\x04\x08\x01\x12\0",
+        ),
+        (
+            "",
+            "repeated int32 a = 1;",
+            r#"{"a":[1,2]}"#,
+            b"\x0A\x02\x01\x02",
+        ),
+        (
+            "",
+            "repeated int32 a = 1 [features.repeated_field_encoding = EXPANDED];",
+            r#"{"a":[1,2]}"#,
+            b"\x08\x01\x08\x02",
+        ),
+        ("", "int32 a = 1;", r#"{"a":0}"#, b"\x08\0"),
+        (
+            "",
+            "repeated group Note = 2 { optional N n = 1; }",
+            r#"{"note":[{"n":{}}]}"#,
+            b"\x13\x0A\0\x14",
+        ),
+    ];
+    let edition = |option: &str, body: &str| {
+        let text = format!(
+            "edition = '2023'; {option} message M {{ {body} }} message N {{ int32 x = 1; }} enum E {{ A = 0; }}"
+        );
+        parse_with(&text, &[], Checks::Lenient).unwrap()
+    };
+    for (option, body, json, bytes) in rows {
+        let schema = edition(option, body);
+        assert_eq!(
+            schema.decode(&record(bytes)).as_deref(),
+            Ok(*json),
+            "{body}"
+        );
+        assert_eq!(schema.encode(json, None), Ok(record(bytes)), "{body}");
+    }
+    let implicit = edition("option features.field_presence = IMPLICIT;", "int32 a = 1;");
+    assert_eq!(implicit.encode(r#"{"a":0}"#, None), Ok(record(b"")));
+    let required = edition(
+        "",
+        "int32 a = 1 [features.field_presence = LEGACY_REQUIRED];",
+    );
+    assert!(error_of(required.encode("{}", None)).contains("it is required"));
+    let closed = edition("option features.enum_type = CLOSED;", "E a = 1;");
+    assert!(error_of(closed.encode(r#"{"a":7}"#, None)).contains("expected a constant"));
+    assert!(error_of(closed.decode(&record(b"\x13\x1C"))).contains("another field's number"));
+}
+
+#[test]
 fn references_extensions_and_public_imports_are_followed() {
     let base = "package b; message M { optional google.protobuf.Duration d = 1; extensions 9; } extend M { optional bool e = 9; }";
     let own_copy = "package google.protobuf; message Duration { int64 seconds = 1; }";
@@ -223,6 +359,31 @@ fn an_error_names_the_field() {
         (
             "google.protobuf.Timestamp a = 1;",
             r#"{"a":"2030-01-31"}"#,
+            "`a` of `M`: expected a time",
+        ),
+        (
+            "int32 a = 1;",
+            r#"{"a":1,"a":2}"#,
+            "an object has `a` twice",
+        ),
+        (
+            "int32 a = 1;",
+            r#"{"a":1.00000000000000000001}"#,
+            "`a` of `M`: expected a value",
+        ),
+        (
+            "double a = 1;",
+            r#"{"a":9007199254740993}"#,
+            "`a` of `M`: expected a value",
+        ),
+        (
+            "map<int32, E> a = 1;",
+            r#"{"a":{"1":0,"01":1}}"#,
+            "`a.01` of `M`: the map has this key twice",
+        ),
+        (
+            "google.protobuf.Timestamp a = 1;",
+            r#"{"a":"2016-12-31T23:59:60Z"}"#,
             "`a` of `M`: expected a time",
         ),
         ("", "[]", "invalid `M`: expected an object"),
