@@ -7,6 +7,16 @@ use std::time::Duration;
 /// support. Not a choice of the caller's.
 pub const DISK_BLOCK_BYTES: usize = 4096;
 
+/// Buffers of one vectored system call (`IOV_MAX`). A write with more is split.
+pub const CALL_PIECES_MAX: usize = 1024;
+
+/// Bytes of one read or write: Linux transfers less than 2 GiB, and io_uring's lengths have 32 bits. A longer one is split.
+pub const CALL_BYTES_MAX: usize = 1 << 30;
+
+/// The longest name of a file or folder, in bytes (`NAME_MAX`). A topic gets no partition whose folder would need a longer
+/// one: INVALID_PARTITIONS.
+pub const FILE_NAME_BYTES_MAX: usize = 255;
+
 /// The longest topic name, in characters: a folder is named after it. Beyond it:
 /// INVALID_TOPIC_EXCEPTION.
 pub const TOPIC_NAME_CHARS_MAX: usize = 249;
@@ -233,6 +243,23 @@ pub const FETCH_SESSION_PARTITIONS_PER_SHARD_MAX: usize = 100_000;
 /// Partitions that a shard opens or closes at the same time: enough to keep the disk busy with
 /// small reads, few enough to leave memory and file descriptors to the rest.
 pub const PARTITIONS_OPENED_AT_A_TIME: usize = 32;
+
+/// Logs of a core that write or flush their segments at the same time on one disk. Within these bounds it is a quarter of
+/// the segments that the core may keep open there. Further writers wait, without an open file.
+pub const WRITERS_AT_A_TIME_MIN: usize = 16;
+pub const WRITERS_AT_A_TIME_MAX: usize = 256;
+
+/// Folders and small files that a core has open on each disk, to flush them; fewer under a low limit on open files.
+/// Further flushes wait.
+pub const SMALL_FLUSHES_AT_A_TIME_MAX: usize = 64;
+
+/// Segments whose indexes a core saves at the same time on each disk, and segments that it searches by timestamp there.
+/// Further ones wait.
+pub const INDEX_SAVES_AT_A_TIME: usize = 32;
+pub const TIME_SEARCHES_AT_A_TIME: usize = 32;
+
+/// Partitions of one fetch that a core looks up in their segments at the same time. The others follow.
+pub const FETCH_LOOKUPS_AT_A_TIME: usize = 64;
 
 /// Index files that a core has open on each disk, to read a page. Further reads wait.
 pub const INDEX_READS_AT_A_TIME: usize = 16;

@@ -184,6 +184,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
         features::confine_to(&host.cores).map_err(Failure::run)?;
     }
     logging::start_thread().map_err(Failure::run)?;
+    probe::raise_file_size_limit();
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), fitted.shards.len());
     blocks::allow_advised_huge_pages();
     let choice = choose_backend(&fitted)?;
@@ -208,6 +209,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
 fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
     features::confine_to(&host.cores).map_err(Failure::run)?;
     logging::start_thread().map_err(Failure::run)?;
+    probe::raise_file_size_limit();
     let open_files = OpenFiles::share_out(probe::raise_open_files_limit(), 1);
     host_report::offer(config, host, &host.cores, None);
     let Some(node) = Node::open(config.clone(), Vec::new()).map_err(node_failure)? else {

@@ -13,6 +13,7 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::identity::{DataDirectoryError, IDENTITY_FILE_NAME, LOCK_FILE_NAME};
 use super::store::{MEMBER_REMEDY, SINGLE_NODE_REMEDY, has_records};
+use ringmain_io::shortage::retry_blocking;
 use ringmain_storage::core_folders;
 use ringmain_storage::names::{is_folder_aside, parse_file_name, parse_partition_folder};
 use ringmain_storage::partition_files::PARTITION_METADATA;
@@ -146,7 +147,7 @@ fn has_fcntl_lock(path: &Path) -> bool {
 
 /// The name of a partition folder, core folder or segment file in the directory, if there is one.
 fn find_log_data(path: &Path) -> io::Result<Option<String>> {
-    for entry in fs::read_dir(path)? {
+    for entry in retry_blocking(|| fs::read_dir(path))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_log_data = if entry.path().is_dir() {

@@ -19,6 +19,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use ringmain_base::{NodeId, TopicId};
+use ringmain_io::shortage::retry_blocking;
 
 use super::directory_check::check_directory;
 use super::store::files::{MetadataFiles, RealFiles, publish_file};
@@ -158,16 +159,14 @@ fn create_directory(path: &Path) -> Result<(), DataDirectoryError> {
 /// Takes the lock and writes the process id into it, for the message of whoever comes second.
 fn lock_directory(directory: &Path) -> Result<File, DataDirectoryError> {
     let path = directory.join(LOCK_FILE_NAME);
-    let mut lock = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path)
-        .map_err(|error| DataDirectoryError::NotWritable {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false);
+    let mut lock = retry_blocking(|| options.open(&path)).map_err(|error| {
+        DataDirectoryError::NotWritable {
             path: directory.to_owned(),
             error,
-        })?;
+        }
+    })?;
     match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => {

@@ -76,9 +76,7 @@ pub mod sim_executor {
 }
 
 pub mod socket {
-    pub use ringmain_io::socket::{
-        BoundListener, LISTEN_BACKLOG, Listener, Socket, is_out_of_files, probe_address,
-    };
+    pub use ringmain_io::socket::{BoundListener, LISTEN_BACKLOG, Listener, Socket, probe_address};
 }
 
 pub mod splice {

@@ -34,10 +34,12 @@ use tokio::sync::Notify;
 use super::error::errno_of;
 use super::real_disk::FreeSpaceThread;
 use super::ring::across_threads;
+use super::shortage::{failed_attempts, retry_blocking};
+use super::thread_pool::Job;
 pub(super) use descriptor::Descriptor;
 use descriptor::OpenDescriptors;
 use freeze::FreezeProbe;
-pub(super) use queue::{Kind, Ticket, blocking, submit};
+pub(super) use queue::{Kind, Ticket, blocking, small_flush_permit, submit};
 
 /// Shared and virtual disks pause for a second or two now and then.
 const STALL_TIME_MIN: Duration = Duration::from_secs(3);
@@ -110,7 +112,7 @@ impl Device {
         let is_first = self.failure.set(reason.to_owned()).is_ok();
         if is_first {
             // Without a thread, each file is closed by its last holder.
-            drop(start(self.descriptors.revoke()));
+            drop(disk_thread().spawn(self.descriptors.revoke()));
             self.changed.notify_waiters();
         }
         is_first
@@ -178,9 +180,11 @@ impl Device {
             }
             let path = probe_file.to_owned();
             let probe = move || {
-                let file = File::options().write(true).open(path)?;
-                file.set_modified(SystemTime::now())?;
-                file.sync_all()
+                retry_blocking(|| {
+                    let file = File::options().write(true).open(&path)?;
+                    file.set_modified(SystemTime::now())?;
+                    file.sync_all()
+                })
             };
             if let Err(error) = within(self.timeout, probe) {
                 self.fail(&error.to_string());
@@ -210,20 +214,43 @@ impl Device {
     }
 }
 
-/// Runs blocking work on a thread of its own, which is left behind if it takes longer than `timeout`.
+/// Runs blocking work on a thread of its own, which is left behind if it takes longer than `timeout`. A period with a
+/// [shortage](super::shortage) does not count.
 pub fn within<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let output = start(work)?.recv_timeout(timeout);
-    output.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, no_response(timeout)))
+    let output = start(work)?;
+    loop {
+        let failed_before = failed_attempts();
+        match output.recv_timeout(timeout) {
+            Ok(output) => return Ok(output),
+            Err(RecvTimeoutError::Timeout) if failed_attempts() != failed_before => {}
+            Err(_) => {
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    no_response(timeout),
+                ));
+            }
+        }
+    }
 }
 
+/// Blocks until the system grants a thread.
 fn start<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Receiver<T>> {
     let (sender, output) = mpsc::channel();
-    let thread = thread::Builder::new().name("disk".into());
-    thread.spawn(move || drop(sender.send(work())))?;
+    // A failed spawn would drop the work, so the thread gets it through a channel.
+    let (jobs, job) = flume::bounded::<Job>(1);
+    let _ = jobs.send(Box::new(move || drop(sender.send(work()))));
+    retry_blocking(|| {
+        let job = job.clone();
+        disk_thread().spawn(move || job.try_iter().for_each(|job| job()))
+    })?;
     Ok(output)
+}
+
+fn disk_thread() -> thread::Builder {
+    thread::Builder::new().name("disk".into())
 }
 
 fn no_response(time: Duration) -> String {

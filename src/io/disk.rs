@@ -2,7 +2,8 @@
 //! and by a simulation ([`sim`](super::sim_disk)) that loses what was not flushed.
 //!
 //! Everything is direct: positions, lengths and buffers of writes are multiples of
-//! [`DISK_BLOCK_BYTES`](ringmain_base::limits::DISK_BLOCK_BYTES).
+//! [`DISK_BLOCK_BYTES`](ringmain_base::limits::DISK_BLOCK_BYTES). Nothing here has the size limits of a system call, and
+//! nothing fails for a [shortage](super::shortage) of descriptors, memory or threads.
 
 use std::future::Future;
 use std::io;
@@ -111,9 +112,15 @@ pub trait Disk: Clone + 'static {
     /// The former contents are overwritten in place: until it resolves, a crash leaves any mixture
     /// of both. What must be replaced whole is written beside it and renamed.
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()>;
-    /// Writes any number of bytes into a file that exists, which grows no further than they reach. They are durable after
+    /// Writes any number of bytes into the open file that is at `path`, which grows no further than they reach. They are durable after
     /// [`DiskFile::sync_data`]. No direct write of the same block may be in flight.
-    async fn write_into(&self, _path: &Path, _position: u64, _bytes: &[u8]) -> io::Result<()> {
+    async fn write_into(
+        &self,
+        _file: &Self::File,
+        _path: &Path,
+        _position: u64,
+        _bytes: &[u8],
+    ) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// The modification time of a file; `None` on a disk that keeps no times.
@@ -180,8 +187,7 @@ pub trait DiskFile: 'static {
     fn allocate_reused(&self, len: usize) -> Self::Buffer {
         self.allocate(len)
     }
-    /// Resolves when the device has all of the bytes (not flushed). A short write is
-    /// [`io::ErrorKind::StorageFull`].
+    /// Resolves when the device has all of the bytes (not flushed). After an error it may have some.
     async fn write_at(&self, buffer: Rc<Self::Buffer>, position: u64) -> io::Result<()>;
     /// Writes the first `len` bytes, which are whole blocks, as [`write_at`](Self::write_at), and flushes.
     /// Resolves when they are on stable media, with how long that took.
@@ -200,7 +206,7 @@ pub trait DiskFile: 'static {
     }
     /// Writes pieces of whole blocks, each in aligned memory
     /// ([`BlockBuffer::share`](super::blocks::BlockBuffer::share)), one behind the other and without
-    /// copying them. Resolves as [`write_at`](Self::write_at).
+    /// copying them, however many they are. Resolves as [`write_at`](Self::write_at).
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()>;
     /// The same through the page cache. The bytes outlive the process, and all reads see them; the device has them
     /// after [`sync_data`](Self::sync_data) at the latest, which also reports a failure to write them back.

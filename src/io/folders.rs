@@ -9,6 +9,7 @@ use futures_lite::future::block_on;
 use super::device::Device;
 use super::disk::Disk;
 use super::reading_disk::ReadingDisk;
+use super::shortage::retry_blocking;
 
 /// The kernel's file system, or the disks of the cluster simulation.
 pub trait Folders: 'static {
@@ -43,7 +44,8 @@ impl Folders for RealFolders {
     }
 
     fn list(dir: &Path) -> io::Result<Vec<String>> {
-        let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
+        let entries = retry_blocking(|| fs::read_dir(dir))?;
+        let names = entries.map(|entry| Ok(entry?.file_name().into_string().ok()));
         names.filter_map(Result::transpose).collect()
     }
 
@@ -52,27 +54,27 @@ impl Folders for RealFolders {
     }
 
     fn read(path: &Path) -> io::Result<Vec<u8>> {
-        fs::read(path)
+        retry_blocking(|| fs::read(path))
     }
 
     fn create_dir(path: &Path) -> io::Result<()> {
-        fs::create_dir(path)
+        retry_blocking(|| fs::create_dir(path))
     }
 
     fn rename(from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        retry_blocking(|| fs::rename(from, to))
     }
 
     fn remove_file(path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        retry_blocking(|| fs::remove_file(path))
     }
 
     fn remove_dir_all(path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        retry_blocking(|| fs::remove_dir_all(path))
     }
 
     fn sync_dir(dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        retry_blocking(|| File::open(dir)?.sync_all())
     }
 
     fn run_on<T: Send + 'static>(

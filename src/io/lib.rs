@@ -30,6 +30,7 @@ pub mod real_disk;
 pub mod ring;
 pub mod runtime;
 pub mod scheduler;
+pub mod shortage;
 pub mod sim_disk;
 pub mod sim_executor;
 pub mod socket;
@@ -37,6 +38,7 @@ pub mod splice;
 mod thread_pool;
 pub mod tokio_runtime;
 pub mod topology;
+mod transfer;
 pub mod workers;
 
 /// A directory beside the test's executable, since the system's temporary one may lack direct I/O.

@@ -3,7 +3,7 @@
 
 use ringmain_base::limits::{
     OPEN_CONNECTIONS_MIN, OPEN_SEGMENTS_PER_PROCESS_MAX, OTHER_FILES_PER_CORE,
-    OTHER_FILES_PER_PROCESS,
+    OTHER_FILES_PER_PROCESS, SMALL_FLUSHES_AT_A_TIME_MAX,
 };
 
 /// A segment has one for direct I/O, and may have one for the page cache.
@@ -31,6 +31,13 @@ pub fn process_limit() -> Option<u64> {
 pub(crate) fn shared_files_max(limit: Option<u64>) -> usize {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     limit.unwrap_or(usize::MAX) / 24
+}
+
+/// The folders and small files that one executor may hold open on a disk, to flush them: a sixteenth of the limit for all.
+pub(crate) fn small_flushes_max() -> usize {
+    let limit = process_limit().and_then(|limit| usize::try_from(limit).ok());
+    let share = limit.unwrap_or(usize::MAX) / 16 / crate::memlock::planned_executors();
+    share.clamp(1, SMALL_FLUSHES_AT_A_TIME_MAX)
 }
 
 /// How many may be open, by kind. The rest of the process's descriptors is for commit logs, rings, pipes, and

@@ -195,7 +195,15 @@ pub fn raise_open_files_limit() -> Option<u64> {
     raise_to_hard_limit(Resource::Nofile, u64::MAX)
 }
 
-/// The same for lockable memory, in bytes.
+/// Raises the soft limit on the size of files. A write beyond it then fails with EFBIG, instead of ending the process.
+#[allow(unsafe_code)]
+pub fn raise_file_size_limit() {
+    raise_to_hard_limit(Resource::Fsize, u64::MAX);
+    // SAFETY: no handler is installed.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
+}
+
+/// As [`raise_open_files_limit`], for lockable memory, in bytes.
 pub(super) fn raise_memlock_limit() -> Option<u64> {
     raise_to_hard_limit(Resource::Memlock, u64::MAX)
 }

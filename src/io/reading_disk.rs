@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::disk::{Disk, DiskFile, OpenMode, Space, list_plain_files};
+use super::shortage::retry_blocking;
 use super::splice::SpliceSource;
 
 /// Every change is refused as on a read-only file system; flushes have nothing to do.
@@ -28,12 +29,12 @@ impl Disk for ReadingDisk {
     type File = ReadingFile;
 
     async fn open(&self, path: &Path, _: OpenMode) -> io::Result<Self::File> {
-        Ok(ReadingFile(Arc::new(File::open(path)?)))
+        Ok(ReadingFile(Arc::new(retry_blocking(|| File::open(path))?)))
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(path)? {
+        for entry in retry_blocking(|| std::fs::read_dir(path))? {
             // A name that is not UTF-8 is none of ours.
             names.extend(entry?.file_name().into_string().ok());
         }
@@ -41,7 +42,7 @@ impl Disk for ReadingDisk {
     }
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
-        list_plain_files(path)
+        retry_blocking(|| list_plain_files(path))
     }
 
     async fn space(&self, _: &Path) -> io::Result<Space> {
@@ -72,7 +73,7 @@ impl Disk for ReadingDisk {
     }
 
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        std::fs::read(path)
+        retry_blocking(|| std::fs::read(path))
     }
 
     async fn write_file(&self, _: &Path, _: &[u8]) -> io::Result<()> {

@@ -18,6 +18,7 @@ use super::disk::{Disk, OpenMode, Space, is_gone, plain_file};
 use super::error::with_path;
 use super::executor;
 use super::scheduler::Scheduler;
+use super::shortage::{self, is_shortage};
 use super::workers::{self, Lane};
 pub(super) use file::check_direct_io;
 pub use file::{RealBuffer, RealBytes, RealFile};
@@ -78,37 +79,32 @@ impl RealDisk {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        self.blocking(Kind::Change, work).await
+        device::blocking(self.device(), Kind::Change, work).await
     }
 
     async fn blocking<T: Send + 'static>(
         &self,
         kind: Kind,
-        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+        work: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {
-        device::blocking(self.device(), kind, work).await
+        repeatable(self.device(), kind, work).await
     }
 
     /// Runs a blocking lookup for each path, in calls of about [`TIME_SLICE`].
     async fn look_up_each<T: Send + 'static>(
         &self,
-        paths: impl FnOnce() -> io::Result<Vec<PathBuf>> + Send + 'static,
-        look_up: fn(&Path) -> T,
-    ) -> io::Result<Vec<T>> {
-        let advance = move |paths: Vec<PathBuf>, mut found: Vec<T>| {
-            let started = Instant::now();
-            while started.elapsed() < TIME_SLICE
-                && let Some(path) = paths.get(found.len())
-            {
-                found.push(look_up(path));
-            }
-            Ok((paths, found))
+        paths: impl Fn() -> io::Result<Arc<[PathBuf]>> + Send + Sync + 'static,
+        look_up: fn(&Path) -> io::Result<T>,
+    ) -> io::Result<Vec<io::Result<T>>> {
+        let first = move || {
+            let paths = paths()?;
+            Ok((look_up_some(&paths, look_up)?, paths))
         };
-        let first = move || advance(paths()?, Vec::new());
-        let (mut paths, mut found) = self.blocking(Kind::Lookup, first).await?;
+        let (mut found, paths) = self.blocking(Kind::Lookup, first).await?;
         while found.len() < paths.len() {
-            let next = move || advance(paths, found);
-            (paths, found) = self.blocking(Kind::Lookup, next).await?;
+            let (paths, done) = (Arc::clone(&paths), found.len());
+            let next = move || look_up_some(&paths[done..], look_up);
+            found.extend(self.blocking(Kind::Lookup, next).await?);
         }
         Ok(found)
     }
@@ -124,7 +120,8 @@ impl RealDisk {
             false => Kind::Lookup,
         };
         let open = async |ticket: Ticket| ticket.files()?.open(path, flags).await;
-        let descriptor = device::submit(self.device(), kind, open).await?;
+        let attempt = async || device::submit(self.device(), kind, &open).await;
+        let descriptor = shortage::retry(attempt).await?;
         Ok(Descriptor::new(descriptor, self.device.clone()))
     }
 }
@@ -153,7 +150,7 @@ impl Disk for RealDisk {
 
     async fn list_files(&self, path: &Path) -> io::Result<Vec<(String, u64)>> {
         let dir = path.to_owned();
-        let paths = move || std::fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect();
+        let paths = move || std::fs::read_dir(&dir)?.map(|it| Ok(it?.path())).collect();
         let files = self.look_up_each(paths, plain_file).await;
         files
             .and_then(|it| it.into_iter().filter_map(Result::transpose).collect())
@@ -200,24 +197,24 @@ impl Disk for RealDisk {
     }
 
     async fn remove_files(&self, paths: Vec<PathBuf>) -> io::Result<()> {
-        let mut paths = paths.into_iter();
-        while paths.len() > 0 {
-            let this = self.clone();
+        let (all, mut done) = (Arc::<[PathBuf]>::from(paths), 0);
+        while done < all.len() {
+            let (this, paths) = (self.clone(), Arc::clone(&all));
             let remove = move || {
+                let mut paths = paths[done..].iter();
                 let (started, mut without_room) = (Instant::now(), None);
                 while without_room.is_none()
                     && started.elapsed() < TIME_SLICE
                     && let Some(path) = paths.next()
                 {
-                    let removed = Removed::open(&path);
-                    is_gone(std::fs::remove_file(&path))
-                        .map_err(|error| with_path(&path, error))?;
+                    let removed = Removed::open(path);
+                    is_gone(std::fs::remove_file(path)).map_err(|error| with_path(path, error))?;
                     without_room = removed.and_then(|file| this.free(file).err());
                 }
-                Ok((paths, without_room))
+                Ok((paths.len(), without_room))
             };
             let (left, without_room) = self.blocking(Kind::Change, remove).await?;
-            paths = left;
+            done = all.len() - left;
             let Some(mut file) = without_room else {
                 continue;
             };
@@ -246,11 +243,12 @@ impl Disk for RealDisk {
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let synced = async {
+        let _permit = device::small_flush_permit(self.device()).await?;
+        let synced = shortage::retry(async || {
             let dir = self.open_descriptor(path, OFlags::RDONLY).await?;
             let sync = async |ticket: Ticket| ticket.files()?.sync_all(ticket.with(dir)).await;
             device::submit(self.device(), Kind::Write, sync).await
-        };
+        });
         synced.await.map_err(|error| with_path(path, error))
     }
 
@@ -261,7 +259,9 @@ impl Disk for RealDisk {
 
     async fn read_files(&self, paths: Vec<PathBuf>) -> Vec<io::Result<Vec<u8>>> {
         let count = paths.len();
-        let files = self.look_up_each(|| Ok(paths), read_whole).await;
+        let paths = Arc::<[PathBuf]>::from(paths);
+        let paths = move || Ok(Arc::clone(&paths));
+        let files = self.look_up_each(paths, read_whole).await;
         files.unwrap_or_else(|error| {
             let failed = |_| Err(io::Error::new(error.kind(), error.to_string()));
             (0..count).map(failed).collect()
@@ -269,22 +269,30 @@ impl Disk for RealDisk {
     }
 
     async fn write_file(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
-        let (owned, contents) = (path.to_owned(), contents.to_vec());
-        let written = async {
-            let file = self
-                .blocking(Kind::Change, move || write_whole(&owned, &contents))
-                .await?;
+        let _permit = device::small_flush_permit(self.device()).await?;
+        // An fsync that has failed is repeated only together with its write.
+        let written = shortage::retry(async || {
+            let (owned, contents) = (path.to_owned(), contents.to_vec());
+            let write = move || write_whole(&owned, &contents);
+            let file = device::blocking(self.device(), Kind::Change, write).await?;
             let file = Descriptor::new(file.into(), self.device.clone());
             let sync = async |ticket: Ticket| ticket.files()?.sync_data(ticket.with(file)).await;
             device::submit(self.device(), Kind::Write, sync).await
-        };
+        });
         written.await.map_err(|error| with_path(path, error))
     }
 
-    async fn write_into(&self, path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
+    async fn write_into(
+        &self,
+        file: &RealFile,
+        path: &Path,
+        position: u64,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        file.note_cached_write();
         let (owned, bytes) = (path.to_owned(), bytes.to_vec());
         let write = move || {
-            let file = std::fs::OpenOptions::new().write(true).open(owned)?;
+            let file = std::fs::OpenOptions::new().write(true).open(&owned)?;
             file.write_all_at(&bytes, position)
         };
         self.blocking(Kind::Change, write)
@@ -295,7 +303,7 @@ impl Disk for RealDisk {
     async fn modified(&self, path: &Path) -> io::Result<Option<TimestampMs>> {
         let path = path.to_owned();
         let metadata = self
-            .blocking(Kind::Lookup, move || std::fs::metadata(path))
+            .blocking(Kind::Lookup, move || std::fs::metadata(&path))
             .await?;
         let time_ms = metadata.mtime().saturating_mul(1000);
         let time_ms = time_ms.saturating_add(metadata.mtime_nsec() / 1_000_000);
@@ -306,7 +314,7 @@ impl Disk for RealDisk {
         let path = path.to_owned();
         let time = UNIX_EPOCH + Duration::from_millis(time.0.try_into().unwrap_or(0));
         self.blocking(Kind::Change, move || {
-            std::fs::File::open(path)?.set_modified(time)
+            std::fs::File::open(&path)?.set_modified(time)
         })
         .await
     }
@@ -322,6 +330,36 @@ impl Disk for RealDisk {
     async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         workers::run(Lane::Storage, work).await
     }
+}
+
+/// Runs blocking work on a helper thread, and again after a [shortage].
+async fn repeatable<T: Send + 'static>(
+    device: Option<&Arc<Device>>,
+    kind: Kind,
+    work: impl Fn() -> io::Result<T> + Send + Sync + 'static,
+) -> io::Result<T> {
+    let work = Arc::new(work);
+    shortage::retry(async || {
+        let work = Arc::clone(&work);
+        device::blocking(device, kind, move || work()).await
+    })
+    .await
+}
+
+/// The results for the first paths, as far as it gets in a [`TIME_SLICE`] or before a shortage. Blocks.
+fn look_up_some<T>(
+    paths: &[PathBuf],
+    look_up: fn(&Path) -> io::Result<T>,
+) -> io::Result<Vec<io::Result<T>>> {
+    let (started, mut found) = (Instant::now(), Vec::new());
+    for path in paths.iter().take_while(|_| started.elapsed() < TIME_SLICE) {
+        match look_up(path) {
+            Err(error) if is_shortage(&error) && found.is_empty() => return Err(error),
+            Err(error) if is_shortage(&error) => break,
+            result => found.push(result),
+        }
+    }
+    Ok(found)
 }
 
 fn read_whole(path: &Path) -> io::Result<Vec<u8>> {

@@ -12,6 +12,8 @@
 //!
 //! It can fail or crash at the n-th operation, fail reads from the n-th on, fill up, and lie about
 //! flushes. Two writes in flight that touch the same block are a bug of the caller's, and panic.
+//!
+//! It has the kernel's limits on the pieces and bytes of one write, and on the length of a name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,11 +26,15 @@ use bytes::Bytes;
 use futures_lite::future::{pending, yield_now};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::SplitMix64;
+use rustix::io::Errno;
 
 use super::disk::{Disk, DiskFile, OpenMode, Space};
 use super::splice::SpliceSource;
+use super::transfer::write_all_pieces;
 use image::{ChangeKind, Dir, File, Inode, NameChanges, ROOT, SimState, apply, names, set_name};
-use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::{
+    CALL_BYTES_MAX, CALL_PIECES_MAX, DISK_BLOCK_BYTES, FILE_NAME_BYTES_MAX,
+};
 
 mod image;
 
@@ -101,6 +107,8 @@ impl SimDisk {
                 writes_lie: false,
                 held_flushes: None,
                 fetched_bytes: BTreeMap::new(),
+                open_files: Arc::default(),
+                open_files_peak: 0,
             })),
         }
     }
@@ -144,6 +152,12 @@ impl SimDisk {
     #[cfg(any(test, feature = "testing"))]
     pub fn read_bytes(&self) -> u64 {
         self.lock().read_bytes
+    }
+
+    /// The most files that were open at one time.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn open_files_peak(&self) -> usize {
+        self.lock().open_files_peak
     }
 
     /// So many reads of files and of directories fail, from the `first`-th on, as they do from a
@@ -406,6 +420,9 @@ impl SimDisk {
     }
 
     async fn change_dir(&self, dir: usize, changes: NameChanges) -> io::Result<()> {
+        if (changes.iter()).any(|(name, _)| name.len() > FILE_NAME_BYTES_MAX) {
+            return Err(Errno::NAMETOOLONG.into());
+        }
         self.operate(|state| {
             let id = state.next_change;
             state.next_change += 1;
@@ -445,9 +462,14 @@ impl Disk for SimDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<SimFile> {
         let inode = self.open_inode(path, mode).await?;
-        self.lock().file(inode)?;
+        let mut state = self.lock();
+        state.file(inode)?;
+        let descriptor = Arc::new(Arc::clone(&state.open_files));
+        let count = Arc::strong_count(&state.open_files) - 1;
+        state.open_files_peak = state.open_files_peak.max(count);
         Ok(SimFile {
             disk: self.clone(),
+            _descriptor: descriptor,
             inode,
             is_shared: false,
         })
@@ -582,7 +604,13 @@ impl Disk for SimDisk {
         self.flush(inode).await
     }
 
-    async fn write_into(&self, path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
+    async fn write_into(
+        &self,
+        _file: &SimFile,
+        path: &Path,
+        position: u64,
+        bytes: &[u8],
+    ) -> io::Result<()> {
         let file = self.open(path, OpenMode::Existing).await?;
         let bytes = bytes.to_vec();
         file.change(ChangeKind::Write { position, bytes }).await
@@ -597,6 +625,8 @@ impl Disk for SimDisk {
 #[derive(Debug, Clone)]
 pub struct SimFile {
     disk: SimDisk,
+    /// Counts as one open file, together with its clones.
+    _descriptor: Arc<Arc<()>>,
     inode: usize,
     /// Whether the handle came from an extent: what it reads may be spliced to a socket.
     is_shared: bool,
@@ -625,6 +655,18 @@ impl SimFile {
             }
         }
         Ok(all.into())
+    }
+
+    /// One pwritev(2).
+    async fn write_vectored(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<usize> {
+        if pieces.len() > CALL_PIECES_MAX {
+            return Err(Errno::INVAL.into());
+        }
+        let mut bytes = pieces.concat();
+        bytes.truncate(CALL_BYTES_MAX);
+        let len = bytes.len();
+        self.write_at(Rc::new(bytes), position).await?;
+        Ok(len)
     }
 
     /// Applies a change, which must leave fetched bytes as they are (see [`super::splice`]).
@@ -674,7 +716,8 @@ impl DiskFile for SimFile {
             let address = piece.as_ptr() as usize;
             assert_eq!(address % DISK_BLOCK_BYTES, 0, "unaligned memory");
         }
-        self.write_at(Rc::new(pieces.concat()), position).await
+        let write = async |pieces, at| self.write_vectored(pieces, at).await;
+        write_all_pieces(&pieces, position, write).await
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Vec<u8>> {

@@ -20,6 +20,7 @@ use rustix::pipe::{SpliceFlags, splice};
 
 use super::pipe::PipeReader;
 use super::ring::{self, Watch};
+use ringmain_base::limits::CALL_PIECES_MAX;
 use ringmain_config::network::NetworkLimits;
 
 /// Connections that the kernel may hold between two calls of `accept`.
@@ -112,14 +113,6 @@ fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
         flags,
         Some(ipproto::TCP),
     )?)
-}
-
-/// Whether a call failed because this process, or the whole system, may open no further file.
-pub fn is_out_of_files(error: &io::Error) -> bool {
-    matches!(
-        Errno::from_io_error(error),
-        Some(Errno::MFILE | Errno::NFILE)
-    )
 }
 
 /// A listening socket on its executor.
@@ -433,6 +426,7 @@ impl Socket {
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         let mut control = SendAncillaryBuffer::default();
+        let slices = &slices[..slices.len().min(CALL_PIECES_MAX)];
         let sent = net::sendmsg(self.as_fd(), slices, &mut control, flags)?;
         self.moved_at.set(Instant::now());
         Ok(sent)

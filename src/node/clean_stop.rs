@@ -13,7 +13,7 @@ const FILE_NAME: &str = "clean-stop";
 /// Reads the file and removes it durably. Must precede any write to a log.
 pub(super) fn take(data_dir: &Path) -> io::Result<Option<BrokerEpoch>> {
     let path = data_dir.join(FILE_NAME);
-    let bytes = match fs::read(&path) {
+    let bytes = match RealFiles.read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read?,
     };

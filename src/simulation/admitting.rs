@@ -64,7 +64,6 @@ impl Broker {
             key,
             &BatchHeader::parse(batch).expect("a valid batch"),
             |id| replica.is_some_and(|it| it.knows_producer(id)),
-            self.image().brokers().len(),
             error.clone(),
             self.world.clock.timestamp(),
         );

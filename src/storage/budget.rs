@@ -111,6 +111,12 @@ impl Budget {
         self.make_room();
     }
 
+    pub(crate) fn evict_all(&self) {
+        let max = self.max();
+        self.set_max(0);
+        self.set_max(max);
+    }
+
     pub(crate) fn pinned(&self) -> usize {
         self.pinned.get()
     }

@@ -4,12 +4,14 @@
 //! shards use `core_100` and up, because `core-100` is partition 100 of the topic `core`. Their
 //! legacy folders, `core-100` and up, are recognised by content and renamed at startup.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
 use super::KEPT_ENTRIES;
 use ringmain_base::ShardId;
+use ringmain_io::folders::{Folders, RealFolders};
+use ringmain_io::shortage::retry_blocking;
 
 /// The [ballast](ringmain_io::ballast) file, in the folder of the first core.
 pub const BALLAST: &str = "ballast";
@@ -88,22 +90,22 @@ pub fn migrate_legacy(data_dir: &Path) -> io::Result<()> {
             Contents::Core if !target.exists() => fs::rename(&legacy, &target)?,
             Contents::Core | Contents::Both => {
                 fs::create_dir_all(&target)?;
-                File::open(data_dir)?.sync_all()?;
+                RealFolders::sync_dir(data_dir)?;
                 for file in files.iter().filter(|file| is_core_file(file)) {
                     fs::rename(legacy.join(file), target.join(file))?;
                 }
-                File::open(&target)?.sync_all()?;
-                File::open(&legacy)?.sync_all()?;
+                RealFolders::sync_dir(&target)?;
+                RealFolders::sync_dir(&legacy)?;
             }
         }
-        File::open(data_dir)?.sync_all()?;
+        RealFolders::sync_dir(data_dir)?;
     }
     Ok(())
 }
 
 fn list(dir: &Path) -> io::Result<Vec<String>> {
     let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-    fs::read_dir(dir)?.map(|entry| entry.map(name)).collect()
+    retry_blocking(|| fs::read_dir(dir)?.map(|entry| entry.map(name)).collect())
 }
 
 #[cfg(test)]

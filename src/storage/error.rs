@@ -91,11 +91,12 @@ pub fn is_unreadable(error: &io::Error) -> bool {
     )
 }
 
+/// Whether a file cannot grow: the file system or a quota is full, or the file has reached `ulimit -f`.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
+    ) || errno_of(error) == Some(Errno::FBIG)
 }
 
 #[cfg(test)]

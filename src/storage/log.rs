@@ -88,7 +88,10 @@ use in_flight::InFlight;
 use indexes::pages::IndexPages;
 use indexes::spilling::Spilling;
 use recovery::memory::RECOVERY_BYTES_MIN;
-use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::{
+    DISK_BLOCK_BYTES, INDEX_SAVES_AT_A_TIME, TIME_SEARCHES_AT_A_TIME, WRITERS_AT_A_TIME_MAX,
+    WRITERS_AT_A_TIME_MIN,
+};
 use ringmain_base::{Offset, PartitionIndex, PartitionKey, TimestampMs, TopicId};
 use ringmain_io::disk::{Disk, Spawn};
 use ringmain_io::local::{Notified, Notify, Semaphore};
@@ -142,6 +145,10 @@ pub struct CoreStorage<D: Disk> {
     rolling: Semaphore,
     /// Logs that create a marker at the same time.
     marking: Semaphore,
+    /// These three bound the files that are in use, which stay open whatever `files` evicts.
+    writers: Semaphore,
+    index_saves: Semaphore,
+    time_searches: Semaphore,
     /// The memory of the logs that are being opened, in bytes.
     recovering: Semaphore,
     /// Writes into segments.
@@ -228,6 +235,11 @@ impl<D: Disk> CoreStorage<D> {
             staging: Semaphore::new(STAGED_AT_A_TIME),
             rolling: Semaphore::new(MARKED_AT_A_TIME),
             marking: Semaphore::new(MARKED_AT_A_TIME),
+            writers: Semaphore::new(
+                (open_files_max / 4).clamp(WRITERS_AT_A_TIME_MIN, WRITERS_AT_A_TIME_MAX),
+            ),
+            index_saves: Semaphore::new(INDEX_SAVES_AT_A_TIME),
+            time_searches: Semaphore::new(TIME_SEARCHES_AT_A_TIME),
             recovering: Semaphore::new(index_bytes_max.max(RECOVERY_BYTES_MIN)),
             in_flight: InFlight::default(),
             noted_keys: Rc::default(),
@@ -248,6 +260,11 @@ impl<D: Disk> CoreStorage<D> {
             #[cfg(test)]
             flaw: Cell::default(),
         })
+    }
+
+    /// Closes the segments that nobody is using. They are opened again on demand.
+    pub fn close_cached_files(&self) {
+        self.files.evict_all();
     }
 
     /// What logs that are opened from now on have for [`LogConfig::direct_bytes_min`].

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::log_manager::PartitionKey;
+use ringmain_base::limits::FILE_NAME_BYTES_MAX;
 use ringmain_base::{Offset, PartitionIndex, TopicId};
 
 /// What a file of a partition's folder is.
@@ -31,9 +32,8 @@ impl FileKind {
 /// What a partition's folder is called when its own name is to be free for another one, shortened to what
 /// file systems take.
 pub fn folder_aside(folder: &str, id: uuid::Uuid, suffix: &str) -> String {
-    const NAME_BYTES_MAX: usize = 255;
     let suffix = format!(".{}{suffix}", id.simple());
-    let kept = folder.floor_char_boundary(NAME_BYTES_MAX - suffix.len());
+    let kept = folder.floor_char_boundary(FILE_NAME_BYTES_MAX - suffix.len());
     format!("{}{suffix}", &folder[..kept])
 }
 

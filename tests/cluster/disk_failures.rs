@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use kafka_protocol::ResponseError::KafkaStorageError;
+use kafka_protocol::ResponseError::{KafkaStorageError, RequestTimedOut};
 use kafka_protocol::messages::CreateTopicsRequest;
 use rdkafka::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -186,7 +186,7 @@ fn a_hung_disk_holds_up_neither_the_other_disk_of_its_core_nor_the_shutdown() {
     let (mut writer, affected) = (Writer::new(&cluster), cluster[2].on_second_disk("t"));
     let [healthy, hung] = create_on_each_disk(&cluster, "single", &[2]);
     cluster[2].second_disk().hang();
-    assert_eq!(produce(&cluster[2], &hung), KafkaStorageError.code());
+    assert_eq!(produce(&cluster[2], &hung), RequestTimedOut.code());
     assert_eq!(produce(&cluster[2], &healthy), 0);
     writer.write();
     wait_out_of_sync(&cluster[2], &affected);
@@ -235,7 +235,7 @@ fn frozen_disks_resume_with_the_topics_that_came_and_went_meanwhile() {
     let mut creation = request("during");
     creation.topics.extend(request("passing").topics);
     let creating = wire.send(7, &creation);
-    assert_eq!(produce(&cluster[1], &single), KafkaStorageError.code());
+    assert_eq!(produce(&cluster[1], &single), RequestTimedOut.code());
     let created = wire.receive::<CreateTopicsRequest>(7, creating);
     assert!(created.topics.iter().all(|it| it.error_code == 0));
     assert!(!cluster[1].disk_is("failed"));
@@ -319,7 +319,7 @@ fn a_dead_letter_waits_for_the_hung_disk_that_has_its_record() {
     one.take(1);
 
     cluster[2].second_disk().hang();
-    assert_eq!(produce(&cluster[2], &jobs), KafkaStorageError.code());
+    assert_eq!(produce(&cluster[2], &jobs), RequestTimedOut.code());
     // It may time out while the offsets topic leaves that disk, and takes effect all the same.
     one.acknowledge(&[(0, 0, REJECT)]);
     cluster[2].wait_log(&["cannot read the records", "does not respond"]);
@@ -434,7 +434,9 @@ fn a_node_exits_if_no_controller_hears_of_its_failed_disk() {
     cluster[2].pause();
     cluster[3].pause();
     cluster[1].second_disk().fail();
-    assert_eq!(produce(&cluster[1], &single), KafkaStorageError.code());
+    // The batch is refused if another write has found the failure first.
+    let expected = [RequestTimedOut.code(), KafkaStorageError.code()];
+    assert!(expected.contains(&produce(&cluster[1], &single)));
     assert_eq!(cluster[1].wait_exit(), Some(1));
     cluster[1].wait_log(&["log.dir.failure.timeout.ms"]);
     cluster[1].second_disk_mut().remount();

@@ -1,7 +1,7 @@
 //! Acknowledgements, the high watermark and the ISR.
 
-use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{FetchRequest, ProduceRequest};
 
 use crate::harness::node::Node;
 use crate::harness::{Cluster, wait_equal, wait_until};
@@ -217,7 +217,7 @@ fn a_second_batch_does_not_overtake_a_first_that_came_too_early() {
         [code::NOT_LEADER_OR_FOLLOWER, 0, 0]
     );
     for (topic, refusal) in [
-        ("unknown", code::OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ("unknown", code::UNKNOWN_TOPIC_OR_PARTITION),
         ("followed", code::NOT_LEADER_OR_FOLLOWER),
     ] {
         assert_eq!(
@@ -241,6 +241,31 @@ fn a_replica_whose_directory_was_removed_is_copied_again() {
     cluster[1].wait_log(&["folder was missing", "t-0"]);
     cluster.wait_state("t", 2, &[1, 2, 3]);
     assert!(!directory.join("lost").exists());
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_follower_catches_up_with_more_batches_in_a_write_than_a_system_call_takes() {
+    // As on a slow disk, the tail cache is full and much waits for each write.
+    let mut cluster = Cluster::start(&[
+        ("ringmain.tail.cache.bytes", "0"),
+        ("replica.fetch.max.bytes", "33554432"),
+        ("replica.fetch.response.max.bytes", "33554432"),
+    ]);
+    cluster.create("t", &[1, 2], &[("min.insync.replicas", "1")]);
+    cluster[2].stop();
+    cluster.wait_state("t", 1, &[1]);
+    let request = calls::produce_request("t", 0, 1, Batch::sized(1, 10_000).build());
+    let mut wire = cluster[1].wire();
+    for _ in 0..200 {
+        for id in [(); 50].map(|()| wire.send(PRODUCE_BY_NAME, &request)) {
+            let response = wire.receive::<ProduceRequest>(PRODUCE_BY_NAME, id);
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        }
+    }
+    cluster.revive();
+    cluster.wait_state("t", 1, &[1, 2]);
     cluster.stop_and_compare(&[]);
 }
 

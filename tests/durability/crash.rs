@@ -479,8 +479,9 @@ fn produce_until_broken(
         };
         let answer = &response.responses[0].partition_responses[0];
         if answer.error_code != 0 {
-            // What a broker that is being stopped may answer: the batch is there, or it is not.
-            assert_eq!(answer.error_code, code::NOT_LEADER_OR_FOLLOWER);
+            // What a broker that is being stopped may answer: the batch is not there, or it may be.
+            let expected = [code::NOT_LEADER_OR_FOLLOWER, code::REQUEST_TIMED_OUT];
+            assert!(expected.contains(&answer.error_code), "{answer:?}");
             return partitions;
         }
         assert_eq!(answer.base_offset, *end, "partition {partition}");

@@ -5,6 +5,7 @@
 //! `RINGMAIN_REQUIRE_POWER_CUT=1`.
 
 mod last_block;
+mod producers;
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -23,5 +23,6 @@ mod power_cut;
 mod restores;
 mod salvage;
 mod scheduling;
+mod shortages;
 mod upgrade;
 mod verify;

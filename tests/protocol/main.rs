@@ -37,6 +37,7 @@ mod node_limits;
 mod patterns;
 mod produce_rules;
 mod producer_budget;
+mod producer_retries;
 mod quotas;
 mod retention;
 mod sasl;

@@ -82,17 +82,13 @@ fn a_full_budget_refuses_only_new_producers_and_keeps_their_order() {
         alter_brokers(&mut wire, &[""], "ringmain.producer.state.bytes", "1000000"),
         [0]
     );
-    eventually(
-        "the second batch is told to wait for the first",
-        PATIENCE,
-        || {
-            let error = produce(&mut wire, TOPIC, 0, batch(200, 1)).error_code;
-            assert_ne!(error, 0);
-            error == code::OUT_OF_ORDER_SEQUENCE_NUMBER
-        },
-    );
-    assert_eq!(produce_ok(&mut wire, TOPIC, 0, batch(200, 0)), 202);
-    assert_eq!(produce_ok(&mut wire, TOPIC, 0, batch(200, 1)), 203);
+    eventually("there is room for another producer", PATIENCE, || {
+        produce(&mut wire, TOPIC, 0, batch(201, 0)).error_code == code::NONE
+    });
+    let early = produce(&mut wire, TOPIC, 0, batch(200, 1));
+    assert_eq!(early.error_code, KAFKA_STORAGE_ERROR);
+    assert_eq!(produce_ok(&mut wire, TOPIC, 0, batch(200, 0)), 203);
+    assert_eq!(produce_ok(&mut wire, TOPIC, 0, batch(200, 1)), 204);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::limits::FILE_NAME_BYTES_MAX;
 
 use super::super::image::{MetadataImage, PartitionImage};
 use super::super::records::MetadataRecord;
@@ -115,6 +116,13 @@ fn grow(
             growth.name, growth.count
         )));
     };
+    if format!("{}-{}", growth.name, wanted - 1).len() > FILE_NAME_BYTES_MAX {
+        return Err(ControllerErrorKind::InvalidPartitions.with(format!(
+            "The folder of partition {} would need a name of more than {FILE_NAME_BYTES_MAX} bytes; use fewer \
+             partitions, or a topic with a shorter name.",
+            wanted - 1
+        )));
+    }
     if let Some(assignments) = &growth.assignments
         && assignments.len() != additional
     {

@@ -168,8 +168,7 @@ pub fn write(files: &impl MetadataFiles, metadata_dir: &Path, change: &MapWrite)
         MapWrite::Whole(text) => text.as_bytes(),
         MapWrite::Line { position, text } => {
             let mut file = files.open(&path)?;
-            file.write_all_at(text.as_bytes(), *position as u64)?;
-            return file.sync_data();
+            return file.write_durably_at(text.as_bytes(), *position as u64);
         }
     };
     let Err(error) = publish_file(files, &path, bytes) else {

@@ -264,11 +264,8 @@ impl<F: MetadataFiles> QuorumFile<F> {
     pub fn append(&mut self, hard_state: &HardState, entries: &[Entry]) -> Result<(), StoreError> {
         let frame = frame(&Update::new(hard_state, entries));
         self.file
-            .write_all_at(&frame, self.end)
+            .write_durably_at(&frame, self.end)
             .map_err(|error| io_error("write to", &self.path, error))?;
-        self.file
-            .sync_data()
-            .map_err(|error| io_error("flush", &self.path, error))?;
         self.end += frame.len() as u64;
         self.allocated = self.allocated.max(self.end);
         Ok(())

@@ -6,6 +6,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use ringmain_io::shortage::retry_blocking;
+
 /// A directory tree. Names become durable with [`MetadataFiles::sync_dir`], contents with
 /// [`MetadataFile::sync_data`]; before that, a crash keeps any part of them.
 pub trait MetadataFiles {
@@ -31,9 +33,17 @@ pub trait MetadataFile {
     /// Returns when the writes before it, and the size, are on stable media (fdatasync).
     fn sync_data(&mut self) -> io::Result<()>;
     fn set_len(&mut self, len: u64) -> io::Result<()>;
+
+    /// Writes and flushes. A flush that fails for lack of memory may have dropped the bytes, so both are repeated.
+    fn write_durably_at(&mut self, bytes: &[u8], position: u64) -> io::Result<()> {
+        retry_blocking(|| {
+            self.write_all_at(bytes, position)?;
+            self.sync_data()
+        })
+    }
 }
 
-/// The kernel's file system. Its calls block: they belong on the quorum thread.
+/// The kernel's file system. Its calls block, also while there are no descriptors or no memory: they belong on the quorum thread.
 ///
 /// `metadata/` holds credentials and passwords, so it and the files written in it are private to their owner.
 #[derive(Debug, Clone, Copy, Default)]
@@ -43,7 +53,7 @@ impl MetadataFiles for RealFiles {
     type File = fs::File;
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)?;
+        retry_blocking(|| fs::create_dir_all(path))?;
         if is_metadata_directory(path) {
             make_private(path);
         }
@@ -51,13 +61,13 @@ impl MetadataFiles for RealFiles {
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        fs::read_dir(path)?
+        retry_blocking(|| fs::read_dir(path))?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        fs::read(path)
+        retry_blocking(|| fs::read(path))
     }
 
     fn create(&self, path: &Path) -> io::Result<fs::File> {
@@ -69,15 +79,15 @@ impl MetadataFiles for RealFiles {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        retry_blocking(|| fs::rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        retry_blocking(|| fs::remove_file(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        fs::File::open(path)?.sync_all()
+        retry_blocking(|| fs::File::open(path)?.sync_all())
     }
 }
 
@@ -88,9 +98,9 @@ fn is_metadata_directory(path: &Path) -> bool {
 fn open_for_writing(options: &mut fs::OpenOptions, path: &Path) -> io::Result<fs::File> {
     options.write(true);
     let Some(directory) = path.parent().filter(|it| is_metadata_directory(it)) else {
-        return options.open(path);
+        return retry_blocking(|| options.open(path));
     };
-    let file = options.mode(0o600).open(path)?;
+    let file = retry_blocking(|| options.mode(0o600).open(path))?;
     make_private(directory);
     make_private(path);
     Ok(file)
@@ -167,7 +177,7 @@ impl MetadataFile for UntouchedFile {
 
 impl MetadataFile for fs::File {
     fn write_all_at(&mut self, bytes: &[u8], position: u64) -> io::Result<()> {
-        FileExt::write_all_at(self, bytes, position)
+        retry_blocking(|| FileExt::write_all_at(self, bytes, position))
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
@@ -175,7 +185,7 @@ impl MetadataFile for fs::File {
     }
 
     fn set_len(&mut self, len: u64) -> io::Result<()> {
-        fs::File::set_len(self, len)
+        retry_blocking(|| fs::File::set_len(self, len))
     }
 }
 
@@ -188,8 +198,7 @@ pub fn publish_file<F: MetadataFiles>(
 ) -> io::Result<F::File> {
     let temporary = temporary_path(path);
     let mut file = files.create(&temporary)?;
-    file.write_all_at(contents, 0)?;
-    file.sync_data()?;
+    file.write_durably_at(contents, 0)?;
     files.rename(&temporary, path)?;
     files.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
     Ok(file)

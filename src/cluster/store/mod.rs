@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use super::directory_check::Refusal;
 use super::image::MetadataImage;
 use super::quorum;
+use ringmain_io::shortage::retry_blocking;
 
 mod compat;
 pub mod files;
@@ -173,7 +174,7 @@ pub fn has_records(data_dir: &Path) -> io::Result<bool> {
     if quorum::file::path_in(data_dir).exists() {
         return Ok(true);
     }
-    let entries = match std::fs::read_dir(data_dir.join("metadata")) {
+    let entries = match retry_blocking(|| std::fs::read_dir(data_dir.join("metadata"))) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         entries => entries?,
     };

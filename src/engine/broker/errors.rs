@@ -5,7 +5,7 @@ pub use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::fetch_session::SessionError;
-use crate::partition::replica::commit::CommitError;
+use crate::partition::replica::commit::{AppendFailure, CommitError};
 use crate::partition::share::sessions::SessionError as ShareSessionError;
 use crate::partition::share::window::AcknowledgeError;
 use crate::partition::{PartitionError, ReplicaError};
@@ -67,6 +67,23 @@ pub(crate) fn commit_code(error: &CommitError) -> ResponseError {
         CommitError::TimedOut => ResponseError::RequestTimedOut,
         CommitError::IsrTooSmall => ResponseError::NotEnoughReplicasAfterAppend,
         CommitError::Moved => ResponseError::NotLeaderOrFollower,
+    }
+}
+
+/// librdkafka takes a batch as "possibly persisted" after only two retriable codes, and as "not persisted" after the others.
+/// Both it and the Java client send it again after those two, with the same sequence numbers.
+pub(crate) fn produce_code(failure: &AppendFailure, version: i16) -> ResponseError {
+    match failure {
+        AppendFailure::MayBeStored(CommitError::IsrTooSmall) => {
+            ResponseError::NotEnoughReplicasAfterAppend
+        }
+        AppendFailure::MayBeStored(_) => ResponseError::RequestTimedOut,
+        // Older clients do not know these codes.
+        AppendFailure::NotStored(error) => match replica_code(error) {
+            ResponseError::TransactionAbortable if version < 11 => ResponseError::InvalidTxnState,
+            ResponseError::KafkaStorageError if version < 4 => ResponseError::NotLeaderOrFollower,
+            code => code,
+        },
     }
 }
 
@@ -223,6 +240,24 @@ pub fn controller_code(error: &ControllerError) -> ResponseError {
 mod tests {
     use super::*;
     use crate::partition::{Busy, StorageError};
+
+    #[test]
+    fn a_batch_that_may_be_stored_never_gets_the_code_of_a_refusal() {
+        use AppendFailure::{MayBeStored, NotStored};
+        let full = || StorageError::Log(ringmain_storage::LogError::StorageFull);
+        for (failure, version, code) in [
+            (NotStored(full().into()), 9, 56),
+            (NotStored(full().into()), 3, 6),
+            (NotStored(PartitionError::NotLeader.into()), 9, 6),
+            (MayBeStored(full().into()), 9, 7),
+            (MayBeStored(PartitionError::NotLeader.into()), 9, 7),
+            (MayBeStored(PartitionError::NotHere.into()), 9, 7),
+            (MayBeStored(PartitionError::Stopping.into()), 9, 7),
+            (MayBeStored(CommitError::IsrTooSmall), 9, 20),
+        ] {
+            assert_eq!(produce_code(&failure, version).code(), code, "{failure:?}");
+        }
+    }
 
     #[test]
     fn a_cause_has_the_same_code_on_every_path_and_as_a_released_error() {

@@ -9,14 +9,14 @@ use bytes::BytesMut;
 use super::authorization::records::{may_produce, may_produce_transaction};
 use super::context::RequestContext;
 use super::dispatch::{BrokerOutcome, BrokerStarted};
-use super::errors::{ResponseError, commit_code};
+use super::errors::{ResponseError, produce_code};
 use super::metadata::is_internal;
 use super::redirects::Redirects;
 use super::{Broker, find_topic, key_of};
 use crate::net::{Frame, Outcome, Reply, ReplyCharge, Started};
 use crate::partition::admission::FirstBatch;
-use crate::partition::replica::commit::CommitError;
-use crate::partition::{PartitionError, Produced};
+use crate::partition::replica::commit::AppendFailure;
+use crate::partition::{PartitionError, Produced, ReplicaError};
 use crate::shard::commits::deadline_after;
 use crate::shard::messages::ProduceItem;
 use crate::shard::produce::{Produce, Producing, RequestState};
@@ -331,7 +331,7 @@ fn unanswered(index: i32) -> ProducePartitionResponse {
 fn answered(
     version: i16,
     index: i32,
-    answer: Result<Produced, CommitError>,
+    answer: Result<Produced, AppendFailure>,
 ) -> ProducePartitionResponse {
     match answer {
         Ok(produced) => ProducePartitionResponse {
@@ -341,18 +341,12 @@ fn answered(
             ..unanswered(index)
         },
         Err(error) => {
-            let code = match commit_code(&error) {
-                ResponseError::TransactionAbortable if version < 11 => {
-                    ResponseError::InvalidTxnState
-                }
-                code => code,
-            };
+            let code = produce_code(&error, version);
             let message = error.to_string();
             let records = match error {
-                CommitError::Partition(PartitionError::Records(RecordsError::Records {
-                    records,
-                    ..
-                })) => records,
+                AppendFailure::NotStored(ReplicaError::Partition(PartitionError::Records(
+                    RecordsError::Records { records, .. },
+                ))) => records,
                 _ => Vec::new(),
             };
             failed(index, code, records, Some(message))

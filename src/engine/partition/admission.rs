@@ -21,6 +21,7 @@ use crate::partition::{Busy, PartitionError, ReplicaError};
 use ringmain_base::limits::{PRODUCER_STATE_BYTES, REFUSED_PRODUCERS_PER_CORE_MAX};
 use ringmain_base::{ProducerEpoch, ProducerId, ProducerSession, TimestampMs};
 use ringmain_protocol::batch::BatchHeader;
+use ringmain_protocol::records::RecordsError;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// How long a refusal is remembered: twice a client's default request timeout.
@@ -178,17 +179,19 @@ impl Admission {
         key: PartitionKey,
         header: &BatchHeader,
         knows: impl FnOnce(ProducerId) -> bool,
-        broker_count: usize,
         error: ReplicaError,
         now: TimestampMs,
     ) -> ReplicaError {
-        if let Some(first) = FirstBatch::of(key, header, knows) {
-            self.refused(first, &error, now);
+        let (id, sequence) = ((key, header.producer()), header.base_sequence);
+        if let ReplicaError::Partition(PartitionError::OutOfOrderSequence { .. }) = error {
+            return self.gaps.error_for(id, sequence).unwrap_or(error);
         }
-        if broker_count < 2 {
-            return error;
+        match FirstBatch::of(key, header, knows) {
+            Some(first) => self.refused(first, &error, now),
+            None if header.has_producer() => self.gaps.note(id, sequence, &error, now),
+            None => {}
         }
-        self.gaps.answer(key, header, error, now)
+        error
     }
 
     /// Notes a batch from [`early::EarlyBatches::take`].
@@ -200,6 +203,7 @@ impl Admission {
 
     /// Remembers the batch if its producer will send it again.
     pub(super) fn refused(&mut self, batch: FirstBatch, error: &ReplicaError, now: TimestampMs) {
+        (self.gaps).note((batch.key, batch.producer), batch.sequence, error, now);
         let known = self.refusal_of(batch);
         if !is_retriable(error)
             || flaw!(RefusalsForgotten)
@@ -226,14 +230,23 @@ impl Admission {
     }
 }
 
+/// Whether the Java client and librdkafka send the same batch again.
 fn is_retriable(error: &ReplicaError) -> bool {
-    use PartitionError::{NotEnoughReplicas, NotHere, NotLeader, Unverified};
+    use PartitionError::{
+        NotEnoughReplicas, NotHere, NotLeader, Offline, Records, Stopping, Unverified,
+    };
     matches!(
         error,
         ReplicaError::Busy(_)
             | ReplicaError::Storage(_)
             | ReplicaError::Partition(
-                Unverified(_) | NotHere | NotLeader | NotEnoughReplicas { .. }
+                Unverified(_)
+                    | NotHere
+                    | NotLeader
+                    | Stopping
+                    | Offline { .. }
+                    | NotEnoughReplicas { .. }
+                    | Records(RecordsError::Batch(_))
             )
     )
 }

@@ -167,6 +167,8 @@ pub enum Busy {
         "too many batches wait for compression work or the schema registry on this core; try again"
     )]
     QueueFull,
+    #[error("an earlier batch of the producer was refused; send that again first")]
+    EarlierBatch,
     #[error("the topic is a mirror until its promotion ends; try again")]
     Unpromoted,
     #[error("the schema registry cannot check the batch's schema ids: {0}; try again")]

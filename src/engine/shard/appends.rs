@@ -23,6 +23,7 @@ use ringmain_io::local::{Notify, OneshotReceiver, OneshotSender, Permit, Semapho
 use ringmain_io::workers::{self, Lane};
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::ingest::{Attempt, Effort, Ingest, Ingested};
+use ringmain_protocol::records::RecordsError;
 use ringmain_protocol::records::schema_ids::BatchIds;
 
 /// After this much time on the executor, the remaining batches of a call are queued, however cheap.
@@ -194,9 +195,38 @@ impl Shard {
     ) -> ReplicaError {
         let partition = self.replicas().get(key).ok();
         let knows = |id| partition.is_some_and(|it| it.knows_producer(id));
-        let broker_count = self.image().brokers().len();
         let mut admission = self.replicas().admission();
-        admission.refuse(key, header, knows, broker_count, error.into(), now)
+        admission.refuse(key, header, knows, error.into(), now)
+    }
+
+    /// The result for a batch that has failed validation. A retry of a stored batch is acknowledged, although the topic's
+    /// limits or the time have changed since.
+    fn invalid_batch(
+        &self,
+        key: PartitionKey,
+        header: Option<BatchHeader>,
+        requires_all: bool,
+        error: RecordsError,
+    ) -> Appended {
+        let Some(header) = header else {
+            return Err(error.into());
+        };
+        let refuse =
+            |error: ReplicaError| self.refuse_batch(key, &header, error, TimestampMs::now());
+        if let RecordsError::TooLarge { .. } | RecordsError::Records { .. } = error {
+            let partition = self
+                .writable(key, requires_all)
+                .map_err(|it| refuse(it.into()))?;
+            if let Some(produced) = partition.produced_before(&header) {
+                return Ok(AppendedBatch {
+                    leader_epoch: partition.leader_epoch(),
+                    partition,
+                    produced,
+                    flushed_ns: None,
+                });
+            }
+        }
+        Err(refuse(error.into()))
     }
 
     fn enqueue(
@@ -256,9 +286,16 @@ impl Shard {
             })
         };
         let is_overdue = deadline(CALL_TIME_MAX);
+        let header = BatchHeader::parse(&item.records).ok();
         Ok(
-            match ingest.run_within(Effort::INLINE, &is_overdue, &can_judge, item.records)? {
-                Attempt::Done(ingested) => {
+            match ingest.run_within(Effort::INLINE, &is_overdue, &can_judge, item.records) {
+                Err(error) => Outcome::Appended(self.invalid_batch(
+                    item.key,
+                    header,
+                    item.requires_all,
+                    error,
+                )?),
+                Ok(Attempt::Done(ingested)) => {
                     let ids = &ingested.schema_ids;
                     self.check_ids(IdCheck {
                         topic,
@@ -267,7 +304,9 @@ impl Shard {
                     })?;
                     Outcome::Appended(self.append(item.key, partition, ingested, now)?)
                 }
-                Attempt::Expensive(records) => Outcome::Deferred(ProduceItem { records, ..item }),
+                Ok(Attempt::Expensive(records)) => {
+                    Outcome::Deferred(ProduceItem { records, ..item })
+                }
             },
         )
     }
@@ -291,7 +330,8 @@ impl Shard {
         let mut ingest = partition.ingest(produce_version, TimestampMs::now());
         let validation = partition.schema_validation_of(&records);
         ingest.schema_validation = validation;
-        if BatchHeader::parse(&records).is_ok_and(|header| partition.is_retry(&header)) {
+        let header = BatchHeader::parse(&records).ok();
+        if header.is_some_and(|header| partition.is_retry(&header)) {
             // It is not stored again, and recompression may be what made the first attempt time out.
             (ingest.compression, ingest.level) = (None, None);
         }
@@ -304,14 +344,19 @@ impl Shard {
                 records,
             )
         };
-        let attempt = workers::run(Lane::Short, short).await?;
+        let attempt = workers::run(Lane::Short, short).await;
         drop(short_permit);
         let ingested = match attempt {
-            Attempt::Done(ingested) => ingested,
-            Attempt::Expensive(records) => {
+            Err(error) => Err(error),
+            Ok(Attempt::Done(ingested)) => Ok(ingested),
+            Ok(Attempt::Expensive(records)) => {
                 let _permit = long.acquire(1).await;
-                workers::run(Lane::Long, move || ingest.run(records)).await?
+                workers::run(Lane::Long, move || ingest.run(records)).await
             }
+        };
+        let ingested = match ingested {
+            Ok(ingested) => ingested,
+            Err(error) => return self.invalid_batch(key, header, requires_all, error),
         };
         let refuse =
             |error| self.refuse_batch(key, &ingested.valid.header, error, TimestampMs::now());

@@ -22,6 +22,7 @@ use super::partitions::Partitions;
 use super::produce::{Produce, ProduceResult};
 use super::runtime::{Shards, ShardsSetup};
 use crate::net::Service;
+use crate::partition::replica::commit::AppendFailure;
 use crate::partition::{
     ActiveProducer, EpochEnd, ListedOffset, Partition, PartitionError, Produced, ReplicaError,
 };
@@ -321,7 +322,14 @@ impl Shard {
             };
             Started::new(
                 Box::pin(shard.produce_here(call, items)),
-                |replies: Vec<ProduceResult>| Reply::Produce(released(replies)),
+                |replies: Vec<ProduceResult>| {
+                    let cause = |failure| match failure {
+                        AppendFailure::NotStored(error) => error,
+                        AppendFailure::MayBeStored(error) => ReplicaError::from(error),
+                    };
+                    let replies = replies.into_iter().map(|it| it.map_err(cause));
+                    Reply::Produce(released(replies.collect::<Vec<_>>()))
+                },
             )
         };
         match call {

@@ -19,7 +19,7 @@ use super::calls::{Job, Lane};
 use super::core::Shard;
 use super::messages::ProduceItem;
 use crate::partition::admission::FirstBatch;
-use crate::partition::replica::commit::CommitError;
+use crate::partition::replica::commit::AppendFailure;
 use crate::partition::replica::flush_times::FlushTime;
 use crate::partition::{PartitionError, Produced};
 use crate::replica_manager::Store;
@@ -32,7 +32,12 @@ use ringmain_io::local::Permit;
 use ringmain_io::runtime::RealRuntime;
 use ringmain_observability::request_trace::{AppendTimes, now_ns};
 
-pub(crate) type ProduceResult = Result<Produced, CommitError>;
+pub(crate) type ProduceResult = Result<Produced, AppendFailure>;
+
+/// Of a batch whose owner has stopped without a reply.
+fn unknown_outcome() -> ProduceResult {
+    Err(AppendFailure::MayBeStored(PartitionError::Stopping.into()))
+}
 
 /// What the batches of a request share.
 #[derive(Clone, Default)]
@@ -177,7 +182,7 @@ impl Producing {
             part.keys.push((item.key, place));
             part.items.push(item);
             // Stands unless the owner replies.
-            request.results.push(Err(PartitionError::Stopping.into()));
+            request.results.push(unknown_outcome());
         }
         // The own part is taken last, so that the other cores work meanwhile.
         if let Some(own) = request.parts.iter().position(|it| it.0 == shard.id()) {
@@ -324,7 +329,7 @@ impl Started {
         );
         for batch in &batches {
             let result = match batch {
-                Err(error) => Err(error.clone().into()),
+                Err(error) => Err(AppendFailure::NotStored(error.clone())),
                 Ok(batch) => {
                     let (end, leader_epoch) =
                         (batch.produced.last_offset.next(), batch.leader_epoch);
@@ -337,13 +342,12 @@ impl Started {
                             .await
                             .map_err(Into::into),
                     };
-                    waited.map(|()| batch.produced)
+                    (waited.map(|()| batch.produced)).map_err(AppendFailure::MayBeStored)
                 }
             };
             part.results.push(result);
         }
-        part.results
-            .resize_with(part.keys.len(), || Err(PartitionError::Stopping.into()));
+        part.results.resize_with(part.keys.len(), unknown_outcome);
         let (has_appended, mut flushed_ns) = (batches.iter().any(Result::is_ok), 0);
         for time in batches.drain(..).filter_map(|it| it.ok()?.flushed_ns) {
             flushed_ns = flushed_ns.max(time.take());

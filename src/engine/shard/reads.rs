@@ -13,7 +13,7 @@ use crate::partition::consumers::subscriptions::{Notifier, Slot, Subscriber};
 use crate::partition::{PartitionError, ReplicaError};
 use crate::replica_manager::reads::ReadReplicas;
 use ringmain_base::LeaderEpoch;
-use ringmain_base::limits::{PIPE_BYTES, SPLICED_BYTES_MIN};
+use ringmain_base::limits::{FETCH_LOOKUPS_AT_A_TIME, PIPE_BYTES, SPLICED_BYTES_MIN};
 use ringmain_io::disk::Extent;
 use ringmain_io::executor::{self, TimedOut};
 use ringmain_io::local::join_all;
@@ -117,7 +117,10 @@ impl Read {
                 let room_min = usize::from(
                     matches!(empty_first, Some(Ok(it)) if it.is_loading) && empty_lookups == 0,
                 );
-                let may_start = |it: &GrantedRead| lookups.is_empty() || it.item.bytes_max <= room;
+                let may_start = |it: &GrantedRead| {
+                    lookups.is_empty()
+                        || (it.item.bytes_max <= room && lookups.len() < FETCH_LOOKUPS_AT_A_TIME)
+                };
                 let Some(read) = reads.next_if(may_start) else {
                     break;
                 };

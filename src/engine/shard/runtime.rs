@@ -301,6 +301,7 @@ impl ShardSeed {
             let unload = || watched.host_coordinators(&watched.image());
             watched.replicas().watch_disks(unload).await;
         });
+        let giving_way = executor::spawn_local(close_files_on_demand(Rc::clone(&shard)));
         let _ = self.ready.send_async(()).await;
         drop(self.ready);
         let mut host = Host {
@@ -315,9 +316,20 @@ impl ShardSeed {
         };
         let ended = host.take_requests(self.inbox.requests).await;
         let is_clean = partitions.failing_stalled_disks(host.stop()).await;
+        giving_way.cancel().await;
         watching.cancel().await;
         answers.cancel().await;
         ended.map(|()| is_clean)
+    }
+}
+
+/// Empties the caches of open segments whenever any thread finds no file descriptor.
+async fn close_files_on_demand(shard: Rc<Shard>) {
+    loop {
+        ringmain_io::shortage::files_wanted().await;
+        for store in shard.replicas().stores() {
+            store.storage.close_cached_files();
+        }
     }
 }
 

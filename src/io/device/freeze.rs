@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
+use crate::shortage::is_shortage;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -34,20 +35,25 @@ impl FreezeProbe {
         self.successes.load(Relaxed)
     }
 
-    /// Reads on a thread of its own, unless the last read is recent or hangs.
+    /// Reads on a thread of its own, unless the last read is recent or hangs. A shortage of descriptors, memory or threads
+    /// counts as a success, since it must not fail the disk.
     pub fn start(self: &Arc<Self>) {
         if self.is_running.swap(true, Relaxed) {
             return;
         }
         let this = Arc::clone(self);
         let spawned = thread::Builder::new().name("disk".into()).spawn(move || {
-            if this.read().is_ok_and(|bytes| bytes > 0) {
+            if this
+                .read()
+                .map_or_else(|it| is_shortage(&it), |bytes| bytes > 0)
+            {
                 this.successes.fetch_add(1, Relaxed);
             }
             thread::sleep(INTERVAL);
             this.is_running.store(false, Relaxed);
         });
         if spawned.is_err() {
+            self.successes.fetch_add(1, Relaxed);
             self.is_running.store(false, Relaxed);
         }
     }

@@ -14,6 +14,7 @@ use slab::Slab;
 use super::{Device, is_device_error, no_response};
 use crate::executor;
 use crate::local::{Notify, Permit, Semaphore, oneshot};
+use crate::open_files::small_flushes_max;
 use crate::ring::{self, DiskQueue, Files, across_threads};
 use crate::thread_pool::{Job, ThreadPool};
 
@@ -43,6 +44,7 @@ struct Queue {
     device: Arc<Device>,
     disk: DiskQueue,
     permits: Semaphore,
+    small_flushes: Semaphore,
     /// For [`Kind::Append`], and for the others.
     helpers: [Helper; 2],
     in_flight: RefCell<Slab<Started>>,
@@ -92,6 +94,17 @@ pub(crate) struct Ticketed<F> {
 
 thread_local! {
     static QUEUES: RefCell<Vec<Rc<Queue>>> = const { RefCell::new(Vec::new()) };
+    /// Of a node with one disk.
+    static SMALL_FLUSHES: Semaphore = Semaphore::new(small_flushes_max());
+}
+
+/// The right to hold a folder or a small file open until it is flushed. Its holder takes no second one.
+pub(crate) async fn small_flush_permit(device: Option<&Arc<Device>>) -> io::Result<Permit> {
+    let permit = match device {
+        None => SMALL_FLUSHES.with(|permits| permits.acquire(1)),
+        Some(device) => Queue::of(device)?.small_flushes.acquire(1),
+    };
+    Ok(permit.await)
 }
 
 /// Runs an operation of the ring.
@@ -163,6 +176,7 @@ impl Queue {
             device: Arc::clone(device),
             disk: ring::current()?.add_device(OPERATIONS_MAX),
             permits: Semaphore::new(OPERATIONS_MAX as usize),
+            small_flushes: Semaphore::new(small_flushes_max()),
             helpers: std::array::from_fn(|_| Helper {
                 thread: ThreadPool::new("disk", 0),
                 permit: Semaphore::new(1),

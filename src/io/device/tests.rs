@@ -13,7 +13,10 @@ use ringmain_config::io::IoBackend;
 async fn read(device: &Arc<Device>, kind: Kind, pipe: OwnedFd) -> io::Result<usize> {
     submit(Some(device), kind, async |ticket| {
         let files = ticket.files()?;
-        files.read_at(ticket.with(pipe), vec![0; 1], 1, 0).await.0
+        files
+            .read_at(ticket.with(pipe), vec![0; 1], 0..1, 0)
+            .await
+            .0
     })
     .await
 }

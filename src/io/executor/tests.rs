@@ -60,7 +60,14 @@ fn on_epoll_no_wakeup_from_another_thread_is_lost() {
         for number in 0..2_000 {
             assert_eq!(run_blocking(move || number).await, number);
             let files = crate::ring::Files::new(ring.clone(), Default::default());
-            assert_eq!(files.write_at(file.clone(), vec![1], 0).await.0.unwrap(), 1);
+            assert_eq!(
+                files
+                    .writev_at(file.clone(), vec![vec![1_u8]], 0)
+                    .await
+                    .0
+                    .unwrap(),
+                1
+            );
         }
         done.send(()).unwrap();
     };

@@ -4,6 +4,7 @@
 //! at a time, and a failure is remembered and drops the pages, which a recovery would otherwise trust.
 
 use std::io;
+use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::error::errno_of;
 use crate::executor;
 use crate::local::oneshot;
 use crate::ring::Files;
+use crate::shortage::was_not_started;
 
 #[derive(Debug)]
 pub(super) struct BufferedSyncs {
@@ -51,7 +53,7 @@ impl BufferedSyncs {
         ticket: Ticket,
         file: &Arc<Descriptor>,
         buffer: Rc<RealBuffer>,
-        len: usize,
+        range: Range<usize>,
         position: u64,
     ) -> io::Result<usize> {
         let mut failure = Arc::clone(&self.failure).lock_owned().await;
@@ -59,7 +61,7 @@ impl BufferedSyncs {
         uncancelled(async move {
             let files = ticket.files()?.for_commits();
             let written = files
-                .write(Arc::clone(&file), buffer, len, position, false)
+                .write(Arc::clone(&file), buffer, range, position, false)
                 .await
                 .0?;
             sync(files, file, &mut failure).await.map(|()| written)
@@ -79,7 +81,9 @@ async fn uncancelled<T: 'static>(
 
 async fn sync(files: Files, file: Arc<Descriptor>, failure: &mut Option<Errno>) -> io::Result<()> {
     let synced = files.sync_data(Arc::clone(&file)).await;
-    if let Err(error) = &synced {
+    if let Err(error) = &synced
+        && !was_not_started(error)
+    {
         failure.get_or_insert(errno_of(error).unwrap_or(Errno::IO));
         let _ = blocking(file.device.clone().as_ref(), Kind::Append, move || {
             Ok(fadvise(file, 0, None, Advice::DontNeed)?)

@@ -3,12 +3,14 @@
 //! Deliberately absent: glommio's `DmaFile`. Opening one looks its device up in sysfs, and panics where device 259:0
 //! is a partition, as on many NVMe hosts.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
-use std::ops::{Deref, DerefMut};
+use std::ops::{Deref, DerefMut, Range};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,7 +19,7 @@ use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use rustix::io::Errno;
 
 use super::shared::{RealShared, SharedFile};
-use super::{RealDisk, with_path};
+use super::{RealDisk, repeatable, with_path};
 use crate::blocks::{HeapBlocks, HugeBlocks};
 use crate::device::{Descriptor, Device, Kind, Ticket, blocking, submit};
 use crate::disk::{DiskFile, OpenMode};
@@ -26,8 +28,10 @@ use crate::features::{DIRECT_IO, FALLOCATE};
 use crate::pace::ReadThrottle;
 use crate::ring::{StableBytes, StableBytesMut};
 use crate::scheduler::Scheduler;
+use crate::shortage::{self, is_shortage, was_not_started};
 use crate::splice::{self, SpliceSource};
-use ringmain_base::limits::DISK_BLOCK_BYTES;
+use crate::transfer::{write_all, write_all_pieces};
+use ringmain_base::limits::{CALL_BYTES_MAX, DISK_BLOCK_BYTES};
 
 /// A segment file, opened with O_DIRECT where its file system has that.
 #[derive(Debug)]
@@ -64,28 +68,52 @@ impl RealFile {
 
     async fn write_pieces(
         &self,
-        descriptor: impl AsFd + 'static,
+        descriptor: impl AsFd + Clone + 'static,
         pieces: Vec<Bytes>,
         position: u64,
     ) -> io::Result<()> {
-        let wanted = pieces.iter().map(Bytes::len).sum();
-        let write = async |ticket: Ticket| {
-            let (files, descriptor) = (ticket.files()?, ticket.with(descriptor));
-            files.writev_at(descriptor, pieces, position).await.0
-        };
-        let written = submit(self.device(), Kind::Write, write).await?;
-        self.check_written(written, wanted, position)
+        write_all_pieces(&pieces, position, async |pieces, at| {
+            let write = async |ticket: Ticket| {
+                let (files, descriptor) = (ticket.files()?, ticket.with(descriptor.clone()));
+                files.writev_at(descriptor, pieces, at).await.0
+            };
+            self.counted(submit(self.device(), Kind::Write, write).await)
+        })
+        .await
     }
 
-    fn check_written(&self, written: usize, wanted: usize, position: u64) -> io::Result<()> {
-        Scheduler::of(self.device()).note_written(written);
-        if written == wanted {
-            return Ok(());
+    /// From now on, an fsync that has failed is not repeated.
+    pub(super) fn note_cached_write(&self) {
+        self.file.has_cached_writes.store(true, Relaxed);
+    }
+
+    /// Tells the disk's scheduler of a write.
+    fn counted(&self, written: io::Result<usize>) -> io::Result<usize> {
+        written.inspect(|bytes| Scheduler::of(self.device()).note_written(*bytes))
+    }
+
+    /// Reads `len` aligned bytes, or up to the end of the file. Returns how many came.
+    async fn read_aligned(&self, position: u64, len: usize) -> io::Result<(usize, RealBuffer)> {
+        let size = len.next_multiple_of(DISK_BLOCK_BYTES);
+        let huge = (self.read_kind == Kind::Reply).then(|| HugeBlocks::for_read(size));
+        let mut buffer =
+            (huge.flatten()).map_or_else(|| self.allocate(size), |it| RealBuffer(Memory::Huge(it)));
+        let mut done = 0;
+        loop {
+            let (range, at) = (done..len.min(done + CALL_BYTES_MAX), position + done as u64);
+            let read = async move |ticket: Ticket| {
+                let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
+                let (read, buffer) = files.read_at(descriptor, buffer, range, at).await;
+                Ok((read?, buffer))
+            };
+            let count;
+            (count, buffer) = submit(self.device(), self.read_kind, read).await?;
+            done += count;
+            // A read also ends early before a bad sector. The next one then reports that.
+            if done == len || count == 0 || !done.is_multiple_of(self.file.read_alignment()) {
+                return Ok((done, buffer));
+            }
         }
-        Err(io::Error::new(
-            io::ErrorKind::StorageFull,
-            format!("the device took {written} of {wanted} bytes at {position}"),
-        ))
     }
 
     /// Keeps the file open while the kernel uses it.
@@ -204,13 +232,15 @@ impl DiskFile for RealFile {
     }
 
     async fn write_at(&self, buffer: Rc<RealBuffer>, position: u64) -> io::Result<()> {
-        let wanted = buffer.len();
-        let write = async |ticket: Ticket| {
-            let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
-            files.write_at(descriptor, buffer, position).await.0
-        };
-        let written = submit(self.device(), Kind::Write, write).await?;
-        self.check_written(written, wanted, position)
+        write_all(buffer.len(), position, async |range: Range<usize>, at| {
+            let write = async |ticket: Ticket| {
+                let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
+                let written = files.write(descriptor, Rc::clone(&buffer), range, at, false);
+                written.await.0
+            };
+            self.counted(submit(self.device(), Kind::Write, write).await)
+        })
+        .await
     }
 
     async fn write_durably_at(
@@ -219,23 +249,25 @@ impl DiskFile for RealFile {
         len: usize,
         position: u64,
     ) -> io::Result<Duration> {
-        let write = async |ticket: Ticket| {
-            let started = Instant::now();
-            let written = if let Some(syncs) = self.file.commit_syncs() {
-                Box::pin(syncs.write_durably(ticket, &self.file.descriptor, buffer, len, position))
-                    .await
-            } else {
-                let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
-                files
-                    .write_durably_at(descriptor, buffer, len, position)
-                    .await
-                    .0
+        let took = Cell::new(Duration::ZERO);
+        write_all(len, position, async |range: Range<usize>, at| {
+            let write = async |ticket: Ticket| {
+                let (started, buffer) = (Instant::now(), Rc::clone(&buffer));
+                let written = if let Some(syncs) = self.file.commit_syncs() {
+                    let file = &self.file.descriptor;
+                    Box::pin(syncs.write_durably(ticket, file, buffer, range, at)).await
+                } else {
+                    let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
+                    let written = files.write_durably_at(descriptor, buffer, range, at);
+                    written.await.0
+                };
+                took.update(|it| it + started.elapsed());
+                written
             };
-            let took = started.elapsed();
-            self.check_written(written?, len, position)?;
-            Ok(took)
-        };
-        submit(self.device(), Kind::Write, write).await
+            self.counted(submit(self.device(), Kind::Write, write).await)
+        })
+        .await?;
+        Ok(took.get())
     }
 
     async fn write_pieces_at(&self, pieces: Vec<Bytes>, position: u64) -> io::Result<()> {
@@ -246,14 +278,17 @@ impl DiskFile for RealFile {
         let Some(descriptor) = self.file.cached() else {
             return self.write_pieces_at(pieces, position).await;
         };
+        self.note_cached_write();
         if self.device().is_none() {
             return self.write_pieces(descriptor, pieces, position).await;
         }
         // The ring's workers run such writes in turn if their inodes have the same hash, whichever disks they are on.
-        let wanted = pieces.iter().map(Bytes::len).sum();
-        let write = move || write_pieces_now(descriptor, &pieces, position);
-        let written = blocking(self.device(), Kind::Append, write).await?;
-        self.check_written(written, wanted, position)
+        write_all_pieces(&pieces, position, async |pieces: Vec<Bytes>, at| {
+            let descriptor = descriptor.clone();
+            let write = move || write_pieces_now(descriptor, &pieces, at);
+            self.counted(blocking(self.device(), Kind::Append, write).await)
+        })
+        .await
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<RealBytes> {
@@ -261,16 +296,8 @@ impl DiskFile for RealFile {
         let first = position - position % alignment as u64;
         let skip = (position - first) as usize;
         let read_len = (skip + len).next_multiple_of(alignment);
-        let size = read_len.next_multiple_of(DISK_BLOCK_BYTES);
-        let huge = (self.read_kind == Kind::Reply).then(|| HugeBlocks::for_read(size));
-        let buffer =
-            (huge.flatten()).map_or_else(|| self.allocate(size), |it| RealBuffer(Memory::Huge(it)));
-        let read = async |ticket: Ticket| {
-            let (files, descriptor) = (ticket.files()?, ticket.with(self.descriptor()));
-            let (read, blocks) = files.read_at(descriptor, buffer, read_len, first).await;
-            Ok((read?, blocks))
-        };
-        let (read, blocks) = submit(self.device(), self.read_kind, read).await?;
+        let (read, blocks) =
+            shortage::retry(async || self.read_aligned(first, read_len).await).await?;
         let end = (skip + len).min(read);
         Ok(RealBytes {
             start: skip.min(end),
@@ -289,18 +316,29 @@ impl DiskFile for RealFile {
                     .await
             }
         };
-        submit(self.device(), Kind::Write, sync).await
+        // After a failed writeback the kernel may have dropped cached writes, and the next fsync would succeed without them.
+        let may_repeat = |error: &io::Error| match self.file.has_cached_writes.load(Relaxed) {
+            true => was_not_started(error),
+            false => is_shortage(error),
+        };
+        let attempt = async || submit(self.device(), Kind::Write, &sync).await;
+        shortage::retry_if(may_repeat, attempt).await
     }
 
     async fn preallocate(&self, len: u64) -> io::Result<()> {
+        if len == 0 {
+            // fallocate(2) refuses it.
+            return Ok(());
+        }
         let descriptor = self.descriptor();
         let allocated = if self.device().is_none() {
-            let allocate = async |ticket: Ticket| ticket.files()?.allocate(descriptor, len).await;
-            submit(None, Kind::Append, allocate).await
+            let allocate =
+                async |ticket: Ticket| ticket.files()?.allocate(self.descriptor(), len).await;
+            shortage::retry(async || submit(None, Kind::Append, &allocate).await).await
         } else {
             // Not in the ring, for the reason in `write_cached_at`.
-            let allocate = move || Ok(fallocate(descriptor, FallocateFlags::empty(), 0, len)?);
-            blocking(self.device(), Kind::Append, allocate).await
+            let allocate = move || Ok(fallocate(&descriptor, FallocateFlags::empty(), 0, len)?);
+            repeatable(self.device(), Kind::Append, allocate).await
         };
         allocated.map_err(|error| match FALLOCATE.is_refusal(&error) {
             true => io::Error::new(io::ErrorKind::Unsupported, error),
@@ -310,8 +348,8 @@ impl DiskFile for RealFile {
 
     async fn truncate(&self, len: u64) -> io::Result<()> {
         let descriptor = self.descriptor();
-        let truncate = move || Ok(rustix::fs::ftruncate(descriptor, len)?);
-        blocking(self.device(), Kind::Change, truncate).await
+        let truncate = move || Ok(rustix::fs::ftruncate(&descriptor, len)?);
+        repeatable(self.device(), Kind::Change, truncate).await
     }
 
     async fn size(&self) -> io::Result<u64> {

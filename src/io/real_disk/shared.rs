@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, Weak};
 
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, statx};
@@ -68,6 +68,7 @@ pub(super) struct SharedFile {
     commit_syncs: OnceLock<Option<BufferedSyncs>>,
     /// Opened at the first use; nothing where that failed.
     cached: OnceLock<Option<SpliceSource>>,
+    pub has_cached_writes: AtomicBool,
     /// Its [`RealShared`]s.
     handles: AtomicUsize,
     read_alignment: OnceLock<usize>,
@@ -80,6 +81,7 @@ impl SharedFile {
             buffered_syncs: (!is_direct).then(BufferedSyncs::new),
             commit_syncs: OnceLock::new(),
             cached: OnceLock::new(),
+            has_cached_writes: AtomicBool::new(!is_direct),
             handles: AtomicUsize::new(0),
             read_alignment: OnceLock::new(),
         })

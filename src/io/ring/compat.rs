@@ -28,7 +28,7 @@ impl Ring {
         position: u64,
     ) -> (io::Result<usize>, B) {
         files(self)
-            .read_at(descriptor, buffer, usize::MAX, position)
+            .read_at(descriptor, buffer, 0..usize::MAX, position)
             .await
     }
 
@@ -49,7 +49,9 @@ impl Ring {
         buffer: B,
         position: u64,
     ) -> (io::Result<usize>, B) {
-        files(self).write_at(descriptor, buffer, position).await
+        files(self)
+            .write(descriptor, buffer, 0..usize::MAX, position, false)
+            .await
     }
 
     /// Writes and flushes the first `len` bytes.
@@ -61,7 +63,7 @@ impl Ring {
         position: u64,
     ) -> (io::Result<usize>, B) {
         files(self)
-            .write_durably_at(descriptor, buffer, len, position)
+            .write_durably_at(descriptor, buffer, 0..len, position)
             .await
     }
 

@@ -3,6 +3,7 @@
 
 use std::ffi::CString;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -53,19 +54,20 @@ impl Files {
             .0
     }
 
-    /// Reads into the first `len` bytes of `buffer`. Resolves with how many bytes came, and the buffer.
+    /// Reads into a range of `buffer`. Resolves with how many bytes came, and the buffer.
     pub async fn read_at<B: StableBytesMut>(
         self,
         descriptor: impl AsFd + 'static,
         mut buffer: B,
-        len: usize,
+        range: Range<usize>,
         position: u64,
     ) -> (io::Result<usize>, B) {
         let (start, len_max) = buffer.stable_bytes_mut();
+        let range = within(range, len_max);
         let call = Call::Read {
             fd: raw(&descriptor),
-            start,
-            len: saturated(len.min(len_max)),
+            start: start.wrapping_add(range.start),
+            len: saturated(range.len()),
             position,
         };
         // SAFETY: the operation owns the descriptor and the memory, which does not move.
@@ -95,43 +97,34 @@ impl Files {
         (result, gathered.buffers)
     }
 
-    /// Writes the whole buffer. Resolves as [`writev_at`](Self::writev_at).
-    pub async fn write_at<B: StableBytes>(
-        self,
-        descriptor: impl AsFd + 'static,
-        buffer: B,
-        position: u64,
-    ) -> (io::Result<usize>, B) {
-        self.write(descriptor, buffer, usize::MAX, position, false)
-            .await
-    }
-
-    /// The same of the first `len` bytes, and flushes what it wrote (RWF_DSYNC of pwritev2(2)).
+    /// [`write`](Self::write), and flushes what it wrote (RWF_DSYNC of pwritev2(2)).
     pub async fn write_durably_at<B: StableBytes>(
         self,
         descriptor: impl AsFd + 'static,
         buffer: B,
-        len: usize,
+        range: Range<usize>,
         position: u64,
     ) -> (io::Result<usize>, B) {
-        let written = self.write(descriptor, buffer, len, position, true).await;
+        let written = self.write(descriptor, buffer, range, position, true).await;
         self.ring.flushes.update(|it| it + 1);
         written
     }
 
+    /// Writes a range of the buffer. Resolves as [`writev_at`](Self::writev_at).
     pub async fn write<B: StableBytes>(
         &self,
         descriptor: impl AsFd + 'static,
         buffer: B,
-        len: usize,
+        range: Range<usize>,
         position: u64,
         is_durable: bool,
     ) -> (io::Result<usize>, B) {
         let (start, len_max) = buffer.stable_bytes();
+        let range = within(range, len_max);
         let call = Call::Write {
             fd: raw(&descriptor),
-            start,
-            len: saturated(len.min(len_max)),
+            start: start.wrapping_add(range.start),
+            len: saturated(range.len()),
             position,
             is_durable,
         };
@@ -191,6 +184,10 @@ impl Files {
 
 fn raw(descriptor: &impl AsFd) -> RawFd {
     descriptor.as_fd().as_raw_fd()
+}
+
+fn within(range: Range<usize>, len: usize) -> Range<usize> {
+    range.start.min(len)..range.end.min(len)
 }
 
 fn saturated(len: usize) -> u32 {

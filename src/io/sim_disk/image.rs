@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Component, Path};
+use std::sync::Arc;
 
 use super::SimRandom;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
@@ -40,6 +41,9 @@ pub(super) struct SimState {
     pub held_flushes: Option<Vec<flume::Sender<()>>>,
     /// By inode: the ranges that fetches have read.
     pub(super) fetched_bytes: BTreeMap<usize, Vec<Range<usize>>>,
+    /// Each open file has a reference.
+    pub(super) open_files: Arc<()>,
+    pub(super) open_files_peak: usize,
 }
 
 #[derive(Debug)]

@@ -338,3 +338,18 @@ fn a_seed_gives_the_sequence_of_earlier_releases() {
     assert_eq!(random.next_u64(), 0x910a_2dec_8902_5cc1);
     assert_eq!(random.next_u64(), 0xbeeb_8da1_658e_ec67);
 }
+
+#[test]
+fn the_kernels_limits_on_pieces_and_names_apply() {
+    let (disk, name) = (SimDisk::new(1), "x".repeat(FILE_NAME_BYTES_MAX));
+    let checked = run(async {
+        let file = disk.open(name.as_ref(), OpenMode::Create).await.unwrap();
+        let pieces = vec![Bytes::from(vec![1; DISK_BLOCK_BYTES]); CALL_PIECES_MAX + 1];
+        let refused = file.write_vectored(pieces, 0).await.unwrap_err();
+        assert_eq!(Errno::from_io_error(&refused), Some(Errno::INVAL));
+        let longer = format!("{name}x");
+        let refused = disk.create_dir_all(longer.as_ref()).await.unwrap_err();
+        assert_eq!(Errno::from_io_error(&refused), Some(Errno::NAMETOOLONG));
+    });
+    assert_eq!(checked, Some(()));
+}

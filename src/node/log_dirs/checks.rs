@@ -19,6 +19,7 @@ use ringmain_cluster::log_dirs::survey::{Content, Role, survey};
 use ringmain_cluster::store::{RealFiles, has_records, read_image};
 use ringmain_config::BrokerConfig;
 use ringmain_io::device::within;
+use ringmain_io::shortage::retry_blocking;
 use ringmain_storage::names::parse_partition_folder;
 
 /// What is at a path.
@@ -209,7 +210,7 @@ pub fn check_apart(paths: &[PathBuf]) -> Result<(), String> {
 
 /// An I/O error is no refusal: the disk may have failed.
 fn look(path: &Path, config: &BrokerConfig) -> Result<Seen, String> {
-    let names = fs::read_dir(path).and_then(|entries| {
+    let names = retry_blocking(|| fs::read_dir(path)).and_then(|entries| {
         let names = entries.map(|entry| Ok(entry?.file_name()));
         names.collect::<std::io::Result<Vec<_>>>()
     });

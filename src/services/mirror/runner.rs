@@ -71,11 +71,22 @@ impl Runner {
             shared: Mutex::default(),
             woken: Condvar::new(),
         });
-        this.spawn("link", Self::work);
-        this.spawn("link-directory", |it| directory::run(it));
-        this.spawn("link-ends", |it| ends::run(it));
-        this.spawn("link-sync", |it| sync::run(it));
+        this.spawn_when_possible("link", Self::work);
+        this.spawn_when_possible("link-directory", |it| directory::run(it));
+        this.spawn_when_possible("link-ends", |it| ends::run(it));
+        this.spawn_when_possible("link-sync", |it| sync::run(it));
         this
+    }
+
+    fn spawn_when_possible(self: &Arc<Self>, name: &'static str, run: fn(&Arc<Self>)) {
+        const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+        if !self.spawn(name, run) {
+            let this = Arc::clone(self);
+            crate::tasks::spawn(async move {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                this.spawn_when_possible(name, run);
+            });
+        }
     }
 
     fn spawn(self: &Arc<Self>, name: &str, run: impl FnOnce(&Arc<Self>) + Send + 'static) -> bool {
@@ -83,9 +94,9 @@ impl Runner {
         let spawned = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || run(&this));
-        let problem = spawned.err().map(|it| {
-            format!("cannot start a thread: {it}; raise the limit, and restart the node")
-        });
+        let problem = spawned
+            .err()
+            .map(|it| format!("cannot start a thread: {it}; raise pids.max or `ulimit -u`"));
         let has_started = problem.is_none();
         self.set_problem(name, problem);
         has_started

@@ -65,7 +65,8 @@ impl<D: Disk> Target<'_, D> {
             if !rest.is_empty() {
                 let _turn = self.last_block.acquire(1).await;
                 let start = position - rest.len() as u64;
-                self.disk.write_into(self.path, start, rest).await?;
+                let file = self.open.file();
+                self.disk.write_into(file, self.path, start, rest).await?;
             }
         }
         Ok(end)

@@ -6,6 +6,7 @@ mod crash;
 mod deletion;
 mod dir_moves;
 mod indexes;
+mod limits;
 mod missing;
 mod node;
 mod real;

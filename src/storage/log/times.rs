@@ -43,6 +43,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let _permit = self.inner.core.time_searches.acquire(1).await;
+        self.first_from_time(timestamp, visible_end, find_record)
+            .await
+    }
+
+    async fn first_from_time(
+        &self,
+        timestamp: TimestampMs,
+        visible_end: Offset,
+        find_record: Option<FindRecord<'_>>,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         let log_start = self.log_start_offset();
         let segments = self.segments_below(visible_end);
         let is_older = |segment: &Rc<Segment<D::File>>| {
@@ -55,7 +66,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         for segment in segments.iter().filter(|it| !is_older(it)) {
             let from = self.inner.offset_before_time(segment, timestamp).await;
             if from.is_err() && self.inner.is_replaced(segment).await {
-                let again = self.search_time(timestamp, visible_end, find_record);
+                let again = self.first_from_time(timestamp, visible_end, find_record);
                 return Box::pin(again).await;
             }
             let from = from?;
@@ -83,6 +94,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         &self,
         find_record: Option<FindRecord<'_>>,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let _permit = self.inner.core.time_searches.acquire(1).await;
         loop {
             let log_start = self.log_start_offset();
             let found = self.max_timestamp_from(log_start, find_record).await;

@@ -13,6 +13,8 @@
 //!
 //! What is in the commit log is only *staged*: written in whole blocks, without a flush, when enough
 //! is there. What is left of the last block stays pending and in the commit log.
+//!
+//! A writer opens files only with one of its core's permits, which it holds until its write is flushed.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -33,6 +35,7 @@ use crate::error::is_full;
 use crate::tail::Chunk;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::local::Permit;
 use ringmain_io::scheduler::Turn;
 
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
@@ -105,15 +108,25 @@ struct Written<F: DiskFile> {
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     async fn write_pending(self: &Rc<Self>) -> io::Result<()> {
         let mut unflushed: Option<Written<D::File>> = None;
+        let mut permit = None;
         loop {
             let Some(written) = unflushed.take() else {
-                let _permit = self.staging_permit().await;
-                self.trim_if_wanted().await?;
+                drop(permit.take());
+                let _staging = self.staging_permit().await;
+                if self.state.borrow().is_trim_wanted {
+                    self.reserve_files(&mut permit).await;
+                    self.trim_if_wanted().await?;
+                }
                 self.skip_deferred(&mut self.state.borrow_mut());
+                if self.segment_to_finish().is_some() || self.requested_flush().is_some() {
+                    // The log may change during the wait, so what is due is decided after it.
+                    self.reserve_files(&mut permit).await;
+                    self.skip_deferred(&mut self.state.borrow_mut());
+                }
                 if let Some([segment, next]) = self.segment_to_finish() {
                     self.finish_segment(&segment, &next).await?;
                 } else if let Some(group) = self.take_group() {
-                    unflushed = self.write_group(group).await?;
+                    unflushed = self.write_group(group, &mut permit).await?;
                 } else if let Some(mark) = self.requested_flush() {
                     unflushed = Some(Written {
                         file: self.open_active(mark).await?,
@@ -136,7 +149,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             };
             let write_next = async {
                 match self.next_group(&flushed).await {
-                    Some(group) => self.write_group(group).await,
+                    Some(group) => self.write_group(group, &mut permit).await,
                     None => Ok(None),
                 }
             };
@@ -144,6 +157,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             let (flush_result, write_result) = zip(flush, write_next).await;
             flush_result?;
             unflushed = write_result?;
+        }
+    }
+
+    /// Waits for the right to open files, unless the writer has it.
+    async fn reserve_files(&self, permit: &mut Option<Permit>) {
+        if permit.is_none() {
+            *permit = Some(self.core.writers.acquire(1).await);
         }
     }
 
@@ -256,7 +276,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 let state = self.state.borrow();
                 state.pending_bytes >= state.config.ahead_bytes_min
             };
-            if is_large && let Some(group) = self.take_group() {
+            // A writer that is always busy would otherwise keep its permit for ever.
+            if is_large
+                && self.core.writers.waiters() == 0
+                && let Some(group) = self.take_group()
+            {
                 return Poll::Ready(Some(group));
             }
             if flushed.get() {
@@ -273,25 +297,34 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     async fn write_group(
         self: &Rc<Self>,
         group: Group<D::File>,
+        permit: &mut Option<Permit>,
     ) -> io::Result<Option<Written<D::File>>> {
-        let file = self.write_blocks(&group).await?;
+        let file = self.write_blocks(&group, permit).await?;
         Ok(self.note_written(&group, file))
     }
 
-    async fn write_blocks(&self, group: &Group<D::File>) -> io::Result<Rc<OpenFile<D::File>>> {
+    async fn write_blocks(
+        &self,
+        group: &Group<D::File>,
+        permit: &mut Option<Permit>,
+    ) -> io::Result<Rc<OpenFile<D::File>>> {
         let segment = &group.segment;
         let first_block = group.start - group.start % BLOCK;
         let end_block = group.end.next_multiple_of(BLOCK);
         let write_bytes = (end_block - first_block) as usize;
         let turn = self.recycling_turn(write_bytes).await;
+        // Other cores wait behind a scheduled turn, so it must not wait behind direct appends. Such turns are few.
+        let is_scheduled = turn.as_ref().is_some_and(Turn::is_scheduled);
+        if !is_scheduled {
+            self.reserve_files(permit).await;
+        }
         let file = self.open_for_writing(segment).await?;
         self.announce_direct_write(segment).await?;
         self.preallocate(segment, file.file(), end_block).await?;
         let commit_log = self.core.commit_log();
         let groups = commit_log.map_or(0, |log| log.counters().groups.get());
         let is_relaxed = !self.state.borrow().is_strict();
-        // Other cores wait behind a scheduled turn, so it must not wait behind direct appends.
-        let _permit = match turn.as_ref().is_some_and(Turn::is_scheduled) {
+        let _in_flight = match is_scheduled {
             true => None,
             false => Some(self.core.in_flight.begin(write_bytes, groups).await),
         };

@@ -227,6 +227,14 @@ fn growth(name: &str, count: i32, assignments: Option<&[&[i32]]>) -> PartitionGr
 }
 
 #[test]
+fn no_partition_is_added_whose_folder_could_not_be_named() {
+    let name = "x".repeat(ringmain_base::limits::TOPIC_NAME_CHARS_MAX);
+    let image = image().with(&[topic(77, &name, 1, &[1])]).unwrap();
+    let (_, results) = grow(&image, vec![growth(&name, 100_001, None)]);
+    assert_refused(&name, &results[0].result, Kind::InvalidPartitions, "255");
+}
+
+#[test]
 fn producer_id_blocks_follow_each_other_and_end() {
     let mut image = image();
     let start = (1 << 48) + (context().new_topic_id)().0.as_u128() as i64;

@@ -1,21 +1,23 @@
 //! A batch that follows a refused one gets the same retriable error, not OUT_OF_ORDER_SEQUENCE_NUMBER.
 //!
 //! That error makes librdkafka raise its producer epoch and resend the unacknowledged batches of all partitions. During
-//! a failover some of those are stored already, and would be duplicated.
+//! a failover, or on a full or stalled disk, some of those are stored already, and would be duplicated.
 
 use std::collections::HashMap;
 
 use super::{REFUSAL_KEPT_MS, is_retriable};
 use crate::partition::producers::verification::precedes;
-use crate::partition::{PartitionError, ReplicaError};
+use crate::partition::{Busy, PartitionError, ReplicaError};
 use ringmain_base::limits::REFUSED_PRODUCERS_PER_CORE_MAX;
 use ringmain_base::{ProducerSession, TimestampMs};
-use ringmain_protocol::batch::BatchHeader;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Refusals that find it full are not remembered.
 #[derive(Debug, Default)]
-pub(crate) struct SequenceGaps(HashMap<(PartitionKey, ProducerSession), Gap>);
+pub(crate) struct SequenceGaps {
+    gaps: HashMap<(PartitionKey, ProducerSession), Gap>,
+    /// When a refusal last found no room. Any batch that is out of order may then follow a refused one.
+    overflowed_at: Option<TimestampMs>,
+}
 
 #[derive(Debug)]
 struct Gap {
@@ -26,53 +28,67 @@ struct Gap {
 }
 
 impl SequenceGaps {
-    /// What to answer for a batch that was refused with `error`.
-    pub fn answer(
+    /// Remembers a refused batch, if its producer will send it again.
+    pub fn note(
         &mut self,
-        key: PartitionKey,
-        header: &BatchHeader,
-        error: ReplicaError,
+        id: (PartitionKey, ProducerSession),
+        sequence: i32,
+        error: &ReplicaError,
         now: TimestampMs,
-    ) -> ReplicaError {
-        let id = (key, header.producer());
-        let earlier = self
-            .0
-            .get(&id)
-            .filter(|gap| precedes(gap.sequence, header.base_sequence));
-        if let (ReplicaError::Partition(PartitionError::OutOfOrderSequence { .. }), Some(gap)) =
-            (&error, earlier)
-        {
-            return gap.error.clone();
+    ) {
+        if !is_retriable(error) {
+            return;
         }
-        if header.has_producer()
-            && is_retriable(&error)
-            && self.0.len() < REFUSED_PRODUCERS_PER_CORE_MAX
-        {
-            let sequence = earlier.map_or(header.base_sequence, |gap| gap.sequence);
-            self.0.insert(
-                id,
-                Gap {
-                    sequence,
-                    error: error.clone(),
-                    at: now,
-                },
-            );
+        if self.gaps.len() >= REFUSED_PRODUCERS_PER_CORE_MAX && !self.gaps.contains_key(&id) {
+            self.overflowed_at = Some(now);
+            return;
         }
-        error
+        let gap = Gap {
+            sequence: (self.before(id, sequence)).map_or(sequence, |gap| gap.sequence),
+            error: match error {
+                // It would not be true of the later batches.
+                ReplicaError::Partition(PartitionError::Records(_)) => Busy::EarlierBatch.into(),
+                _ => error.clone(),
+            },
+            at: now,
+        };
+        self.gaps.insert(id, gap);
+    }
+
+    /// The error for a batch that is out of order, if that may be because an earlier one was refused.
+    pub fn error_for(
+        &self,
+        id: (PartitionKey, ProducerSession),
+        sequence: i32,
+    ) -> Option<ReplicaError> {
+        let known = self.before(id, sequence).map(|gap| gap.error.clone());
+        known.or_else(|| self.overflowed_at.map(|_| Busy::EarlierBatch.into()))
     }
 
     /// Those of a partition that moves to another core.
     pub fn take(&mut self, key: PartitionKey) -> Self {
-        Self(self.0.extract_if(|(other, _), _| *other == key).collect())
+        Self {
+            gaps: self.gaps.extract_if(|(it, _), _| *it == key).collect(),
+            overflowed_at: self.overflowed_at,
+        }
     }
 
     pub fn adopt(&mut self, moved: Self) {
-        let capacity = REFUSED_PRODUCERS_PER_CORE_MAX.saturating_sub(self.0.len());
-        self.0.extend(moved.0.into_iter().take(capacity));
+        let capacity = REFUSED_PRODUCERS_PER_CORE_MAX.saturating_sub(self.gaps.len());
+        let mut gaps = moved.gaps.into_iter();
+        self.gaps.extend(gaps.by_ref().take(capacity));
+        let dropped_at = gaps.map(|(_, gap)| gap.at).max();
+        self.overflowed_at = self.overflowed_at.max(moved.overflowed_at).max(dropped_at);
     }
 
     pub(super) fn expire(&mut self, now: TimestampMs) {
-        self.0
-            .retain(|_, gap| gap.at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS);
+        let is_recent = |at: &mut TimestampMs| at.clamp_and_age_ms(now) < REFUSAL_KEPT_MS;
+        self.gaps.retain(|_, gap| is_recent(&mut gap.at));
+        self.overflowed_at.take_if(|at| !is_recent(at));
+    }
+
+    fn before(&self, id: (PartitionKey, ProducerSession), sequence: i32) -> Option<&Gap> {
+        let gap = self.gaps.get(&id)?;
+        precedes(gap.sequence, sequence).then_some(gap)
     }
 }

@@ -84,7 +84,6 @@ fn a_new_producer_begins_with_its_lowest_refused_batch() {
                 KEY,
                 &header(1, 0, sequence),
                 |_| false,
-                1,
                 error.clone().into(),
                 START,
             );
@@ -97,41 +96,47 @@ fn a_new_producer_begins_with_its_lowest_refused_batch() {
 }
 
 #[test]
-fn in_a_cluster_the_batch_behind_a_refused_one_gets_its_error() {
-    use PartitionError::{ForeignProducer, NotLeader};
-    // Brokers, the error for sequence 5, the time since, the batch that is out of order, and its response.
+fn the_batch_behind_a_refused_one_gets_its_error() {
+    use PartitionError::{ForeignProducer, NotLeader, Stopping};
+    // The error for sequence 5, the time since, the batch that is out of order, and its response.
     for row in [
-        (3, NotLeader, 0, (0, 6), NotLeader),
-        (3, NotLeader, REFUSAL_KEPT_MS - 1, (0, 6), NotLeader),
-        (3, NotLeader, REFUSAL_KEPT_MS, (0, 6), out_of_order(6)),
-        (1, NotLeader, 0, (0, 6), out_of_order(6)),
-        (3, NotLeader, 0, (0, 5), out_of_order(5)),
-        (3, NotLeader, 0, (1, 6), out_of_order(6)),
-        (3, ForeignProducer, 0, (0, 6), out_of_order(6)),
+        (NotLeader, 0, (0, 6), NotLeader),
+        (NotLeader, REFUSAL_KEPT_MS - 1, (0, 6), NotLeader),
+        (NotLeader, REFUSAL_KEPT_MS, (0, 6), out_of_order(6)),
+        (Stopping, 0, (0, 6), Stopping),
+        (NotLeader, 0, (0, 5), out_of_order(5)),
+        (NotLeader, 0, (1, 6), out_of_order(6)),
+        (ForeignProducer, 0, (0, 6), out_of_order(6)),
     ] {
-        let (brokers, error, age_ms, (epoch, sequence), expected) = row.clone();
+        let (error, age_ms, (epoch, sequence), expected) = row.clone();
         let (mut admission, now) = (with_room(), TimestampMs(age_ms));
-        let response = admission.refuse(
-            KEY,
-            &header(1, 0, 5),
-            |_| true,
-            brokers,
-            error.clone().into(),
-            START,
-        );
+        let response =
+            admission.refuse(KEY, &header(1, 0, 5), |_| true, error.clone().into(), START);
         assert_eq!(response, error.into(), "{row:?}");
         assert!(!admission.awaits_retry(KEY), "{row:?}");
         admission.update(1, 1 << 20, now);
         let later = header(1, epoch, sequence);
-        let response = admission.refuse(
-            KEY,
-            &later,
-            |_| true,
-            brokers,
-            out_of_order(sequence).into(),
-            now,
-        );
+        let response = admission.refuse(KEY, &later, |_| true, out_of_order(sequence).into(), now);
         assert_eq!(response, expected.into(), "{row:?}");
+    }
+}
+
+#[test]
+fn no_batch_behind_a_refused_one_is_out_of_order_however_many_were_refused() {
+    let mut admission = with_room();
+    let unremembered = REFUSED_PRODUCERS_PER_CORE_MAX;
+    for id in 0..=unremembered {
+        admission.refused_early(first(id, 0, 0), START);
+    }
+    for (id, now_ms, expected) in [
+        (0, 0, ReplicaError::from(PartitionError::NotHere)),
+        (unremembered, 0, Busy::EarlierBatch.into()),
+        (unremembered, REFUSAL_KEPT_MS, out_of_order(1).into()),
+    ] {
+        let (later, now) = (header(id as i64, 0, 1), TimestampMs(now_ms));
+        admission.update(0, 1 << 20, now);
+        let response = admission.refuse(KEY, &later, |_| true, out_of_order(1).into(), now);
+        assert_eq!(response, expected, "{id} at {now_ms}");
     }
 }
 

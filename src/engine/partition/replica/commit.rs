@@ -49,6 +49,17 @@ pub enum CommitError {
     Moved,
 }
 
+/// Why a produced batch is not acknowledged. Clients act on the difference, so each variant has its own error codes.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AppendFailure {
+    /// This attempt has not reached the log.
+    #[error(transparent)]
+    NotStored(ReplicaError),
+    /// The batch has reached the log, or may have. It may yet be committed, here or by another leader.
+    #[error("the batch may be stored, but that is not confirmed: {0}")]
+    MayBeStored(CommitError),
+}
+
 impl From<ReplicaError> for CommitError {
     fn from(error: ReplicaError) -> Self {
         match error {

@@ -115,11 +115,7 @@ impl<D: Disk> Partition<D> {
     ) -> Result<Offset, ReplicaError> {
         self.check_in_sync()?;
         let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
-        let valid = ValidBatch {
-            header,
-            max_timestamp: header.max_timestamp,
-            max_timestamp_delta: 0,
-        };
+        let valid = as_declared(header);
         let base_offset = self.append(records, Origin::Broker, &valid, false, now)?;
         Ok(base_offset.plus(i64::from(header.last_offset_delta)).next())
     }
@@ -282,6 +278,18 @@ impl<D: Disk> Partition<D> {
         Ok(base_offset)
     }
 
+    /// The result of the first attempt, if the batch is a retry of a stored one.
+    pub(crate) fn produced_before(&self, header: &BatchHeader) -> Option<Produced> {
+        let Ok(Verdict::Duplicate(known)) = self.check_producer(header) else {
+            return None;
+        };
+        let config = self.config.borrow();
+        let batch = as_declared(*header);
+        (self.check_same_sender(&batch, is_log_append_time(&config), &known)).ok()?;
+        let (first, last) = (known.base_offset(), known.last_offset);
+        Some(self.produced(first, last, &config, known.timestamp, 0, 0))
+    }
+
     /// Whether the log has this batch already.
     pub(crate) fn is_retry(&self, header: &BatchHeader) -> bool {
         matches!(self.check_producer(header), Ok(Verdict::Duplicate(_)))
@@ -299,6 +307,15 @@ impl<D: Disk> Partition<D> {
             header.last_sequence(),
             is_transactional,
         )
+    }
+}
+
+/// The batch that a header describes, without a look at its records.
+fn as_declared(header: BatchHeader) -> ValidBatch {
+    ValidBatch {
+        header,
+        max_timestamp: header.max_timestamp,
+        max_timestamp_delta: 0,
     }
 }
 

@@ -20,7 +20,8 @@ use ringmain_cluster::affinity::Affinity;
 use ringmain_config::security::SecurityProtocol;
 use ringmain_io::executor;
 use ringmain_io::local::Semaphore;
-use ringmain_io::socket::{Listener, Socket, is_out_of_files};
+use ringmain_io::shortage::{ask_for_files, is_out_of_files};
+use ringmain_io::socket::{Listener, Socket};
 use ringmain_io::workers::{self, Lane};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::quota::buckets::CONNECTION_DELAY_MAX;
@@ -84,6 +85,7 @@ impl<S: Service<File>> Acceptor<S> {
                     if is_out_of_files(&error) {
                         self.connections.warn_of_open_files(&error.to_string());
                         self.connections.close_most_silent();
+                        ask_for_files();
                     } else {
                         warn!(%error, "cannot accept a connection");
                     }

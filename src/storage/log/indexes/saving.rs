@@ -159,6 +159,7 @@ impl<D: Disk> CoreStorage<D> {
         position_end: u64,
         offset_end: Offset,
     ) -> io::Result<()> {
+        let _permit = self.index_saves.acquire(1).await;
         let (stored, offsets, times) = {
             let index = segment.index.borrow();
             let offsets = index.recent.encode_offsets(position_end);
@@ -193,7 +194,7 @@ async fn append<D: Disk>(disk: &D, path: &Path, position: u64, bytes: &[u8]) -> 
     }
     let file = disk.open(path, OpenMode::Create).await?;
     if !bytes.is_empty()
-        && let Err(error) = disk.write_into(path, position, bytes).await
+        && let Err(error) = disk.write_into(&file, path, position, bytes).await
     {
         // A disk need not have that call.
         if error.kind() == io::ErrorKind::Unsupported {
