@@ -219,6 +219,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
             }
             std::thread::sleep(WATCHED);
             let second = admin.status(args.connect.timeout)?;
+            second.tell_of_hidden_text();
             let offline = second.offline_partitions.clone();
             registry_warnings = second.registry_warnings();
             disk_problems.clone_from(&second.disk_problems);
@@ -266,7 +267,8 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     report.add_settings(settings);
     report.warnings.extend(registry_warnings);
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
-    if let Some(replication) = replication {
+    if let Some(mut replication) = replication {
+        replication.name_topics(&info);
         report.add_replication(replication);
     }
     let unreachable = disks::add_failed(&cluster, &info.brokers, &mut disk_problems);

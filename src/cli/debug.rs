@@ -16,6 +16,7 @@ mod referenced;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
@@ -27,6 +28,8 @@ use local::{LocalArgs, LocalNode};
 use redaction::Secrets;
 use ringmain_base::text::{counted, listed, printable};
 use ringmain_base::units::show_bytes;
+use ringmain_io::device::within;
+use ringmain_security::admin_token::{self, AdminToken};
 use ringmain_tools::command::{ConnectArgs, tell};
 use ringmain_tools::output::print_result;
 
@@ -101,10 +104,13 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
     let destination = Destination::check(&path, data_dirs)?;
 
     let own = local.as_ref().and_then(|it| it.admin.as_ref());
+    let token = read_token(data_dirs);
     let mut parts = Vec::new();
     let mut of_cluster = Vec::new();
     thread::scope(|scope| {
-        scope.spawn(|| of_cluster = cluster::collect(&args.connect, admins, own, &mut secrets));
+        scope.spawn(|| {
+            of_cluster = cluster::collect(&args.connect, admins, own, token.as_ref(), &mut secrets)
+        });
         parts.extend(local.iter().flat_map(|it| it.collect(timeout)));
         if local.is_some() || args.local.log.is_some() {
             parts.push(log::collect(args.local.log.as_deref(), timeout));
@@ -123,6 +129,19 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
     });
     let path = path.to_string_lossy();
     print_result(args.json, &result, || summary(&path, bytes.len(), &index))
+}
+
+/// The local node's, if this user may read it.
+fn read_token(data_dirs: &[PathBuf]) -> Option<AdminToken> {
+    /// A hung disk must not hold up the other parts.
+    const TOKEN_WAIT_MAX: Duration = Duration::from_secs(1);
+    let read = |dir: &PathBuf| {
+        let path = dir.join(admin_token::FILE_NAME);
+        within(TOKEN_WAIT_MAX, move || AdminToken::read(&path))
+            .ok()?
+            .ok()?
+    };
+    in_parallel(data_dirs, read).into_iter().flatten().next()
 }
 
 fn summary(path: &str, bytes: usize, index: &Index) -> String {

@@ -14,6 +14,7 @@ use crate::tuning::sizing::{Fitted, Host};
 use ringmain_cluster::quorum::is_single_node;
 use ringmain_config::io::{IO_BACKEND, IoBackend};
 use ringmain_config::load::ExtraSources;
+use ringmain_config::secrets::without_credentials;
 use ringmain_config::{BrokerConfig, ConfigError, Overrides, Warning};
 use ringmain_io::open_files::OpenFiles;
 use ringmain_io::{backend, blocks, features, probe};
@@ -134,7 +135,11 @@ fn check(loaded: Result<(BrokerConfig, Vec<Warning>), ConfigError>) -> Result<()
             }
             // Loading a key store logs its warnings, such as of a certificate that expires.
             logging::init_with(config.log_format());
-            problems.extend(Node::problems(config));
+            problems.extend(
+                Node::problems(config)
+                    .iter()
+                    .map(|it| without_credentials(it)),
+            );
             logging::flush();
         }
     }
@@ -223,7 +228,7 @@ fn run_controller(config: &BrokerConfig, host: &Host) -> Result<(), Failure> {
 
 fn node_failure(error: NodeError) -> Failure {
     match error {
-        NodeError::Config(message) => Failure::usage(message),
+        NodeError::Config(message) => Failure::usage(without_credentials(&message)),
         NodeError::Run(message) => Failure::run(message),
     }
 }

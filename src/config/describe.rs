@@ -7,6 +7,7 @@ use super::alter::BrokerScope;
 use super::families;
 use super::layers::{BrokerSettings, Entries, Source};
 use super::schema_registry;
+use super::secrets::holds_secret;
 use super::table::{self, Setting, UpdateMode};
 use super::topic::TopicDefaults;
 use super::value::{Kind, Value};
@@ -19,7 +20,7 @@ mod tests;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedSetting {
     pub name: &'static str,
-    /// As Kafka prints it; `None` where the setting is null, and for every password.
+    /// As Kafka prints it; `None` where the setting is null, and for every secret.
     pub value: Option<String>,
     pub source: Source,
     pub is_sensitive: bool,
@@ -134,7 +135,7 @@ pub fn describe_families(
         let mut synonyms: Vec<_> = texts
             .map(|(source, text)| DescribedSynonym {
                 name: setting.name,
-                value: (!is_sensitive(setting)).then(|| text.clone()),
+                value: shown(setting, text),
                 source,
             })
             .collect();
@@ -164,13 +165,14 @@ pub(super) fn described(
     synonyms: Vec<DescribedSynonym>,
     read_only: bool,
 ) -> DescribedSetting {
+    let printed = printed(setting, value);
     DescribedSetting {
         name: setting.name,
-        value: printed(setting, value),
+        is_sensitive: setting.kind == Kind::Password || (value.is_some() && printed.is_none()),
+        value: printed,
         source: synonyms
             .first()
             .map_or(Source::Default, |first| first.source),
-        is_sensitive: is_sensitive(setting),
         read_only,
         synonyms,
         kind: setting.kind,
@@ -179,14 +181,14 @@ pub(super) fn described(
 }
 
 fn printed(setting: &Setting, value: Option<&Value>) -> Option<String> {
-    if is_sensitive(setting) {
-        return None;
-    }
-    value.map(ToString::to_string)
+    shown(setting, &value?.to_string())
 }
 
-fn is_sensitive(setting: &Setting) -> bool {
-    setting.kind == Kind::Password
+/// A secret is left out whole, since tools would write a masked value back.
+fn shown(setting: &Setting, text: &str) -> Option<String> {
+    let is_secret = setting.kind == Kind::Password
+        || (holds_secret(setting, text) && table::broker_setting(setting.name).is_some());
+    (!is_secret).then(|| text.to_owned())
 }
 
 /// The values of a broker setting and its stand-ins, layer by layer from above, the table's
@@ -206,7 +208,7 @@ pub(super) fn broker_chain(broker: &BrokerSettings, name: &'static str) -> Vec<D
             if let Some(text) = entries.get(setting.name) {
                 chain.push(DescribedSynonym {
                     name: setting.name,
-                    value: (!is_sensitive(setting)).then(|| text.clone()),
+                    value: shown(setting, text),
                     source,
                 });
             }
@@ -216,7 +218,7 @@ pub(super) fn broker_chain(broker: &BrokerSettings, name: &'static str) -> Vec<D
         if let Some(text) = setting.default {
             chain.push(DescribedSynonym {
                 name: setting.name,
-                value: (!is_sensitive(setting)).then(|| text.to_owned()),
+                value: shown(setting, text),
                 source: Source::Default,
             });
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::cores::InvalidCores;
 use super::endpoint::InvalidEndpoint;
+use super::secrets::without_credentials;
 use super::value::InvalidValue;
 
 /// One thing that is wrong.
@@ -87,7 +88,7 @@ impl<T: fmt::Display> fmt::Display for Located<T> {
             }
             f.write_str(" ")?;
         }
-        self.what.fmt(f)
+        f.write_str(&without_credentials(&self.what.to_string()))
     }
 }
 

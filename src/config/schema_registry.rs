@@ -110,7 +110,7 @@ pub(super) fn check(settings: &BrokerSettings) -> Result<(), Problem> {
 /// The messages leave the values out, since those may hold a password.
 fn check_outside(settings: &BrokerSettings) -> Result<(), Problem> {
     let is_url = |it: &str| it.starts_with("http://") || it.starts_with("https://");
-    if text(settings, CONSOLE_URL).is_some_and(|it| !is_url(&it) || it.contains(['@', ','])) {
+    if text(settings, CONSOLE_URL).is_some_and(|it| !is_url(&it) || it.contains(['@', '?', ','])) {
         let sentence = format!(
             "must be one http or https URL, without credentials; give those as `{CONSOLE_USER_INFO}`"
         );

@@ -3,11 +3,72 @@
 use std::fmt;
 
 use super::layers::Entries;
-use super::table;
+use super::table::{self, Setting};
 use super::value::Kind;
 use ringmain_base::text::shortened;
 
 pub const HIDDEN: &str = "[hidden]";
+
+/// Kafka does not treat these as passwords, but they are credentials or may contain some.
+const ALSO_SECRET: [&str; 2] = ["ringmain.tier.s3.access.key.id", "sasl.kerberos.kinit.cmd"];
+
+/// Whether any value that somebody gives the setting is a secret.
+pub fn is_secret_setting(setting: &Setting) -> bool {
+    setting.kind == Kind::Password || ALSO_SECRET.contains(&setting.name)
+}
+
+/// Whether this value of a broker's setting must not be shown.
+pub fn holds_secret(setting: &Setting, value: &str) -> bool {
+    setting.default != Some(value)
+        && (is_secret_setting(setting) || has_credentials(setting, value) || assigns_secret(value))
+}
+
+/// Whether the value has an address with a user or a query, with or without a scheme.
+pub fn has_credentials(setting: &Setting, value: &str) -> bool {
+    // Such as `User:alice@REALM`.
+    let has_principals = setting.name == "super.users" || setting.name.ends_with(".rules");
+    let is_address = [".url", ".endpoint", ".issuer"]
+        .iter()
+        .any(|it| setting.name.ends_with(it));
+    let has_query = || value.split_once("://").is_some_and(|it| it.1.contains('?'));
+    (is_address && value.contains(['@', '?']))
+        || (!has_principals && (value.rsplit('@').skip(1).any(is_user_info) || has_query()))
+}
+
+/// For the text before an `@`. The `a:9093,2` in a list of voters is none.
+fn is_user_info(text: &str) -> bool {
+    let last = text.rsplit(',').next().unwrap_or_default();
+    text.contains(':') && last.trim().parse::<u32>().is_err()
+}
+
+/// A message about settings, without the user and the query of any address that it quotes. Text between backticks counts
+/// as one address, whatever it has.
+pub fn without_credentials(message: &str) -> String {
+    let parts = message.split_inclusive('`').enumerate();
+    let words = parts.flat_map(|(index, part)| {
+        part.split_inclusive(move |it: char| index % 2 == 0 && it.is_whitespace())
+    });
+    words.map(address_without_credentials).collect()
+}
+
+fn address_without_credentials(word: &str) -> String {
+    let address = word.trim_end_matches(|it: char| it.is_whitespace() || "`,;:)".contains(it));
+    let (scheme, rest) = address.split_at(address.find("://").map_or(0, |it| it + 3));
+    let has_scheme = !scheme.is_empty();
+    let has_user = (has_scheme && rest.contains('@'))
+        || (!rest.starts_with("User:") && rest.rsplit('@').skip(1).any(is_user_info));
+    let (before, host) = rest.rsplit_once('@').unwrap_or_default();
+    let mut shown = match has_user {
+        // The `@` may be part of a query.
+        true if before.contains('?') => HIDDEN.to_owned(),
+        true => format!("{HIDDEN}@{host}"),
+        false => rest.to_owned(),
+    };
+    if let Some(query) = shown.find('?').filter(|_| has_scheme) {
+        shown.replace_range(query + 1.., HIDDEN);
+    }
+    format!("{scheme}{shown}{}", &word[address.len()..])
+}
 
 /// Whether the key's value is a secret. The key may have a prefix, or be misspelled.
 pub(super) fn is_secret(key: &str) -> bool {
@@ -54,14 +115,18 @@ pub(super) fn shown_key(key: &str) -> String {
 }
 
 pub(super) fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
-    if is_secret(key) { HIDDEN } else { value }
+    let setting = super::families::setting_of(key);
+    match is_secret(key) || setting.is_some_and(|it| holds_secret(it, value)) {
+        true => HIDDEN,
+        false => value,
+    }
 }
 
 /// The value of a topic's, group's or broker's setting as the log may show it.
 pub fn logged_value(key: &str, value: &str) -> String {
     let is_broker_key =
         table::topic_setting(key).is_none() && table::group::ROWS.iter().all(|it| it.name != key);
-    match is_broker_key && (is_secret(key) || assigns_secret(value)) {
+    match is_broker_key && (shown_value(key, value) == HIDDEN || assigns_secret(value)) {
         true => HIDDEN.to_owned(),
         false => shortened(value).into_owned(),
     }
@@ -98,9 +163,45 @@ mod tests {
             ("ringmain.tier.s3.session.token", "x", HIDDEN),
             ("ringmain.tier.s3.container.credentials.url", "x", HIDDEN),
             ("ssl.keystore.location", "/a ssl.key.password=x", HIDDEN),
+            (
+                "sasl.oauthbearer.jwks.endpoint.url",
+                "https://a/k",
+                "https://a/k",
+            ),
+            (
+                "sasl.oauthbearer.jwks.endpoint.url",
+                "https://a/k?x",
+                HIDDEN,
+            ),
+            (
+                "listener.name.a.ssl.keystore.location",
+                "https://u:x@a",
+                HIDDEN,
+            ),
+            ("controller.quorum.voters", "1@a:1,2@b:1", "1@a:1,2@b:1"),
         ];
         for (key, value, expected) in table {
             assert_eq!(logged_value(key, value), expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_message_loses_only_the_credentials_of_its_addresses() {
+        for (message, expected) in [
+            (
+                "found `https://u:a b@h/x?k=1`; no",
+                "found `https://[hidden]@h/x?[hidden]`; no",
+            ),
+            ("names u:x@y@h:1, which", "names [hidden]@h:1, which"),
+            ("value http://h/?k=a@b for", "value http://[hidden] for"),
+        ] {
+            assert_eq!(without_credentials(message), expected);
+        }
+        for kept in [
+            "`1@a:9093,2@b:9093` or ID@HOST:PORT",
+            "User:a@B; did you mean `x`?",
+        ] {
+            assert_eq!(without_credentials(kept), kept);
         }
     }
 

@@ -137,6 +137,7 @@ impl Node {
         let security = NodeSecurity::load(&stored_config(&config)?)
             .map(Arc::new)
             .map_err(|error| NodeError::Config(error.0))?;
+        security.use_data_dir(&config.data_dir);
         let state = AdminState::new(Arc::new(MetricsRegistry::new(&cores)), &config, "");
         state.set_security(Arc::clone(&security));
         let waited = runtime.block_on(wait_for_services(names, &security, state, &mut signals));
@@ -152,7 +153,7 @@ impl Node {
             admin_socket,
             schema_registry,
         } = addresses;
-        security.warn_of_open_listeners(&config, admin.ip().is_loopback());
+        security.warn_of_open_listeners(&config);
         let bind = |address, option| {
             TcpListener::bind(address).map_err(|error| cannot_listen(address, option, error))
         };

@@ -3,11 +3,12 @@
 //! In reading order: [`shard_metrics`] (what a shard counts), `request_trace` (a request's stages and errors, which go
 //! to `api_metrics` and `request_log`), `traffic` (by partition and topic), `snapshot` and `node_metrics` (what shards
 //! publish periodically), [`executor_usage`], [`process`], [`registry`] with its `collectors` (all of it as Prometheus
-//! text), [`client_metrics`] (what clients push), [`health`] (whether the broker is ready, and why not), [`logging`].
+//! text, for an [`audience`]), [`client_metrics`] (what clients push), [`health`] (whether the broker is ready, and why not), [`logging`].
 //!
 //! Deliberately absent: HTTP (see `admin`), and any lock on the way of a record.
 
 mod api_metrics;
+pub mod audience;
 pub mod client_metrics;
 mod collectors;
 pub mod cpu_use;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::registry::Registry;
 
+use super::audience::Audience;
 use super::collectors;
 use super::node_metrics::NodeMetrics;
 use super::shard_metrics::ShardMetrics;
@@ -17,7 +18,6 @@ pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 /// Everything that `/metrics` shows. The numbers are read when it is asked for.
 #[derive(Debug)]
 pub struct MetricsRegistry {
-    registry: Registry,
     shards: Vec<Arc<ShardMetrics>>,
     node: Arc<NodeMetrics>,
     started: Instant,
@@ -32,10 +32,7 @@ impl MetricsRegistry {
             .zip(cores)
             .map(|(shard, core)| Arc::new(ShardMetrics::of_node(Arc::clone(&node), shard, *core)))
             .collect();
-        let mut registry = Registry::with_prefix("ringmain");
-        collectors::register(&mut registry, &shards, &node, started);
         Self {
-            registry,
             shards,
             node,
             started,
@@ -68,13 +65,23 @@ impl MetricsRegistry {
     }
 
     /// Prometheus text of version 0.0.4.
-    pub fn render(&self) -> String {
+    pub fn render(&self, audience: &Audience) -> String {
+        let mut registry = Registry::with_prefix("ringmain");
+        collectors::register(
+            &mut registry,
+            &self.shards,
+            &self.node,
+            self.started,
+            audience,
+        );
         let mut text = String::new();
         // Writing to a string does not fail, and neither does a collector of ours.
-        if let Err(error) = prometheus_text::encode(&mut text, &self.registry) {
+        if let Err(error) = prometheus_text::encode(&mut text, &registry) {
             ringmain_base::log::error!(%error, "metrics cannot be written");
         }
-        self.node.clients().append_to(&mut text, Instant::now());
+        self.node
+            .clients()
+            .append_to(&mut text, Instant::now(), audience);
         text
     }
 }
@@ -98,7 +105,7 @@ mod tests {
 
     #[test]
     fn every_shard_has_its_line_with_shard_and_core() {
-        let text = registry().render();
+        let text = registry().render(&Audience::OWNER);
         for line in [
             "ringmain_appended_records_total{shard=\"0\",core=\"4\"} 3",
             "ringmain_appended_records_total{shard=\"1\",core=\"6\"} 5",
@@ -122,7 +129,7 @@ mod tests {
 
     #[test]
     fn every_metric_is_described_once_and_every_line_is_of_a_described_one() {
-        let text = registry().render();
+        let text = registry().render(&Audience::OWNER);
         let mut described = BTreeSet::new();
         for line in text.lines() {
             if let Some(rest) = line.strip_prefix("# TYPE ") {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 
 use ringmain_base::sync::lock;
 
@@ -53,33 +53,66 @@ impl GroupCounters {
             }
         }
     }
+
+    fn counts(&self) -> Counts {
+        Counts {
+            delivered: self.delivered.load(Relaxed),
+            redelivered: self.redelivered.load(Relaxed),
+            rejected: self.rejected.load(Relaxed),
+            expired: self.expired.load(Relaxed),
+            exhausted: self.exhausted.load(Relaxed),
+            letters_written: self.letters_written.load(Relaxed),
+            letters_dropped: self.letters_dropped.load(Relaxed),
+            letter_retries: self.letter_retries.load(Relaxed),
+            ..Counts::default()
+        }
+    }
 }
 
 /// A group's counters last as long as one of its share-partitions is loaded on this node.
 #[derive(Debug, Default)]
-pub struct ShareMetrics(Mutex<BTreeMap<Arc<str>, Weak<GroupCounters>>>);
+pub struct ShareMetrics(Mutex<Groups>);
+
+#[derive(Debug, Default)]
+struct Groups {
+    by_id: BTreeMap<Arc<str>, Arc<GroupCounters>>,
+    /// The sum of those that were removed.
+    ended: GroupCounters,
+}
+
+impl Groups {
+    fn remove_unloaded(&mut self) {
+        for (_, counters) in self
+            .by_id
+            .extract_if(.., |_, it| Arc::strong_count(it) == 1)
+        {
+            self.ended.add(&counters.counts());
+        }
+    }
+}
 
 impl ShareMetrics {
     pub fn counters_of(&self, group: &Arc<str>) -> Arc<GroupCounters> {
         let mut groups = lock(&self.0);
-        if let Some(counters) = groups.get(group).and_then(Weak::upgrade) {
-            return counters;
+        if !groups.by_id.contains_key(group) && groups.by_id.len().is_power_of_two() {
+            groups.remove_unloaded();
         }
-        if groups.len().is_power_of_two() {
-            groups.retain(|_, it| it.strong_count() > 0);
-        }
-        let counters = Arc::new(GroupCounters::default());
-        groups.insert(Arc::clone(group), Arc::downgrade(&counters));
-        counters
+        Arc::clone(groups.by_id.entry(Arc::clone(group)).or_default())
     }
 
     /// Sorted by id.
     pub(super) fn groups(&self) -> Vec<(Arc<str>, Arc<GroupCounters>)> {
-        let groups = lock(&self.0);
-        let loaded = groups
-            .iter()
-            .filter_map(|(id, it)| Some((Arc::clone(id), it.upgrade()?)));
-        loaded.collect()
+        let mut groups = lock(&self.0);
+        groups.remove_unloaded();
+        groups.by_id.clone().into_iter().collect()
+    }
+
+    /// Of all groups since the start, so it never falls.
+    pub(super) fn total(&self) -> GroupCounters {
+        let (groups, total) = (lock(&self.0), GroupCounters::default());
+        total.add(&groups.ended.counts());
+        groups.by_id.values().for_each(|it| total.add(&it.counts()));
+        total
     }
 }
 
@@ -103,6 +136,7 @@ mod tests {
         for number in 0..100 {
             metrics.counters_of(&Arc::from(number.to_string()));
         }
-        assert_eq!(lock(&metrics.0).len(), 1);
+        assert_eq!(lock(&metrics.0).by_id.len(), 1);
+        assert_eq!(metrics.total().redelivered.load(Relaxed), 4);
     }
 }

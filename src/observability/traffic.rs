@@ -61,6 +61,8 @@ pub struct TrafficTotals {
     exported: HashMap<TopicId, (Arc<str>, Traffic)>,
     omitted: HashSet<TopicId>,
     omitted_traffic: Traffic,
+    /// With that of deleted topics.
+    total: Traffic,
     /// The partitions whose totals have risen since their owner's last snapshot.
     risen: HashMap<ShardId, HashSet<PartitionKey>>,
 }
@@ -70,11 +72,13 @@ pub(super) struct TopicTraffic {
     pub exported: Vec<(Arc<str>, Traffic)>,
     pub omitted_count: usize,
     pub omitted_traffic: Traffic,
+    pub total: Traffic,
 }
 
 impl TrafficTotals {
     pub fn add(&mut self, key: Key, name: &Arc<str>, traffic: Traffic, topics_max: usize) {
         *self.partitions.entry(key).or_default() += traffic;
+        self.total += traffic;
         let (topic, _) = key;
         if let Some((_, total)) = self.exported.get_mut(&topic) {
             *total += traffic;
@@ -121,6 +125,7 @@ impl TrafficTotals {
             exported: self.exported.values().cloned().collect(),
             omitted_count: self.omitted.len(),
             omitted_traffic: self.omitted_traffic,
+            total: self.total,
         }
     }
 }

@@ -6,6 +6,7 @@
 //! Deliberately absent: client sockets and Kafka's messages. `net` and `broker` drive what is here.
 
 pub mod acl;
+pub mod admin_token;
 pub mod audit;
 pub mod delegation;
 pub mod image;

@@ -1,6 +1,7 @@
 //! The security of one node, shared by its shards, its quorum thread and admin HTTP.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Instant;
@@ -9,19 +10,21 @@ use ringmain_base::log::warn;
 use rustls::CommonState;
 
 use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType, Rules};
+use super::admin_token::{self, AdminToken};
 use super::delegation::TokenAuthority;
 use super::image::SecurityImage;
 use super::listener::ListenerSecurity;
 use super::peer_denials::PeerDenials;
 use super::quota::buckets::QuotaBuckets;
-use super::sasl::CredentialLookup;
 use super::sasl::credential::{
     ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
 };
+use super::sasl::{CredentialLookup, keep_replays_in};
 use super::trial::{ListenerAddresses, Trial};
 use super::{ANONYMOUS, FetchFailure, SecurityError, audit};
 use ringmain_base::sync::lock;
 use ringmain_config::listeners::security_protocol;
+use ringmain_config::secrets::HIDDEN;
 use ringmain_config::security::{SecurityProtocol, SecuritySettings};
 use ringmain_config::{BrokerConfig, BrokerSettings};
 
@@ -33,6 +36,7 @@ pub struct NodeSecurity {
     inter_broker: Arc<ListenerSecurity>,
     controller: Arc<ListenerSecurity>,
     admin: Option<Arc<ListenerSecurity>>,
+    admin_token: AdminToken,
     authorizer: Option<Authorizer>,
     /// A broker whose controller listener has only anonymous callers, who are no super users.
     has_anonymous_peers: bool,
@@ -56,6 +60,7 @@ impl Default for NodeSecurity {
             inter_broker: Arc::clone(&plaintext),
             controller: plaintext,
             admin: None,
+            admin_token: AdminToken::random(),
             authorizer: None,
             has_anonymous_peers: false,
             is_voter: AtomicBool::new(false),
@@ -160,6 +165,17 @@ impl NodeSecurity {
         (this, problems)
     }
 
+    /// For a node that has locked the directory, before it serves anybody. Blocks.
+    pub fn use_data_dir(&self, data_dir: &Path) {
+        keep_replays_in(data_dir);
+        let path = data_dir.join(admin_token::FILE_NAME);
+        if (self.has_secured_listener() || self.authorizer.is_some())
+            && let Err(error) = self.admin_token.write(&path)
+        {
+            warn!(%error, path = %path.display(), "cannot write the admin token, so a stop hook gets no permit; check the disk");
+        }
+    }
+
     /// Makes one attempt to get the OAuth keys and tokens that are still missing. Blocks.
     pub fn reach_issuers(&self) -> Result<(), FetchFailure> {
         self.all_listeners().try_for_each(|it| it.reach_issuer())
@@ -213,7 +229,7 @@ impl NodeSecurity {
     }
 
     /// Names the ways around the authentication that the operator has set up.
-    pub fn warn_of_open_listeners(&self, config: &BrokerConfig, is_admin_local: bool) {
+    pub fn warn_of_open_listeners(&self, config: &BrokerConfig) {
         let cluster = config.cluster();
         let has_authentication = match cluster.has_broker_role {
             true => self.authenticates_clients(),
@@ -252,11 +268,6 @@ impl NodeSecurity {
                  authorizer and an ACL on the cluster restrict ClusterAction"
             );
         }
-        if !is_admin_local && !self.admin.as_ref().is_some_and(|it| it.authenticates()) {
-            warn!(
-                "admin HTTP shows metrics with topic and group names without a log-in; set `{ADMIN_LISTENER}` to a listener that authenticates"
-            );
-        }
     }
 
     /// Whether any client listener makes its clients prove who they are.
@@ -265,14 +276,14 @@ impl NodeSecurity {
     }
 
     /// A client listener on which SASL is enough to log in. It prefers one that is not for other nodes, and then one that
-    /// takes a password or a token.
+    /// takes a password or a token. A dedicated controller has only its controller listener.
     pub fn sasl_listener(&self) -> Option<&Arc<ListenerSecurity>> {
         let needs_certificate = |listener: &ListenerSecurity| {
             let tls = listener.current().tls.clone();
             tls.is_some_and(|it| it.requires_certificate())
         };
-        self.listeners
-            .iter()
+        let controller = self.listeners.is_empty().then_some(&self.controller);
+        (self.listeners.iter().chain(controller))
             .filter(|it| it.protocol().has_sasl() && !needs_certificate(it))
             .min_by_key(|it| (Arc::ptr_eq(it, &self.inter_broker), it.has_only_kerberos()))
     }
@@ -326,6 +337,10 @@ impl NodeSecurity {
     /// The listener whose certificates and users admin HTTP uses.
     pub fn admin(&self) -> Option<&Arc<ListenerSecurity>> {
         self.admin.as_ref()
+    }
+
+    pub fn admin_token(&self) -> &AdminToken {
+        &self.admin_token
     }
 
     pub fn authorizer(&self) -> Option<&Authorizer> {
@@ -508,6 +523,20 @@ impl NodeSecurity {
     fn all_listeners(&self) -> impl Iterator<Item = &Arc<ListenerSecurity>> {
         self.listeners.iter().chain([&self.controller])
     }
+}
+
+/// The reason why a node is not ready, without the principal that it may quote from [`NodeSecurity::authorize_peer`].
+pub fn without_principals(reason: &str) -> String {
+    let mut parts = reason.split("User:");
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.find(" lacks ").map_or("", |it| &part[it..]);
+        shown += &match part.starts_with("ANONYMOUS") {
+            true => format!("User:{part}"),
+            false => format!("User:{HIDDEN}{rest}"),
+        };
+    }
+    shown
 }
 
 /// What to do about a node with this principal that lacks a right.

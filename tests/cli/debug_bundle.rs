@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -227,30 +227,32 @@ plugin.api.key = "@@-plugin"
 }
 
 #[test]
-fn a_node_with_authentication_and_an_open_admin_server_gives_events_only_to_its_host() {
+fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
+    let mut desk = Desk::new();
     let broker = Settings::default().config(&sasl_settings("")).start();
-    for path in ["/v1/events", "/v1/host"] {
-        assert_eq!(broker.admin_get(path).0, 200);
-        for (headers, expected) in [
-            ("Host: localhost:1", "200 OK"),
-            ("Host: localhost\r\nVia: proxy", "403 Forbidden"),
-            ("Host: other.example", "403 Forbidden"),
-            (
-                "Host: localhost\r\nOrigin: http://other.example",
-                "403 Forbidden",
-            ),
-        ] {
-            let status = status_of(&broker.ready().admin, path, headers);
-            assert_eq!(status, expected, "{headers}");
-        }
-    }
-}
+    desk.bootstrap = broker.bootstrap();
+    write_login(&desk, "admin");
+    desk.run("topic create orders --command-config admin");
+    let (admin, data_dir) = (&broker.ready().admin, broker.data_dir());
+    let missing = desk.bundle(&format!("--admin {admin}")).missing();
+    assert!(missing["nodes/1/events.json"].contains("log-in"));
 
-fn status_of(admin: &str, path: &str, headers: &str) -> String {
-    let mut socket = TcpStream::connect(admin).unwrap();
-    write!(socket, "GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").unwrap();
-    let first = BufReader::new(socket).lines().next().unwrap().unwrap();
-    first.replace("HTTP/1.1 ", "")
+    // As release 0.4.0 logged it.
+    desk.write(
+        "node.log",
+        "WARN audit: log-in failed user=\"@@\" reason=\"unknown user\"\n",
+    );
+    for options in [
+        format!("--command-config admin --admin {admin}"),
+        format!(
+            "--command-config admin --data-dir {} --log node.log",
+            data_dir.display()
+        ),
+    ] {
+        let bundle = desk.bundle(&options);
+        bundle.assert_has("nodes/1/events.json", &["orders"]);
+        bundle.assert_lacks(&fs::read_to_string(data_dir.join("admin-token")).unwrap());
+    }
 }
 
 #[test]

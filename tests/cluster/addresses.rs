@@ -293,5 +293,5 @@ fn a_node_that_hears_the_controller_but_is_refused_by_it_says_why() {
     cluster.set_identity(3, PeerListener::Controller, APP);
     cluster[3].spawn();
     cluster[3].wait_log(&["not ready", "register", "User:app lacks ClusterAction"]);
-    wait_reason(&cluster[3], "User:app lacks ClusterAction");
+    wait_reason(&cluster[3], "User:[hidden] lacks ClusterAction");
 }

@@ -50,6 +50,8 @@ fn dependencies_log_nothing_below_info() {
         ),
         ("sasl.oauthbearer.jwks.endpoint.url", &issuer),
         ("sasl.oauthbearer.token.endpoint.url", &issuer),
+        ("sasl.oauthbearer.allow.unverified.issuer", "true"),
+        ("sasl.oauthbearer.allow.unverified.audience", "true"),
     ];
     let mut cluster = Cluster::configure(2, None, &settings);
     for (id, filter) in [

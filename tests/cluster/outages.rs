@@ -42,7 +42,13 @@ fn use_oauth(node: &mut Node, host: &str) {
         &format!("{},OAUTH://{oauth}", node.listeners()),
     );
     node.set("sasl.enabled.mechanisms", "OAUTHBEARER");
-    node.set(JWKS, &format!("http://{host}:{ISSUER_PORT}/keys"));
+    trust_keys(node, &format!("http://{host}:{ISSUER_PORT}/keys"));
+}
+
+fn trust_keys(node: &mut Node, url: &str) {
+    node.set(JWKS, url);
+    node.set("sasl.oauthbearer.expected.issuer", "issuer");
+    node.set("sasl.oauthbearer.expected.audience", "kafka");
 }
 
 fn single_node_with_oauth() -> Cluster {
@@ -134,7 +140,7 @@ fn a_node_waits_for_the_endpoint_of_its_own_token() {
     fs::write(&keys, KEY_SET).unwrap();
     let key = "sasl.oauthbearer.token.endpoint.url";
     node.set(key, &format!("http://{}/", node.address(ISSUER_PORT)));
-    node.set(JWKS, &format!("file:{}", keys.display()));
+    trust_keys(node, &format!("file:{}", keys.display()));
     node.set("sasl.oauthbearer.client.credentials.client.id", "node");
     node.set(
         "sasl.oauthbearer.client.credentials.client.secret",

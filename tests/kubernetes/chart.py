@@ -38,6 +38,9 @@ REFUSED = [
     ({"brokers": {"config": {"log": {"dirs": "/data"}}}}, "the chart manages log.dirs"),
     ({"config": {"log.flush.interval.messages": 2**63 - 1}}, "quote the value"),
     ({"tls": {"clientAuth": "required"}}, "needs tls.secretName"),
+    ({"admin": {"secured": True}}, "admin.secured needs"),
+    (EVERYTHING | {"admin": {"secured": True}}, "set serviceMonitor.secretName"),
+    ({"config": {"ringmain.admin.security.listener": "CLIENT"}}, "set admin.secured"),
     ({"external": {"enabled": True, "type": "LoadBalancer"}}, "external.hosts or external.domain"),
     ({"external": {"enabled": True, "hosts": ["a.example.com"]}}, "each of the 3 brokers"),
     ({"schemaRegistry": {"enabled": "yes"}}, "schemaRegistry"),
@@ -181,6 +184,27 @@ def check_schema_registry() -> None:
         assert ("sends the password itself" in notes) == warns, values
 
 
+def check_secured_admin() -> None:
+    common = {
+        "admin": {"secured": True},
+        "controllers": {"enabled": True},
+        "serviceMonitor": {"enabled": True, "secretName": "scraper"},
+    }
+    for values, listener, members, has_certificate in (
+        (SECURED, "CLIENT", {"basicAuth", "scheme", "tlsConfig"}, False),
+        ({"sasl": SECURED["sasl"]}, "CLIENT", {"basicAuth"}, False),
+        ({"tls": SECURED["tls"]}, "INTERNAL", {"scheme", "tlsConfig"}, True),
+    ):
+        objects = render(common | values)
+        files = objects["ConfigMap", NAME]["data"]
+        assert f"ringmain.admin.security.listener={listener}" in files["broker.properties"].splitlines()
+        assert "admin.security" not in files["controller.properties"]
+        brokers, controllers = objects["ServiceMonitor", NAME]["spec"]["endpoints"]
+        assert brokers.keys() - controllers.keys() == members, brokers
+        assert ("cert" in brokers.get("tlsConfig", {})) == has_certificate, brokers
+        assert [it["relabelings"][0]["regex"] for it in (brokers, controllers)] == ["broker", "controller"]
+
+
 def check() -> None:
     for values in ({}, {"brokers": {"replicas": 1}}, {"external": {"enabled": True}}, SECURED, EVERYTHING):
         done = helm("lint", "--strict", values=values)
@@ -223,3 +247,4 @@ def check() -> None:
     check_upgrades()
     check_rack_warning()
     check_schema_registry()
+    check_secured_admin()

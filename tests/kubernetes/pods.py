@@ -185,11 +185,11 @@ class Pod:
     def port(self, name: str) -> int:
         return next(it["containerPort"] for it in self.container["ports"] if it["name"] == name)
 
-    def get(self, port: str, path: str, timeout: float = 30) -> str | None:
+    def get(self, port: str, path: str, timeout: float = 30, headers: dict | None = None) -> str | None:
         """The body, if the request succeeds."""
         connection = http.client.HTTPConnection(self.ip, self.port(port), timeout=timeout)
         try:
-            connection.request("GET", path)
+            connection.request("GET", path, headers=headers or {})
             response = connection.getresponse()
             return response.read().decode() if response.status == 200 else None
         except (OSError, http.client.HTTPException):

@@ -45,7 +45,9 @@ def wait_ready(cluster: Cluster) -> None:
 
 def wait_in_sync(cluster: Cluster) -> None:
     def is_in_sync(pod: Pod) -> bool:
-        status = json.loads(pod.get("admin", "/v1/status") or "{}").get("cluster")
+        token = cluster.claim(pod.name) / "data/admin-token"
+        headers = {"x-ringmain-admin-token": token.read_text()} if token.exists() else {}
+        status = json.loads(pod.get("admin", "/v1/status", headers=headers) or "{}").get("cluster")
         is_whole = status and not status["under_replicated_partitions"] + status["leaderless_partitions"]
         return is_whole and all(it["state"] == "active" for it in status["brokers"])
 
@@ -314,6 +316,13 @@ def secured(home: Path, binary: Path) -> None:
         for pod in cluster.pods.values():
             assert "ringmain_quorum_voters" in pod.get("admin", "/metrics")
             assert "pass\\word" not in pod.log.read_text()
+
+        step("probes and the pre-stop hook work with a secured admin listener")
+        upgrade(cluster, values | {"admin": {"secured": True}})
+        delete(cluster, BROKERS[0])
+        cluster.create(BROKERS[0])
+        wait_in_sync(cluster)
+        assert not any(pod.get("admin", "/metrics") for pod in cluster.pods.values())
 
 
 def controllers(home: Path, binary: Path) -> None:

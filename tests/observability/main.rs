@@ -17,4 +17,5 @@ mod http;
 mod metrics;
 mod prometheus;
 mod stats;
+mod strangers;
 mod workload;

@@ -1,6 +1,7 @@
 //! What Kerberos does without a KDC. `tests/interop/run-kerberos` has real tickets.
 
 use std::path::Path;
+use std::process::Command;
 
 use kafka_protocol::messages::SaslAuthenticateRequest;
 use rand::rngs::StdRng;
@@ -154,4 +155,41 @@ fn tokens_that_are_no_tickets_are_refused() {
     assert_eq!(failures, 2 * tokens.len() as u64);
     let mut wire = broker.wire();
     assert_eq!(log_in(&mut wire, "alice", "alice-secret").error_code, 0);
+}
+
+#[test]
+#[ignore = "gate"]
+fn each_refusal_over_http_offers_negotiate() {
+    let home = temp_dir();
+    let broker = settings(home.path(), "GSSAPI,PLAIN", "kafka/localhost").start();
+    for path in ["/v1/events", "/v1/topics"] {
+        let url = format!("http://{}{path}", broker.ready().admin);
+        let mut curl = Command::new("curl");
+        let output = curl.args(["-si", "--noproxy", "*", &url]).output().unwrap();
+        let response = String::from_utf8(output.stdout).unwrap();
+        assert!(response.starts_with("HTTP/1.1 401"), "{response}");
+        assert!(
+            response.contains("www-authenticate: Negotiate\r\n"),
+            "{response}"
+        );
+    }
+}
+
+/// A thread that is still inside the library would abort the process.
+#[test]
+#[ignore = "gate"]
+fn the_librarys_destructors_do_not_run_at_exit() {
+    let home = temp_dir();
+    let mut command =
+        settings(home.path(), "GSSAPI", "kafka/localhost").command(&home.path().join("data"));
+    let output = command
+        .arg("--check")
+        .env("LD_DEBUG", "files")
+        .output()
+        .unwrap();
+    assert_eq!(output.stdout, b"the configuration is valid\n");
+    assert!(output.status.success());
+    let trace = String::from_utf8_lossy(&output.stderr);
+    let has = |call: &str| (trace.lines()).any(|it| it.contains(call) && it.contains("libkrb5"));
+    assert!(has("calling init") && !has("calling fini"), "{trace}");
 }

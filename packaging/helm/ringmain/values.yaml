@@ -73,6 +73,11 @@ sasl:
   # Further principals that no ACL restricts, such as User:operator.
   superUsers: []
 
+admin:
+  # Whether the brokers' admin HTTP has TLS and needs a log-in: a client's with SASL, or else a certificate.
+  # Without it, metrics have totals and no names on a cluster with tls or sasl.
+  secured: false
+
 # The schema registry, on port 8081 of the bootstrap service. It has the clients' TLS, users and ACLs.
 schemaRegistry:
   enabled: false
@@ -122,6 +127,9 @@ disruptionBudget:
 serviceMonitor:
   enabled: false
   interval: 15s
+  # With admin.secured, a secret with Prometheus's log-in: username and password with SASL, and tls.crt and tls.key
+  # without SASL or with tls.clientAuth=required.
+  secretName: ""
   labels: {}
 
 # For the pods of all nodes.

@@ -10,6 +10,7 @@ use ringmain_base::units::show_bytes;
 use ringmain_config::cores::core_list;
 use ringmain_config::format_cores;
 use ringmain_config::per_core::EffectiveSetting;
+use ringmain_security::admin_token;
 use ringmain_services::admin::MovedPartition;
 use ringmain_services::admin::can_stop::StopCheck;
 use ringmain_services::admin::cluster::{BrokerRow, ClusterStatus};
@@ -18,7 +19,7 @@ use ringmain_services::admin::missing_records::MissingRecords;
 use ringmain_services::admin::placement::{CoresInUse, PoolStatus, TopicOnCore, pool_of};
 use ringmain_services::admin::remote_problems::RemoteProblem;
 use ringmain_services::admin::stats::query::CoreStats;
-use ringmain_tools::command::{Column, Listing};
+use ringmain_tools::command::{Column, Listing, tell};
 use ringmain_tools::when::show_time;
 
 /// What a broker says of itself over HTTP.
@@ -96,6 +97,8 @@ pub struct AdminStatus {
     /// Absent on a single node.
     pub cluster: Option<ClusterStatus>,
     #[serde(default)]
+    has_hidden_text: bool,
+    #[serde(default)]
     pub is_dedicated_controller: bool,
     /// Only from a dedicated controller.
     #[serde(default)]
@@ -128,6 +131,17 @@ struct AdminRegistry {
 }
 
 impl AdminStatus {
+    pub fn tell_of_hidden_text(&self) {
+        if self.has_hidden_text {
+            tell(&format!(
+                "node {} hides some names and reasons from this caller; give --admin, and log in as a user who may describe \
+                 the cluster and all topics, or set {} on its host",
+                self.node_id,
+                admin_token::VARIABLE
+            ));
+        }
+    }
+
     pub fn registry_warnings(&self) -> Vec<String> {
         let registry = self.schema_registry.iter();
         let messages = registry.flat_map(|it| it.problem.iter().chain(&it.other_writer));

@@ -1,7 +1,11 @@
 //! The part of `ringmain cluster status` that comes from the admin HTTP server of a clustered node.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
+use ringmain_client::ClusterInfo;
+use ringmain_config::secrets::HIDDEN;
 use ringmain_services::admin::can_stop::StopCheck;
 use ringmain_services::admin::cluster::{
     BrokerState, BrokerStatus, ClusterStatus, FollowerLag, QuorumSummary,
@@ -30,6 +34,21 @@ impl Replication {
             single_copy_topics: status.single_copy_topics,
             replica_lag: status.replica_lag,
             stop_checks,
+        }
+    }
+
+    /// Takes the names that admin HTTP has hidden from Metadata, as far as that shows them.
+    pub fn name_topics(&mut self, info: &ClusterInfo) {
+        let known: BTreeSet<String> = self.single_copy_topics.iter().cloned().collect();
+        let names = (info.topics.iter())
+            .filter(|it| it.partitions.iter().any(|it| it.replicas.len() == 1))
+            .filter(|it| !known.contains(&it.name));
+        let hidden = self
+            .single_copy_topics
+            .iter_mut()
+            .filter(|it| *it == HIDDEN);
+        for (hidden, topic) in hidden.zip(names) {
+            hidden.clone_from(&topic.name);
         }
     }
 

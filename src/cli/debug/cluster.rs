@@ -18,6 +18,7 @@ use ringmain_client::configs::{ConfigSource, DescribedConfig, Resource};
 use ringmain_client::connection::host_of;
 use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::secrets::HIDDEN;
+use ringmain_security::admin_token::AdminToken;
 use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
 use ringmain_tools::command::http_credentials::PLAINTEXT_CREDENTIALS;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
@@ -65,14 +66,17 @@ pub fn collect(
     connect: &ConnectArgs,
     named: Vec<AdminClient>,
     local: Option<&LocalAdmin>,
+    token: Option<&AdminToken>,
     secrets: &mut Secrets,
 ) -> Vec<Part> {
     let (mut info, mut named_admins) = (Err(String::new()), Vec::new());
     let mut own = None;
     std::thread::scope(|scope| {
         scope.spawn(|| info = metadata(connect));
-        scope.spawn(|| own = local.map(|it| it.ask(connect)));
-        named_admins = in_parallel(named, |it| Admin::ask(it, true, connect.timeout));
+        scope.spawn(|| own = local.map(|it| it.ask(connect, token)));
+        named_admins = in_parallel(named, |it| {
+            Admin::ask(it.with_token(token), true, connect.timeout)
+        });
     });
     let mut parts = Vec::new();
     let mut nodes: BTreeMap<i64, Node> = BTreeMap::new();
@@ -104,6 +108,7 @@ pub fn collect(
     let start = Instant::now();
     let mut round = Round {
         connect,
+        token,
         cluster_id: cluster_id.as_deref(),
         start,
         time: connect.timeout / 2,
@@ -114,7 +119,7 @@ pub fn collect(
     round.time = connect.timeout;
     round.usual_admin = nodes.values().find_map(Node::admin_settings);
     let (mut of_cluster, mut of_nodes) = (Vec::new(), Vec::new());
-    let spokesman = spokesman(&nodes).and_then(|it| it.again(connect));
+    let spokesman = spokesman(&nodes).map(|it| it.client.clone());
     std::thread::scope(|scope| {
         scope.spawn(|| of_cluster = round.pages("cluster", &CLUSTER_PAGES, &spokesman));
         let topics = scope.spawn(|| round.topics(info.as_ref().map_err(String::clone)?));
@@ -213,7 +218,7 @@ pub struct LocalAdmin {
 }
 
 impl LocalAdmin {
-    fn ask(&self, connect: &ConnectArgs) -> Result<Admin, String> {
+    fn ask(&self, connect: &ConnectArgs, token: Option<&AdminToken>) -> Result<Admin, String> {
         let AdminSettings {
             listener,
             is_secured,
@@ -224,7 +229,7 @@ impl LocalAdmin {
         let address = admin_address(listener, node, true).ok_or_else(|| {
             format!("`{ADMIN_LISTENER}` is not HOST:PORT; give the address as --admin")
         })?;
-        Admin::guess(&address, node, *is_secured, connect, connect.timeout)
+        Admin::guess(&address, node, *is_secured, connect, token, connect.timeout)
     }
 }
 
@@ -250,12 +255,13 @@ impl Admin {
         node: &str,
         is_secured: bool,
         connect: &ConnectArgs,
+        token: Option<&AdminToken>,
         timeout: Duration,
     ) -> Result<Self, String> {
         let scheme = if is_secured { "" } else { "http://" };
         let ask = |address: &str| {
             let client = AdminClient::guessed(&format!("{scheme}{address}"), connect);
-            let admin = Self::ask(client.map_err(reason)?, false, timeout);
+            let admin = Self::ask(client.map_err(reason)?.with_token(token), false, timeout);
             admin.map_err(|it| with_login_advice(it, address))
         };
         match ask(address) {
@@ -303,19 +309,11 @@ impl Admin {
             _ => Ok(self),
         }
     }
-
-    /// Another client of the same server.
-    fn again(&self, connect: &ConnectArgs) -> Result<AdminClient, String> {
-        match self.is_named {
-            true => AdminClient::new(&self.client.address, connect),
-            false => AdminClient::guessed(&self.client.address, connect),
-        }
-        .map_err(reason)
-    }
 }
 
 struct Round<'a> {
     connect: &'a ConnectArgs,
+    token: Option<&'a AdminToken>,
     cluster_id: Option<&'a str>,
     start: Instant,
     /// From the start.
@@ -369,6 +367,7 @@ impl Round<'_> {
             node,
             settings.is_secured,
             self.connect,
+            self.token,
             self.time_left(),
         )?;
         match admin.status["node_id"] == id {
@@ -387,10 +386,7 @@ impl Round<'_> {
             None => Err(unknown.to_owned()),
         };
         let status = admin.clone().map(|it| Content::Json(it.status.clone()));
-        let (folder, client) = (
-            format!("nodes/{id}"),
-            admin.and_then(|it| it.again(self.connect)),
-        );
+        let (folder, client) = (format!("nodes/{id}"), admin.map(|it| it.client.clone()));
         let mut parts = vec![Part::new(format!("{folder}/status.json"), status)];
         parts.extend(self.pages(&folder, &NODE_PAGES, &client));
         parts

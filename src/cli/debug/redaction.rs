@@ -13,14 +13,13 @@ use serde_json::Value;
 
 use ringmain_config::client::ClientProperties;
 use ringmain_config::load::written::Written;
-use ringmain_config::secrets::{HIDDEN, assigns_secret};
-use ringmain_config::table::{self, Setting};
+use ringmain_config::secrets::{
+    HIDDEN, assigns_secret, has_credentials, holds_secret, is_secret_setting,
+};
+use ringmain_config::table;
 use ringmain_config::value::Kind;
 use ringmain_config::{families, units};
 use ringmain_tools::command::Failure;
-
-/// Kafka does not treat these as passwords, but they are credentials or may contain some.
-const ALSO_SECRET: [&str; 2] = ["ringmain.tier.s3.access.key.id", "sasl.kerberos.kinit.cmd"];
 
 /// Parts of the names of environment variables that hold secrets.
 const SECRET_VARIABLES: [&str; 6] = [
@@ -38,7 +37,7 @@ const WORD_BYTES_MIN: usize = 4;
 const DISTINCT_BYTES_MIN: usize = 8;
 
 /// The first group of each is removed.
-const SHAPES: [&str; 7] = [
+const SHAPES: [&str; 8] = [
     // A private key, also if its end or, in a log that is cut, its start is missing.
     r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z))",
     r"(?m)^([A-Za-z0-9+/]{64})\r?$",
@@ -46,6 +45,8 @@ const SHAPES: [&str; 7] = [
     r"://([^\s,]*|[^\s/]*)@",
     r#"://[^\s?]*\?([^\s`"]+)"#,
     r"LoginModule (.+)",
+    // Up to release 0.4.0, the log has any name that was tried, which may be a password.
+    r#"log-in failed.*?user"?[=:]"((?:\\.|[^"\\])*)"#,
     r"(?i:authorization[^a-z]{1,4}(?:basic|bearer|negotiate)) (\S+)",
     r#"(?i:password|passphrase|secret|secret.key|access.key|access.key.id|session.token|access.token|jaas.config|user\.info|initial\.users|keystore\.key)\\?["']? ?(?:=|:\s?\\?["'])(.+)"#,
 ];
@@ -60,30 +61,9 @@ pub fn public_value<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     let plain = units::plain_broker_value(key, value);
     let is_valid = plain.is_ok_and(|it| setting.parse(&it).is_ok())
         || (is_number && value.parse::<f64>().is_ok());
-    let is_public = is_valid
-        && !is_secret(setting)
-        && !has_credentials(setting, value)
-        && !has_comment(value)
-        && !assigns_secret(value)
-        && !value.contains('\n');
+    let is_public =
+        is_valid && !holds_secret(setting, value) && !has_comment(value) && !value.contains('\n');
     (is_public || setting.default == Some(value)).then_some(value)
-}
-
-fn is_secret(setting: &Setting) -> bool {
-    setting.kind == Kind::Password || ALSO_SECRET.contains(&setting.name)
-}
-
-/// Credentials without a scheme have no shape that could be found later.
-fn has_credentials(setting: &Setting, value: &str) -> bool {
-    // Such as `User:alice@REALM`.
-    let has_principals = setting.name == "super.users" || setting.name.ends_with(".rules");
-    // Unlike the `a:9093,2` in a list of voters.
-    let is_user_info = |text: &str| {
-        let last = text.rsplit(',').next().unwrap_or_default();
-        text.contains(':') && last.trim().parse::<u32>().is_err()
-    };
-    (is_address(setting) && value.contains(['@', '?']))
-        || (!has_principals && value.rsplit('@').skip(1).any(is_user_info))
 }
 
 /// The user-info and the query of each address in the value.
@@ -103,12 +83,6 @@ fn is_url_with_credentials(value: &str) -> bool {
     scheme.is_some_and(|it| it.chars().all(|it| it.is_ascii_alphanumeric()))
         && value.contains(['@', '?'])
         && !value.contains(char::is_whitespace)
-}
-
-fn is_address(setting: &Setting) -> bool {
-    [".url", ".endpoint", ".issuer"]
-        .iter()
-        .any(|it| setting.name.ends_with(it))
 }
 
 /// The texts that a bundle must not have.
@@ -160,7 +134,7 @@ impl Secrets {
     }
 
     pub fn add_client(&mut self, properties: &ClientProperties) {
-        for setting in table::broker_settings().filter(|it| is_secret(it)) {
+        for setting in table::broker_settings().filter(|it| is_secret_setting(it)) {
             self.add_certain(properties.get(setting.name).unwrap_or_default());
         }
     }
@@ -178,7 +152,7 @@ impl Secrets {
         let setting = families::setting_of(key);
         let is_address = is_url_with_credentials(value)
             || setting.is_some_and(|it| has_credentials(it, value) && !assigns_secret(value));
-        if setting.is_some_and(is_secret) {
+        if setting.is_some_and(is_secret_setting) {
             self.add_certain(value);
         } else if has_comment(value) {
             self.add_malformed(value);

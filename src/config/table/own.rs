@@ -8,7 +8,7 @@ pub(super) const ROWS: &[Setting] = settings! {
        port 0 picks a free one."],
     ["ringmain.admin.security.listener", String, null, Any, High, ReadOnly, Effective,
       "The client listener whose TLS settings and users the admin HTTP server uses. If not set, that \
-       server has no TLS, and `/metrics` and `/v1/status` are open; with authentication, the console still needs a log-in."],
+       server has no TLS, and only local callers can log in."],
     ["ringmain.backlog.bytes", Long, "1099511627776", AtLeast(0), Medium, ReadOnly, Effective,
       "The most that a node keeps in its backlog files, in bytes. While the disk is the bottleneck, records \
        stay there instead of being written a second time to their segments. With 0, all go to their segments at once."],

@@ -16,8 +16,6 @@ pub(super) const END_AWAITED: &str =
 pub(super) const FETCHERS: &str = "each core has one connection to each leader";
 pub(super) const FETCH_WAIT: &str = "a leader sends records to its followers as soon as it has any";
 pub(super) const INTERNAL: &str = "it is an internal setting of Kafka's implementation";
-pub(super) const ISSUER: &str =
-    "a token's issuer is checked whenever `sasl.oauthbearer.expected.issuer` is set";
 pub(super) const JAVA: &str = "Java classes cannot be loaded; remove the key";
 pub(super) const JAVA_TLS: &str = "TLS does not use Java's providers";
 pub(super) const KERBEROS: &str = "Kerberos tickets are renewed after half their lifetime";

@@ -137,13 +137,8 @@ async fn authenticate<S: LoginStream>(
     let Some((mechanism, mut exchange)) = mechanism.and_then(|it| Some((it, sasl?.start(it)?)))
     else {
         let reason = "the mechanism is not in `sasl.enabled.mechanisms` of the listener";
-        audit::login_failed(
-            address,
-            listener.name(),
-            &String::from_utf8_lossy(&name),
-            None,
-            reason,
-        );
+        let name = mechanism.map_or("unknown", Mechanism::name);
+        audit::login_failed(address, listener.name(), name, None, reason);
         return Ok(Err(reason.to_owned()));
     };
     loop {

@@ -5,7 +5,7 @@ use std::ptr::{null, null_mut};
 use std::time::Duration;
 
 use super::library::{Buffer, Handle, Library, Oid, OidSet, Store, StoreEntry};
-use super::local::MemoryFile;
+use super::replays::ReplayCache;
 use super::{GssError, c_string};
 
 /// 1.2.840.113554.1.2.2
@@ -58,7 +58,7 @@ impl Acceptor {
     pub fn acquire(
         principal: &str,
         keytab: &str,
-        replays: &MemoryFile,
+        replays: &ReplayCache,
         mechanisms: Mechanisms,
     ) -> Result<Self, GssError> {
         let store = [

@@ -122,8 +122,27 @@ impl Library {
                  libgssapi-krb5-2 (Debian, Ubuntu) or krb5-libs (Red Hat), version 1.18 or later"
             ))
         })?;
-        Ok(LOADED.get_or_init(|| library))
+        Ok(LOADED.get_or_init(|| {
+            skip_destructors_at_exit();
+            library
+        }))
     }
+}
+
+/// The library's destructors destroy its mutexes, and it aborts the process if another thread takes one afterwards.
+/// Such a thread may be waiting for the KDC, so it cannot be joined. Exit handlers run before those destructors, and
+/// after Rust has flushed stdout; this one ends the process there.
+fn skip_destructors_at_exit() {
+    unsafe extern "C" {
+        /// glibc's `atexit` with the exit status.
+        fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;
+    }
+    extern "C" fn end_process(status: c_int, _: *mut c_void) {
+        // SAFETY: it has no preconditions.
+        unsafe { libc::_exit(status) }
+    }
+    // SAFETY: the handler is static, and ignores its argument.
+    unsafe { on_exit(end_process, std::ptr::null_mut()) };
 }
 
 /// For the result of `dlopen` or `dlsym`.

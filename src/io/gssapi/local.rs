@@ -94,19 +94,28 @@ impl Drop for MemoryCache {
     }
 }
 
-/// For a keytab or a replay cache, which the library opens by path. It needs no writable folder and no free disk space.
+/// For a keytab, which the library opens by path. It needs no writable folder and no free disk space.
 pub struct MemoryFile(File);
 
 impl MemoryFile {
     pub fn new(content: &[u8]) -> io::Result<Self> {
-        let mut file = File::from(memfd_create("kerberos", MemfdFlags::CLOEXEC)?);
+        let mut file = memory_file()?;
         file.write_all(content)?;
         Ok(Self(file))
     }
 
     pub fn path(&self) -> String {
-        format!("/proc/self/fd/{}", self.0.as_raw_fd())
+        path_of(&self.0)
     }
+}
+
+pub(super) fn memory_file() -> io::Result<File> {
+    Ok(memfd_create("kerberos", MemfdFlags::CLOEXEC)?.into())
+}
+
+/// It stays valid if the file is renamed or removed.
+pub(super) fn path_of(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
 /// A context of `libkrb5`, with `krb5.conf` read.

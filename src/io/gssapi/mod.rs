@@ -1,16 +1,18 @@
 //! Kerberos through the system's GSSAPI library, which is loaded at run time so that only its users need it.
 //!
-//! [`library`] has the C interface, [`context`] credentials and security contexts, and [`local`] the configuration,
-//! ticket caches and files in memory. Any call may block on a file, and those of an initiator on DNS or the KDC.
+//! [`library`] has the C interface, [`context`] credentials and security contexts, [`local`] the configuration,
+//! ticket caches and files in memory, and [`replays`] the replay cache. Any call may block on a file, and those of an initiator on DNS or the KDC.
 
 #![allow(unsafe_code)]
 
 mod context;
 mod library;
 mod local;
+mod replays;
 
 pub use context::{Accepted, Acceptor, Context, Initiator, Mechanisms};
 pub use local::{MemoryCache, MemoryFile, default_realm, renew_ticket, set_config};
+pub use replays::ReplayCache;
 
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{text}")]

@@ -43,6 +43,8 @@ pub(crate) struct Peer {
     pub address: SocketAddr,
     /// According to its certificate.
     pub principal: Arc<str>,
+    /// See [`HttpListener::with_optional_tls`].
+    pub has_skipped_tls: bool,
     slots: Arc<Slots>,
 }
 
@@ -152,6 +154,7 @@ pub(crate) struct HttpListener {
     handshakes: JoinSet<Option<(Box<dyn Duplex>, Peer)>>,
     /// `None` without TLS.
     thread: Option<HandshakeThread>,
+    is_tls_optional: bool,
 }
 
 impl HttpListener {
@@ -168,17 +171,33 @@ impl HttpListener {
             requests: Admission::new(name, REQUEST_SLOTS),
             handshakes: JoinSet::new(),
             thread: thread.transpose()?,
+            is_tls_optional: false,
         })
+    }
+
+    /// Also takes plain HTTP on a port with TLS, for probes and stop hooks, which have no certificate. The routes must
+    /// refuse all else to a [`Peer`] that has skipped TLS.
+    pub fn with_optional_tls(self) -> Self {
+        Self {
+            is_tls_optional: true,
+            ..self
+        }
     }
 
     fn start_handshake(&mut self, socket: TcpStream, address: SocketAddr, ticket: Ticket) {
         let (security, requests) = (Arc::clone(&self.security), Arc::clone(&self.requests));
-        let name = self.name;
+        let (name, is_tls_optional) = (self.name, self.is_tls_optional);
         let established = async move {
             ticket.set_waiting();
+            let mut has_skipped_tls = false;
             let handshake = async {
+                let mut security = security;
                 if security.protocol().has_tls() {
                     incoming::wait_for_handshake(&socket, &ticket).await;
+                    has_skipped_tls = is_tls_optional && begins_with_method(&socket).await;
+                }
+                if has_skipped_tls {
+                    security = Arc::new(ListenerSecurity::plaintext());
                 }
                 duplex::accept(socket, address.ip().to_canonical(), &security, name).await
             };
@@ -197,6 +216,7 @@ impl HttpListener {
                 Peer {
                     address,
                     principal,
+                    has_skipped_tls,
                     slots,
                 },
             ))
@@ -206,6 +226,12 @@ impl HttpListener {
             None => self.handshakes.spawn(established),
         };
     }
+}
+
+/// No TLS record begins with a letter.
+async fn begins_with_method(socket: &TcpStream) -> bool {
+    let mut first = [0];
+    socket.peek(&mut first).await.is_ok() && first[0].is_ascii_uppercase()
 }
 
 impl Listener for HttpListener {

@@ -1,21 +1,26 @@
 //! Checks an HTTP caller's password, token or ticket against the users of a client listener.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
+use super::{ApiError, Negotiation};
 use ringmain_security::audit;
 use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::node::NodeSecurity;
 use ringmain_security::sasl::Login;
 use ringmain_services::admin::AdminState;
 use ringmain_services::tasks::spawn_blocking;
 
 pub(crate) const VIA: &str = "admin HTTP";
+/// The console's page sends it with each request.
+pub(crate) const PAGE_HEADER: &str = "x-ringmain-page";
 
 /// Hashing a password takes milliseconds, so guesses may keep one thread busy and no more.
 static HASHING: Semaphore = Semaphore::const_new(1);
@@ -59,6 +64,26 @@ impl Credentials {
     }
 }
 
+/// The listener as whose users the callers of admin HTTP log in.
+pub(crate) fn listener(node: &NodeSecurity) -> Option<&Arc<ListenerSecurity>> {
+    let named = node.admin().filter(|it| it.protocol().has_sasl());
+    named.or_else(|| node.sasl_listener())
+}
+
+/// Credentials cross the network unencrypted only if the operator has named a listener that does the same.
+pub(crate) fn is_accepted(node: &NodeSecurity, is_local: bool) -> bool {
+    let protocol = node.admin().map(|it| it.protocol());
+    is_local || protocol.is_some_and(|it| it.has_tls() || it.has_sasl())
+}
+
+pub(crate) fn required() -> ApiError {
+    ApiError::new(
+        StatusCode::UNAUTHORIZED,
+        "login_required",
+        "log in with a user's password (Basic), an OAuth token (Bearer) or a Kerberos ticket (Negotiate)",
+    )
+}
+
 /// A refusal is audited, counted and delayed.
 pub(crate) async fn log_in(
     state: &AdminState,
@@ -66,16 +91,21 @@ pub(crate) async fn log_in(
     via: &str,
     address: IpAddr,
     credentials: Credentials,
+    negotiation: &Negotiation,
 ) -> Option<Login> {
     let loaded = listener.current();
     let sasl = loaded.sasl.clone()?;
     let permit = HASHING.acquire().await.ok()?;
+    let negotiation = negotiation.clone();
     let checked = spawn_blocking(move || {
         let _permit = permit;
         match &credentials {
             Credentials::Password { user, password } => sasl.check_password(user, password),
             Credentials::Token { token } => sasl.check_token(token),
-            Credentials::Ticket(token) => sasl.check_ticket(token),
+            Credentials::Ticket(token) => sasl.check_ticket(token).map(|(login, reply)| {
+                negotiation.reply(reply);
+                login
+            }),
         }
     });
     match checked.await.ok()? {

@@ -11,13 +11,17 @@
 //! | `/v1/host` | JSON: the hardware, and the findings of `tune check` |
 //! | `POST /v1/stop-permit` | JSON: whether one node can be stopped safely, in which case no other can for a while |
 //!
+//! `guard` decides who gets each route but the probes, and `audience` which names they see.
+//!
 //! Deliberately absent: other routes that change the broker. `console` adds its routes to this server.
 
+mod audience;
 mod diagnostics;
 mod error;
 mod guard;
 mod listener;
 pub(crate) mod login;
+mod negotiation;
 mod origin;
 mod server;
 mod stop_permit;
@@ -27,5 +31,6 @@ pub use diagnostics::set_host_report;
 pub(crate) use error::ApiError;
 pub(crate) use guard::is_local;
 pub(crate) use listener::{HttpListener, Peer};
+pub(crate) use negotiation::{Negotiation, negotiate};
 pub(crate) use origin::{check_origin, known_hosts};
 pub use server::{AdminError, serve_until, serve_with};

@@ -8,15 +8,17 @@ use axum::extract::{DefaultBodyLimit, RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Router, middleware};
+use axum::{Extension, Router, middleware};
 use tokio::sync::{Semaphore, watch};
 
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
-use super::login::VIA;
-use super::{diagnostics, stop_permit};
+use super::login::{self, VIA};
+use super::{diagnostics, negotiate, stop_permit};
+use ringmain_observability::audience::Audience;
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
+use ringmain_security::node::without_principals;
 use ringmain_services::admin::{AdminState, can_stop, disk_problems, schema_registry, status_json};
 use ringmain_services::tasks::spawn_blocking;
 
@@ -67,21 +69,21 @@ async fn run(
         drop(stopping);
     };
     let node = state.security().cloned().unwrap_or_default();
-    let secured = node.admin().cloned();
-    let guard = secured.clone().map(|listener| Guard {
-        state: state.clone(),
-        node,
-        listener,
-    });
-    let security = secured.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext()));
-    let routes = router(state, guard)
-        .merge(more)
+    let security = node.admin().cloned();
+    let security = security.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext()));
+    let negotiation = middleware::from_fn_with_state(login::listener(&node).cloned(), negotiate);
+    let routes = router(Guard { state, node })
+        .merge(more.layer(middleware::from_fn(guard::require_tls)))
+        .layer(negotiation)
         .layer(middleware::from_fn(keep_open))
         .into_make_service_with_connect_info::<Peer>();
     let served = async {
-        axum::serve(HttpListener::new(listener, security, VIA)?, routes)
-            .with_graceful_shutdown(shutdown)
-            .await
+        axum::serve(
+            HttpListener::new(listener, security, VIA)?.with_optional_tls(),
+            routes,
+        )
+        .with_graceful_shutdown(shutdown)
+        .await
     };
     let cut_off = async {
         // Nothing is ever sent: this resolves when `stopping` is dropped.
@@ -94,20 +96,18 @@ async fn run(
     }
 }
 
-fn router(state: AdminState, guard: Option<Guard>) -> Router {
+fn router(guard: Guard) -> Router {
+    let state = guard.state.clone();
     let reserve =
         post(stop_permit::reserve).layer(DefaultBodyLimit::max(stop_permit::BODY_BYTES_MAX));
-    let mut routes = Router::new()
+    Router::new()
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
         .route(diagnostics::EVENTS_PATH, get(diagnostics::events))
         .route(diagnostics::HOST_PATH, get(diagnostics::host))
-        .route(stop_permit::PATH, reserve);
-    if let Some(guard) = guard {
-        routes = routes.route_layer(middleware::from_fn_with_state(guard, guard::guard));
-    }
-    // Probes need no log-in.
-    routes
+        .route(stop_permit::PATH, reserve)
+        .route_layer(middleware::from_fn_with_state(guard, guard::guard))
+        // Probes need neither a log-in nor TLS.
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readiness))
         .with_state(state)
@@ -120,18 +120,21 @@ async fn readiness(State(state): State<AdminState>) -> Response {
     }
     let lines: String = reasons
         .iter()
-        .map(|(part, reason)| format!("{part}: {reason}\n"))
+        .map(|(part, reason)| format!("{part}: {}\n", without_principals(reason)))
         .collect();
     (StatusCode::SERVICE_UNAVAILABLE, lines).into_response()
 }
 
-async fn metrics(State(state): State<AdminState>) -> Response {
+async fn metrics(
+    State(state): State<AdminState>,
+    Extension(audience): Extension<Audience>,
+) -> Response {
     // A large cluster's metrics take too long for the thread that reports the node's liveness.
     static RENDERING: Semaphore = Semaphore::const_new(2);
     let permit = RENDERING.acquire().await;
     let rendered = spawn_blocking(move || {
         let _permit = permit;
-        let mut text = state.metrics().render();
+        let mut text = state.metrics().render(&audience);
         if let Some(cluster) = state.cluster() {
             cluster.append_metrics(&mut text);
         }
@@ -145,13 +148,19 @@ async fn metrics(State(state): State<AdminState>) -> Response {
     }
 }
 
-async fn status(State(state): State<AdminState>, RawQuery(query): RawQuery) -> Response {
+async fn status(
+    State(state): State<AdminState>,
+    Extension(audience): Extension<Audience>,
+    RawQuery(query): RawQuery,
+) -> Response {
     // Only on request: the checks cost a round of the quorum, and wait for hung nodes.
     let stop_checks = match query.as_deref() {
-        Some("stop_checks" | "stop_checks=true") => Some(can_stop::check(&state).await),
+        Some("stop_checks" | "stop_checks=true") => {
+            Some(can_stop::check(&state, &audience.topics).await)
+        }
         _ => None,
     };
-    match spawn_blocking(move || status_json(&state, stop_checks)).await {
+    match spawn_blocking(move || status_json(&state, stop_checks, &audience)).await {
         Ok(Ok(json)) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
         _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

@@ -1,32 +1,27 @@
 //! `POST /v1/stop-permit`. It is not a route of the console, because dedicated controllers serve it too, and a pod's
-//! pre-stop hook has no credentials.
+//! pre-stop hook has only the admin token.
 
-use axum::Json;
 use axum::extract::{ConnectInfo, FromRequest, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 
-use super::guard::is_local;
 use super::{ApiError, Peer};
 use ringmain_base::object::Object;
+use ringmain_observability::audience::Audience;
 use ringmain_services::admin::AdminState;
 use ringmain_services::admin::can_stop::{self, PERMIT_SECONDS, Reservation};
 
 pub(super) const PATH: &str = "/v1/stop-permit";
 pub(super) const BODY_BYTES_MAX: usize = 1024;
 
-/// On a secured server, the guard has authorized the caller.
+/// The guard has authorized the caller.
 pub(super) async fn reserve(
     State(state): State<AdminState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
+    Extension(audience): Extension<Audience>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let is_secured = state.security().is_some_and(|it| it.admin().is_some());
-    if !is_secured && !is_local(peer.address.ip().to_canonical(), request.headers()) {
-        let message = "a permit to stop is only for callers on the node's own host; run the command there with --admin \
-                       127.0.0.1:PORT, or set `ringmain.admin.security.listener`";
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "restricted", message));
-    }
     // Browsers send it with every POST, and the console does not use this route.
     if request.headers().contains_key(header::ORIGIN) {
         let message = "a web page cannot ask for a permit to stop; use `ringmain cluster status`";
@@ -46,7 +41,7 @@ pub(super) async fn reserve(
         let message = format!("give `seconds` from {min} to {max}");
         return Err(ApiError::bad_request(message));
     }
-    match can_stop::reserve(&state, &reservation).await {
+    match can_stop::reserve(&state, &reservation, &audience.topics).await {
         Some(check) => Ok(Json(check).into_response()),
         None => {
             let message = format!(

@@ -8,20 +8,18 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 
 use super::{ApiError, Console};
-use crate::admin::login::{Credentials, VIA, log_in};
-use crate::admin::{Peer, is_local};
+use crate::admin::login::{self, Credentials, PAGE_HEADER, VIA, log_in};
+use crate::admin::{Negotiation, Peer, is_local};
 use ringmain_security::ANONYMOUS;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::{ADMIN_LISTENER, NodeSecurity};
 use ringmain_security::sasl::Login;
 
-/// The page sends it with each request.
-const PAGE_HEADER: &str = "x-ringmain-page";
-
 /// A caller as its connection shows it, before any log-in.
 pub(super) struct Visitor {
     pub address: IpAddr,
     pub admission: Admission,
+    negotiation: Negotiation,
 }
 
 pub(super) enum Admission {
@@ -61,7 +59,11 @@ impl FromRequestParts<Console> for Visitor {
                     .to_owned(),
             ),
         };
-        Ok(Self { address, admission })
+        Ok(Self {
+            address,
+            admission,
+            negotiation: Negotiation::of(parts),
+        })
     }
 }
 
@@ -76,13 +78,9 @@ fn with_authentication(security: &NodeSecurity, certified: &Arc<str>, is_local: 
     if &**certified != ANONYMOUS {
         return Admission::Certified(Arc::clone(certified));
     }
-    let admin = security.admin();
-    if let Some(listener) = admin.filter(|it| it.protocol().has_sasl()) {
-        return Admission::LogIn(Arc::clone(listener));
-    }
     let advice = format!("set `{ADMIN_LISTENER}` to a listener");
-    match security.sasl_listener() {
-        Some(listener) if is_local || admin.is_some_and(|it| it.protocol().has_tls()) => {
+    match login::listener(security) {
+        Some(listener) if login::is_accepted(security, is_local) => {
             Admission::LogIn(Arc::clone(listener))
         }
         Some(_) => Admission::Refused(format!(
@@ -128,19 +126,22 @@ impl Visitor {
             Credentials::Token { .. } => "the token is refused; the node's audit log says why",
             Credentials::Ticket(_) => "the ticket is refused; the node's audit log says why",
         };
-        log_in(&console.state, listener, VIA, self.address, credentials)
-            .await
-            .ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "login_failed", message))
+        log_in(
+            &console.state,
+            listener,
+            VIA,
+            self.address,
+            credentials,
+            &self.negotiation,
+        )
+        .await
+        .ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "login_failed", message))
     }
 
     /// Why the caller gets no records and changes.
     pub fn restriction(&self, is_logged_in: bool) -> Option<ApiError> {
         match &self.admission {
-            Admission::LogIn(_) if !is_logged_in => Some(ApiError::new(
-                StatusCode::UNAUTHORIZED,
-                "login_required",
-                "log in with a user's password (Basic), an OAuth token (Bearer) or a Kerberos ticket (Negotiate)",
-            )),
+            Admission::LogIn(_) if !is_logged_in => Some(login::required()),
             Admission::DescribeOnly(reason) | Admission::Refused(reason) => {
                 Some(ApiError::new(StatusCode::FORBIDDEN, "restricted", reason))
             }

@@ -16,7 +16,7 @@ use ringmain_base::NodeId;
 use ringmain_client::Cluster;
 use ringmain_engine::net::console_link::User;
 use ringmain_registry::client::RegistryClient;
-use ringmain_security::acl::{AclSet, Caller, Operation, PatternType, ResourceType};
+use ringmain_security::acl::{AclSet, Caller, Operation, ResourceType};
 use ringmain_security::{ANONYMOUS, audit};
 use ringmain_services::admin::{AdminState, stats};
 use ringmain_services::tasks::{AnyOutput, spawn_blocking};
@@ -197,14 +197,10 @@ impl Session {
         authorizer.is_none_or(|it| it.allows(&self.acls, self.caller(), operation, resource, name))
     }
 
-    /// Whether no resource of the type is denied. Only the names that ACLs mention can differ from the others.
+    /// Whether no resource of the type is denied.
     pub fn may_all(&self, operation: Operation, resource: ResourceType) -> bool {
-        let mut acls = self.acls.iter().filter(|it| it.resource == resource);
-        self.may(operation, resource, "*")
-            && acls.all(|acl| match acl.pattern {
-                PatternType::Literal => self.may(operation, resource, &acl.name),
-                PatternType::Prefixed => self.may(operation, resource, &format!("{}\0", acl.name)),
-            })
+        let authorizer = self.console.security.authorizer();
+        authorizer.is_none_or(|it| it.allows_all(&self.acls, self.caller(), operation, resource))
     }
 
     /// The caller, if sums over topics have to leave some out.

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
+use axum::http::request::Parts;
 
 use crate::admin::login::{Credentials, log_in};
-use crate::admin::{Peer, is_local};
+use crate::admin::{Negotiation, Peer, is_local};
 use ringmain_config::BrokerConfig;
 use ringmain_config::schema_registry::SECURITY_LISTENER;
 use ringmain_registry::RegistryError;
@@ -53,7 +53,8 @@ impl Access {
         }
     }
 
-    pub async fn caller(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, RegistryError> {
+    pub async fn caller(&self, peer: &Peer, head: &Parts) -> Result<Caller, RegistryError> {
+        let (headers, negotiation) = (&head.headers, Negotiation::of(head));
         let has_rules = self.listener.authenticates() || self.security.authorizer().is_some();
         if has_rules && !self.security.is_current() {
             let message = "The node does not have the current users and ACLs yet; try again";
@@ -75,7 +76,15 @@ impl Access {
             let credentials = credentials.ok_or_else(|| {
                 refused("Log in with a user's password (Basic), an OAuth token (Bearer) or a Kerberos ticket (Negotiate)")
             })?;
-            let login = log_in(&self.state, &self.listener, VIA, address, credentials).await;
+            let login = log_in(
+                &self.state,
+                &self.listener,
+                VIA,
+                address,
+                credentials,
+                &negotiation,
+            )
+            .await;
             principal = login
                 .ok_or_else(|| refused("The user name, the password or the token is wrong"))?
                 .principal;

@@ -3,16 +3,16 @@
 use std::io;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{ConnectInfo, Request as HttpRequest, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response as HttpResponse};
+use axum::{Router, middleware};
 use serde_json::{Value, json};
 
 use super::SchemaRegistry;
 use super::access::Access;
-use crate::admin::{HttpListener, Peer};
+use crate::admin::{HttpListener, Peer, negotiate};
 use ringmain_registry::RegistryError;
 use ringmain_registry::api::{BODY_BYTES_MAX, Request, VIA};
 use ringmain_registry::service::Response;
@@ -42,8 +42,10 @@ pub(super) fn serve(
     socket.set_nonblocking(true)?;
     let socket = tokio::net::TcpListener::from_std(socket)?;
     let listener = HttpListener::new(socket, Arc::clone(&access.listener), VIA)?;
+    let negotiation = middleware::from_fn_with_state(Some(Arc::clone(&access.listener)), negotiate);
     let routes = Router::new()
         .fallback(handle)
+        .layer(negotiation)
         .with_state(Arc::new(Server { registry, access }));
     let served = axum::serve(
         listener,
@@ -80,7 +82,7 @@ async fn handle(
 impl Server {
     async fn respond(&self, peer: &Peer, request: HttpRequest) -> Response {
         let (head, body) = request.into_parts();
-        let caller = self.access.caller(peer, &head.headers).await?;
+        let caller = self.access.caller(peer, &head).await?;
         let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
         if target.len() > TARGET_BYTES_MAX {
             return Err(RegistryError::new(

@@ -6,12 +6,21 @@ use std::fmt::{self, Write};
 use super::Client;
 use super::instances::Instance;
 use super::series::{COUNTER_SUFFIX, Dropped, Pushed, Series, append_label};
+use crate::audience::Audience;
 
 const PUSHED_HELP: &str = "Pushed by clients (KIP-714)";
 
-pub(super) fn append(text: &mut String, instances: &[Instance], dropped: Dropped) {
+pub(super) fn append(
+    text: &mut String,
+    instances: &[Instance],
+    dropped: Dropped,
+    audience: &Audience,
+) {
     // Writing to a string does not fail.
-    let _ = append_totals(text, instances, dropped).and_then(|()| append_series(text, instances));
+    let _ = append_totals(text, instances, dropped);
+    if audience.sees_all_names() {
+        let _ = append_series(text, instances);
+    }
 }
 
 /// Those of each of the client's series, in the text format.

@@ -22,6 +22,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use crate::audience::Audience;
 use crate::collectors::label_of;
 use cpu_budget::CpuBudget;
 use instances::Instances;
@@ -110,12 +111,12 @@ impl ClientMetrics {
         instances
     }
 
-    pub(crate) fn append_to(&self, text: &mut String, now: Instant) {
+    pub(crate) fn append_to(&self, text: &mut String, now: Instant, audience: &Audience) {
         let (clients, dropped) = {
             let instances = self.instances(now);
             (instances.snapshot(), instances.dropped)
         };
-        export::append(text, &clients, dropped);
+        export::append(text, &clients, dropped, audience);
     }
 }
 

@@ -112,7 +112,8 @@ impl Node {
 
     fn lines(&self, prefix: &str) -> Vec<String> {
         let mut text = String::new();
-        self.metrics.append_to(&mut text, self.now);
+        self.metrics
+            .append_to(&mut text, self.now, &Audience::OWNER);
         let lines = text.lines().filter_map(|it| it.strip_prefix(prefix));
         lines
             .map(|it| it.replace(r#"client_instance_id="1",client_id="c""#, "ID"))

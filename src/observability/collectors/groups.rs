@@ -1,7 +1,7 @@
 //! The lag of the groups that this node coordinates.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,6 +9,7 @@ use std::time::Instant;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{gauge, gauges};
+use crate::audience::Audience;
 use crate::shard_metrics::ShardMetrics;
 use crate::snapshot::{GroupLag, TopicLag};
 use ringmain_base::compact::SortCompact;
@@ -29,12 +30,16 @@ pub(super) fn encode(
     encoder: &mut DescriptorEncoder,
     shards: &[Arc<ShardMetrics>],
     limit: usize,
+    audience: &Audience,
 ) -> Result<usize, fmt::Error> {
     let now = Instant::now();
-    let lags: Vec<_> = shards
+    let mut lags: Vec<_> = shards
         .iter()
         .flat_map(|it| it.snapshots().lag(now))
         .collect();
+    if !(audience.groups.is_all() && audience.topics.is_all()) {
+        lags = vec![seen_by(audience, &lags)];
+    }
     let mut groups: Vec<&GroupLag> = lags.iter().flat_map(|groups| groups.iter()).collect();
     groups.sort_compact_by(|left, right| left.group.cmp(&right.group));
 
@@ -86,6 +91,41 @@ pub(super) fn encode(
     let help = "Lag of the pairs of group and topic beyond ringmain.metrics.max.groups";
     gauge(encoder, "group_lag_omitted_records", help, omitted_lag)?;
     Ok(omitted)
+}
+
+/// Leaves out or sums up the groups and topics whose names the audience may not see.
+fn seen_by(audience: &Audience, lags: &[Arc<[GroupLag]>]) -> Arc<[GroupLag]> {
+    let mut groups = BTreeMap::<&str, (usize, BTreeMap<&str, TopicLag>)>::new();
+    for group in lags.iter().flat_map(|it| it.iter()) {
+        let Some(label) = audience.groups.label(&group.group) else {
+            continue;
+        };
+        let (members, topics) = groups.entry(label).or_default();
+        *members += group.members;
+        for lag in &group.topics {
+            let Some(label) = audience.topics.label(&lag.topic) else {
+                continue;
+            };
+            let sum = topics.entry(label).or_insert_with(|| TopicLag {
+                topic: label.into(),
+                records: 0,
+                stale_partitions: 0,
+                is_known: false,
+            });
+            sum.records = sum.records.saturating_add(lag.records);
+            sum.stale_partitions += lag.stale_partitions;
+            sum.is_known |= lag.is_known;
+        }
+    }
+    let groups = groups
+        .into_iter()
+        .map(|(group, (members, topics))| GroupLag {
+            group: group.into(),
+            members,
+            topics: topics.into_values().collect(),
+            uncommitted: Vec::new(),
+        });
+    groups.collect()
 }
 
 /// The text format escapes quotes, backslashes and line feeds only. An id that is long or has other control characters

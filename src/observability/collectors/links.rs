@@ -7,6 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{counters, gauges};
+use crate::audience::OTHER;
 use crate::node_metrics::{LinkMetrics, NodeMetrics};
 
 type Family = (&'static str, &'static str, fn(&LinkMetrics) -> Option<u64>);
@@ -58,11 +59,19 @@ const COUNTERS: [Family; 2] = [
 ];
 
 #[derive(Debug)]
-pub(super) struct Links(pub Arc<NodeMetrics>);
+pub(super) struct Links {
+    pub node: Arc<NodeMetrics>,
+    /// Otherwise they are summed up.
+    pub has_names: bool,
+}
 
 impl Collector for Links {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let links = self.0.links().clone();
+        let mut links = self.node.links().clone();
+        if !self.has_names {
+            let total = links.into_values().reduce(sum);
+            links = total.map(|it| (OTHER.to_owned(), it)).into_iter().collect();
+        }
         let series = |value: fn(&LinkMetrics) -> Option<u64>| {
             (links.iter())
                 .filter_map(move |(name, it)| Some(([("link", name.as_str())], value(it)?)))
@@ -74,5 +83,18 @@ impl Collector for Links {
             counters(&mut encoder, name, help, series(value))?;
         }
         Ok(())
+    }
+}
+
+fn sum(left: LinkMetrics, right: LinkMetrics) -> LinkMetrics {
+    LinkMetrics {
+        partitions: left.partitions + right.partitions,
+        stopped_partitions: left.stopped_partitions + right.stopped_partitions,
+        source_written_partitions: left.source_written_partitions + right.source_written_partitions,
+        lag: left.lag.saturating_add(right.lag),
+        seconds_left: (left.seconds_left.zip(right.seconds_left)).map(|it| it.0.max(it.1)),
+        problems: left.problems + right.problems,
+        copied_bytes: left.copied_bytes + right.copied_bytes,
+        copied_records: left.copied_records + right.copied_records,
     }
 }

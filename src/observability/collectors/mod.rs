@@ -21,6 +21,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
+use super::audience::Audience;
 use super::node_metrics::NodeMetrics;
 use super::shard_metrics::ShardMetrics;
 
@@ -31,6 +32,7 @@ pub(super) fn register(
     shards: &[Arc<ShardMetrics>],
     node: &Arc<NodeMetrics>,
     started: Instant,
+    audience: &Audience,
 ) {
     registry.register_collector(Box::new(cores::Cores(shards.to_vec())));
     registry.register_collector(Box::new(process::Process {
@@ -45,8 +47,11 @@ pub(super) fn register(
     registry.register_collector(Box::new(resources::Resources(sources())));
     registry.register_collector(Box::new(schedulers::Schedulers(sources())));
     registry.register_collector(Box::new(tier::Tier(sources())));
-    registry.register_collector(Box::new(links::Links(Arc::clone(node))));
-    registry.register_collector(Box::new(Bounded(sources())));
+    registry.register_collector(Box::new(links::Links {
+        node: Arc::clone(node),
+        has_names: audience.sees_cluster,
+    }));
+    registry.register_collector(Box::new(Bounded(sources(), audience.clone())));
 }
 
 #[derive(Debug)]
@@ -57,25 +62,33 @@ struct Sources {
 
 /// The families whose size depends on what clients create.
 #[derive(Debug)]
-struct Bounded(Sources);
+struct Bounded(Sources, Audience);
 
 impl prometheus_client::collector::Collector for Bounded {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let Sources { shards, node } = &self.0;
+        let Self(Sources { shards, node }, audience) = self;
         let Some(limits) = node.limits() else {
             return Ok(());
         };
         let traffic = node.traffic().by_topic();
         let omitted = [
-            ("topics", topics::encode_traffic(&mut encoder, traffic)?),
+            (
+                "topics",
+                topics::encode_traffic(&mut encoder, traffic, &audience.topics)?,
+            ),
             (
                 "partitions",
-                topics::encode_partitions(&mut encoder, shards, limits.partitions)?,
+                topics::encode_partitions(
+                    &mut encoder,
+                    shards,
+                    limits.partitions,
+                    &audience.topics,
+                )?,
             ),
             (
                 "groups",
-                groups::encode(&mut encoder, shards, limits.groups)?
-                    + shares::encode(&mut encoder, node.shares(), limits.groups)?,
+                groups::encode(&mut encoder, shards, limits.groups, audience)?
+                    + shares::encode(&mut encoder, node.shares(), limits.groups, &audience.groups)?,
             ),
         ];
         gauges(

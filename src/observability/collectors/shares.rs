@@ -8,6 +8,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use super::counters;
 use super::groups::label_of;
+use crate::audience::{Names, OTHER};
 use crate::share::{GroupCounters, ShareMetrics};
 
 type Read = fn(&GroupCounters) -> &AtomicU64;
@@ -61,8 +62,13 @@ pub(super) fn encode(
     encoder: &mut DescriptorEncoder,
     metrics: &ShareMetrics,
     limit: usize,
+    names: &Names,
 ) -> Result<usize, fmt::Error> {
-    let (groups, mut labels) = (metrics.groups(), HashSet::new());
+    let (mut groups, mut labels) = (metrics.groups(), HashSet::new());
+    groups.retain(|(id, _)| names.has(id));
+    if names.is_none() {
+        groups.push((OTHER.into(), metrics.total().into()));
+    }
     let labelled = groups.iter().map(|(id, it)| (label_of(id), it));
     // Another id may be spelled like this one's shortened form.
     let distinct = labelled.filter(|(label, _)| labels.insert(label.clone()));

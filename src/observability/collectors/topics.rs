@@ -6,13 +6,11 @@ use std::sync::Arc;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{counters, gauges};
+use crate::audience::{Names, OTHER};
 use crate::shard_metrics::ShardMetrics;
 use crate::snapshot::{PartitionSnapshot, TierSnapshot};
 use crate::traffic::{TopicTraffic, Traffic};
 use ringmain_base::compact::SortCompact;
-
-/// No topic can have this name.
-const OTHER_TOPICS: &str = "(other)";
 
 /// Name, help, and how to read the value.
 type Family<T> = (&'static str, &'static str, fn(&T) -> u64);
@@ -99,18 +97,25 @@ fn offset(offset: i64) -> u64 {
 pub(super) fn encode_traffic(
     encoder: &mut DescriptorEncoder,
     traffic: TopicTraffic,
+    names: &Names,
 ) -> Result<usize, fmt::Error> {
     let mut topics = traffic.exported;
+    topics.retain(|(topic, _)| names.has(topic));
     topics.sort_compact_by(|(left, _), (right, _)| left.cmp(right));
-    if traffic.omitted_traffic != Traffic::default() {
-        topics.push((OTHER_TOPICS.into(), traffic.omitted_traffic));
+    let (other, omitted_count) = match names {
+        Names::All => (traffic.omitted_traffic, traffic.omitted_count),
+        Names::Some(_) => (Traffic::default(), traffic.omitted_count),
+        Names::None => (traffic.total, 0),
+    };
+    if other != Traffic::default() {
+        topics.push((OTHER.into(), other));
     }
     for (name, help, read) in TRAFFIC {
         let series = topics.iter();
         let series = series.map(|(topic, traffic)| ([("topic", &**topic)], read(traffic)));
         counters(encoder, name, help, series)?;
     }
-    Ok(traffic.omitted_count)
+    Ok(omitted_count)
 }
 
 /// Encodes the first `limit` replicas by topic name and number, internal topics last. Returns how many are left out.
@@ -118,6 +123,7 @@ pub(super) fn encode_partitions(
     encoder: &mut DescriptorEncoder,
     shards: &[Arc<ShardMetrics>],
     limit: usize,
+    names: &Names,
 ) -> Result<usize, fmt::Error> {
     fn order(it: &PartitionSnapshot) -> (bool, &str, i32) {
         (it.topic.starts_with("__"), &it.topic, it.partition)
@@ -128,6 +134,10 @@ pub(super) fn encode_partitions(
     let mut partitions: Vec<_> = snapshots.iter().flat_map(|it| &it.partitions).collect();
     partitions.sort_compact_by(|left, right| order(left).cmp(&order(right)));
     partitions.dedup_by(|left, right| order(left) == order(right));
+    if names.is_none() {
+        return encode_sizes(encoder, &partitions).map(|()| 0);
+    }
+    partitions.retain(|it| names.has(&it.topic));
     let omitted = partitions.len().saturating_sub(limit);
     partitions.truncate(limit);
     for (name, help, read) in PARTITIONS {
@@ -145,4 +155,11 @@ pub(super) fn encode_partitions(
         gauges(encoder, name, help, series)?;
     }
     Ok(omitted)
+}
+
+/// The sum of the sizes. Offsets have none, and `tier_*` has those of tiered partitions.
+fn encode_sizes(encoder: &mut DescriptorEncoder, partitions: &[&PartitionSnapshot]) -> fmt::Result {
+    let (name, help, read) = PARTITIONS[0];
+    let sum: u64 = partitions.iter().map(|it| read(it)).sum();
+    gauges(encoder, name, help, [([("topic", OTHER)], sum)])
 }

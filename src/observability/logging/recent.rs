@@ -1,13 +1,18 @@
 //! The last events and warnings of the log, kept in memory for bug reports.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
+use serde_json::Value;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 use super::format::json_line;
+use crate::audience::{Audience, Names};
+use ringmain_base::text::NAME_BYTES_MAX;
+use ringmain_config::secrets::HIDDEN;
 
 /// Of each ring. The oldest lines make room.
 const RING_BYTES_MAX: usize = 512 << 10;
@@ -16,11 +21,51 @@ const RING_BYTES_MAX: usize = 512 << 10;
 static EVENTS: Mutex<Ring> = Mutex::new(Ring::new());
 static WARNINGS: Mutex<Ring> = Mutex::new(Ring::new());
 
-/// `{"events", "warnings"}`, each with the `lines` of the JSON log format, oldest first, and the number of `dropped` ones.
-pub fn json() -> String {
-    let [events, warnings] =
-        [&EVENTS, &WARNINGS].map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).json());
+/// `{"events", "warnings"}`, each with the `lines` of the JSON log format, oldest first, the number of `dropped` ones,
+/// and the number of those that are `hidden` from the audience.
+pub fn json(audience: &Audience) -> String {
+    let [events, warnings] = [&EVENTS, &WARNINGS].map(|ring| {
+        // A copy, so that no thread that logs waits for the ACLs.
+        let ring = ring.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        ring.json(audience)
+    });
     format!(r#"{{"events":{events},"warnings":{warnings}}}"#)
+}
+
+/// The line as the audience may see it. Only an event's fields tell which names it has.
+fn seen_by<'a>(audience: &Audience, line: &'a str) -> Option<Cow<'a, str>> {
+    let mut fields: Value = serde_json::from_str(line).ok()?;
+    let text = |field: &str| fields[field].as_str();
+    // A name that was cut could pass an ACL that the whole name does not.
+    let allows = |names: &Names, name: &str| {
+        names.is_all() || (name.len() <= NAME_BYTES_MAX && names.has(name))
+    };
+    let is_event = text("target").is_some_and(|it| it.starts_with("events::"));
+    let named = [
+        (&audience.topics, text("topic")),
+        (&audience.groups, text("group")),
+        (&audience.transactional_ids, text("transactional_id")),
+    ];
+    let is_visible = match (text("event"), text("resource_type")) {
+        (Some("config_changed"), Some("topic")) => {
+            allows(&audience.topic_settings, text("resource")?)
+        }
+        (Some("config_changed"), Some("group")) => {
+            allows(&audience.group_settings, text("resource")?)
+        }
+        (Some("config_changed" | "broker_changed" | "log_level_changed"), _) => true,
+        _ if is_event && named.iter().any(|it| it.1.is_some()) => {
+            (named.iter()).all(|(names, name)| name.is_none_or(|it| allows(names, it)))
+        }
+        _ => audience.sees_all_names(),
+    };
+    let hides_settings = text("configs").is_some()
+        && !text("topic").is_some_and(|it| audience.topic_settings.has(it));
+    if is_visible && hides_settings {
+        fields["configs"] = HIDDEN.into();
+        return Some(fields.to_string().into());
+    }
+    is_visible.then_some(line.into())
 }
 
 /// Sees the lines that the log levels let through.
@@ -42,6 +87,7 @@ impl<S: Subscriber> Layer<S> for Keeper {
     }
 }
 
+#[derive(Clone)]
 struct Ring {
     lines: VecDeque<String>,
     bytes: usize,
@@ -72,10 +118,14 @@ impl Ring {
         }
     }
 
-    fn json(&self) -> String {
-        let lines: Vec<&str> = self.lines.iter().map(|it| it.trim_end()).collect();
-        let (dropped, lines) = (self.dropped, lines.join(","));
-        format!(r#"{{"dropped":{dropped},"lines":[{lines}]}}"#)
+    fn json(&self, audience: &Audience) -> String {
+        let lines = self.lines.iter();
+        let lines: Vec<_> = lines
+            .filter_map(|it| seen_by(audience, it.trim_end()))
+            .collect();
+        let (dropped, hidden) = (self.dropped, self.lines.len() - lines.len());
+        let lines = lines.join(",");
+        format!(r#"{{"dropped":{dropped},"hidden":{hidden},"lines":[{lines}]}}"#)
     }
 }
 
@@ -90,6 +140,9 @@ mod tests {
             ring.push(digit.to_owned() + &" ".repeat(RING_BYTES_MAX / 2 - 1));
         }
         ring.push("4".repeat(RING_BYTES_MAX + 1));
-        assert_eq!(ring.json(), r#"{"dropped":2,"lines":[2,3]}"#);
+        assert_eq!(
+            ring.json(&Audience::OWNER),
+            r#"{"dropped":2,"hidden":0,"lines":[2,3]}"#
+        );
     }
 }

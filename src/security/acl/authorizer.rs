@@ -103,6 +103,23 @@ impl Authorizer {
         is_granted || (!has_acls && self.allows_without_acls)
     }
 
+    /// Whether no resource of the type is denied. Only the names that ACLs mention can differ from the others.
+    pub fn allows_all(
+        &self,
+        acls: &AclSet,
+        caller: Caller<'_>,
+        operation: Operation,
+        resource: ResourceType,
+    ) -> bool {
+        let allows = |name: &str| self.allows(acls, caller, operation, resource, name);
+        let mut of_type = acls.iter().filter(|it| it.resource == resource);
+        allows(WILDCARD)
+            && of_type.all(|acl| match acl.pattern {
+                PatternType::Literal => allows(&acl.name),
+                PatternType::Prefixed => allows(&format!("{}\0", acl.name)),
+            })
+    }
+
     /// Whether the operation is allowed on at least one resource of the type (Kafka's `authorizeByResourceType`).
     pub fn allows_any(
         &self,

@@ -22,6 +22,7 @@ use super::SecurityError;
 use super::delegation::ActiveToken;
 pub use client::{ClientExchange, SaslClient};
 use credential::{ScramCredential, ScramMechanism};
+pub(crate) use kerberos::keep_replays_in;
 use ringmain_base::text::printable;
 pub use server::{SaslServer, ServerExchange};
 
@@ -113,7 +114,7 @@ pub struct LoginError {
     pub message: String,
     /// For the log.
     pub reason: String,
-    /// The name that was tried, if it is known.
+    /// Only the name of a user or token that exists. Any other may be a password in the wrong field.
     pub user: Option<String>,
 }
 
@@ -146,8 +147,8 @@ impl LoginError {
         )
     }
 
-    fn with_user(mut self, user: &str) -> Self {
-        self.user = (user.len() <= MAX_NAME_BYTES).then(|| printable(user));
+    fn with_user(mut self, known: Option<&str>) -> Self {
+        self.user = known.filter(|it| it.len() <= MAX_NAME_BYTES).map(printable);
         self
     }
 }

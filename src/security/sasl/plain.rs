@@ -9,7 +9,16 @@ use super::{Login, LoginError, MAX_NAME_BYTES, Mechanism, jaas};
 use crate::SecurityError;
 use ringmain_config::security::SecuritySettings;
 
-pub(super) const INVALID_PASSWORD: &str = "Authentication failed: Invalid username or password";
+pub(super) fn invalid_password(is_known_user: bool) -> LoginError {
+    let reason = match is_known_user {
+        true => "wrong password",
+        false => "unknown user",
+    };
+    LoginError {
+        reason: reason.to_owned(),
+        ..LoginError::public("Authentication failed: Invalid username or password")
+    }
+}
 
 /// Holds digests, so that the time of a comparison does not depend on a password's length.
 pub(super) struct Users(HashMap<String, Digest>);
@@ -38,6 +47,10 @@ impl Users {
         Ok(Self(users))
     }
 
+    pub fn has(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
     pub fn verify(&self, user: &str, password: &str) -> bool {
         let given = digest(&SHA256, password.as_bytes());
         let stored = self.0.get(user);
@@ -62,21 +75,12 @@ impl Users {
         let error = if password.is_empty() {
             LoginError::public("Authentication failed: password not specified")
         } else if !self.verify(user, password) {
-            let is_known = self.0.contains_key(user);
-            LoginError {
-                reason: if is_known {
-                    "wrong password"
-                } else {
-                    "unknown user"
-                }
-                .to_owned(),
-                ..LoginError::public(INVALID_PASSWORD)
-            }
+            invalid_password(self.has(user))
         } else if !authorization_id.is_empty() && authorization_id != user {
             LoginError::other_authorization_id()
         } else {
             return Ok(Login::of_user(user));
         };
-        Err(error.with_user(user))
+        Err(error.with_user(self.has(user).then_some(user)))
     }
 }

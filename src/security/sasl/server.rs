@@ -95,7 +95,8 @@ impl SaslServer {
         {
             return Ok(Login::of_user(user));
         }
-        Err(LoginError::public(plain::INVALID_PASSWORD).with_user(user))
+        let is_known = self.plain.iter().any(|it| it.has(user)) || self.scram.has_user(user);
+        Err(plain::invalid_password(is_known).with_user(is_known.then_some(user)))
     }
 
     /// For HTTP Bearer.
@@ -107,8 +108,8 @@ impl SaslServer {
         validated.map_err(oauth::invalid_token)
     }
 
-    /// For HTTP Negotiate. Blocks to read files.
-    pub fn check_ticket(&self, token: &[u8]) -> Result<Login, LoginError> {
+    /// For HTTP Negotiate. Also returns the server's token, which may be empty. Blocks to use files.
+    pub fn check_ticket(&self, token: &[u8]) -> Result<(Login, Vec<u8>), LoginError> {
         match &self.kerberos {
             Some(_) if token.len() > MAX_TOKEN_BYTES => Err(LoginError::public(too_long())),
             Some(server) => server.check_ticket(token),

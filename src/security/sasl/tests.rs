@@ -75,6 +75,8 @@ impl Fixture {
                 "listener.name.in.oauthbearer.sasl.oauthbearer.jwks.endpoint.url",
                 &format!("file:{}", path.display()),
             ),
+            ("sasl.oauthbearer.allow.unverified.issuer", "true"),
+            ("sasl.oauthbearer.allow.unverified.audience", "true"),
         ]);
         let fields = format!(r#"[name="{SCRAM_USER}",password={SCRAM_PASSWORD}]"#);
         let users =
@@ -148,7 +150,12 @@ fn passwords_log_in_and_a_refusal_does_not_tell_whether_the_user_exists() {
         );
         assert_eq!(wrong.message, unknown.message);
         assert_eq!(wrong.reason, "wrong password");
-        assert_eq!(unknown.user.unwrap(), r"no\u{1b}body");
+        assert_eq!((wrong.user.as_deref(), unknown.user), (Some(user), None));
+        let over_http = |user| fixture.server.check_password(user, "x").unwrap_err().user;
+        assert_eq!(
+            (over_http(user).as_deref(), over_http("x")),
+            (Some(user), None)
+        );
     }
 }
 

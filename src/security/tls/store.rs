@@ -6,7 +6,7 @@ use super::pem;
 use crate::SecurityError;
 use ringmain_base::text::printable;
 use ringmain_config::load::read_bytes;
-use ringmain_config::secrets::assigns_secret;
+use ringmain_config::secrets::{assigns_secret, without_credentials};
 use ringmain_config::security::SecuritySettings;
 
 pub(super) enum Content {
@@ -65,7 +65,10 @@ pub(super) fn read(
             "holds a secret instead of a path; look for a stray backslash at the end of the line";
         return Err(Origin::of_setting(settings, &location_key).error(sentence));
     }
-    let origin = Origin(format!("`{location_key_shown}` ({path})"));
+    let origin = Origin(format!(
+        "`{location_key_shown}` ({})",
+        without_credentials(path)
+    ));
     let bytes = match settings.sent_files() {
         Some(sent) => (sent.get(path).cloned()).ok_or_else(|| {
             io::Error::other("a link reads no files; give the PEM text in the setting instead")

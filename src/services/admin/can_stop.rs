@@ -21,13 +21,14 @@ use super::state::AdminState;
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::log::info;
-use ringmain_base::text::listed;
+use ringmain_base::text::{counted, listed};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::controller::stop_permit::{PermitRequest, StopPermit};
 use ringmain_config::Endpoint;
 use ringmain_engine::net::dialing::first_success;
 use ringmain_engine::net::duplex;
 use ringmain_engine::net::peer_login::PeerLoginError;
+use ringmain_observability::audience::Names;
 use ringmain_security::node::NodeSecurity;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,10 +67,10 @@ impl StopCheck {
     }
 }
 
-/// One result for each registered node.
-pub async fn check(state: &AdminState) -> Vec<StopCheck> {
+/// One result for each registered node. Its reasons name only `topics`.
+pub async fn check(state: &AdminState, topics: &Names) -> Vec<StopCheck> {
     match survey(state).await {
-        Ok(survey) => evaluate(&survey, partition_risks(&survey)),
+        Ok(survey) => evaluate(&survey, partition_risks(&survey), topics),
         Err(reason) => {
             let refuse = |node| StopCheck::new(node, vec![reason.clone()]);
             state.image().nodes().map(refuse).collect()
@@ -78,7 +79,11 @@ pub async fn check(state: &AdminState) -> Vec<StopCheck> {
 }
 
 /// Checks one node, and gives it the permit if it can stop. `None` if it is not registered.
-pub async fn reserve(state: &AdminState, reservation: &Reservation) -> Option<StopCheck> {
+pub async fn reserve(
+    state: &AdminState,
+    reservation: &Reservation,
+    topics: &Names,
+) -> Option<StopCheck> {
     let node = NodeId(reservation.node);
     state.image().nodes().find(|it| *it == node)?;
     let survey = match survey(state).await {
@@ -89,7 +94,7 @@ pub async fn reserve(state: &AdminState, reservation: &Reservation) -> Option<St
         true => Risks::new(),
         false => partition_risks(&survey),
     };
-    let check = (evaluate(&survey, risks).into_iter()).find(|it| it.node == node.0)?;
+    let check = (evaluate(&survey, risks, topics).into_iter()).find(|it| it.node == node.0)?;
     if !check.can_stop {
         return Some(check);
     }
@@ -260,7 +265,7 @@ fn partition_risks(survey: &Survey) -> Risks<'_> {
     risks
 }
 
-fn evaluate(survey: &Survey, risks: Risks<'_>) -> Vec<StopCheck> {
+fn evaluate(survey: &Survey, risks: Risks<'_>, topics: &Names) -> Vec<StopCheck> {
     let quorum = &survey.quorum;
     // A voter that is also a learner has a new disk, and has not replaced its old vote yet.
     let votes = |id: &&i32| survey.is_up(NodeId(**id)) && !quorum.learners.contains(id);
@@ -278,7 +283,9 @@ fn evaluate(survey: &Survey, risks: Risks<'_>) -> Vec<StopCheck> {
             ));
         }
         let risks = risks.get(&node).into_iter().flatten();
-        reasons.extend(risks.map(|(risk, partitions)| format!("{risk} {}", examples(partitions))));
+        reasons.extend(
+            risks.map(|(risk, partitions)| format!("{risk} {}", examples(partitions, topics))),
+        );
         let other = survey.permitted.filter(|it| *it != node);
         reasons.extend(other.map(|it| format!("node {it} has the permit to stop")));
         StopCheck::new(node, reasons)
@@ -286,8 +293,12 @@ fn evaluate(survey: &Survey, risks: Risks<'_>) -> Vec<StopCheck> {
     survey.image.nodes().map(check).collect()
 }
 
-fn examples(partitions: &[(&str, i32)]) -> String {
-    let named = partitions.iter().take(EXAMPLES_MAX);
-    let names = named.map(|(topic, index)| format!("{topic}-{index}"));
-    listed(names, partitions.len())
+fn examples(partitions: &[(&str, i32)], topics: &Names) -> String {
+    let visible = partitions.iter().filter(|(topic, _)| topics.has(topic));
+    let names = visible.map(|(topic, index)| format!("{topic}-{index}"));
+    let names: Vec<_> = names.take(EXAMPLES_MAX).collect();
+    match names.is_empty() {
+        true => counted(partitions.len() as u64, "partition"),
+        false => listed(names, partitions.len()),
+    }
 }

@@ -18,6 +18,7 @@ mod state;
 pub mod stats;
 mod status;
 mod status_body;
+mod status_filter;
 
 pub use state::{AdminState, MovedPartition};
 pub use status::{OfflinePartition, ShardStatus, Status};

@@ -9,7 +9,8 @@ use super::disks::{self, DiskStatus};
 use super::missing_records::MissingRecords;
 use super::placement::{self, CoresInUse, PoolStatus};
 use super::remote_problems::RemoteProblem;
-use super::{AdminState, Status};
+use super::{AdminState, Status, status_filter};
+use ringmain_observability::audience::Audience;
 use ringmain_observability::schema_registry::RegistryStatus;
 
 #[derive(Serialize)]
@@ -44,10 +45,11 @@ struct StatusBody {
 pub fn status_json(
     state: &AdminState,
     stop_checks: Option<Vec<StopCheck>>,
+    audience: &Audience,
 ) -> serde_json::Result<Vec<u8>> {
     let (pools, warnings) = placement::pools(state, None);
     let is_dedicated_controller = !state.has_broker_role();
-    serde_json::to_vec(&StatusBody {
+    let body = StatusBody {
         is_dedicated_controller,
         io_backend: state.metrics().node().io_backend(),
         brokers: is_dedicated_controller.then(|| BrokerRow::all(&state.image())),
@@ -62,5 +64,9 @@ pub fn status_json(
         disks: disks::list(state),
         cluster: state.cluster(),
         stop_checks,
-    })
+    };
+    match audience.sees_cluster && audience.topics.is_all() {
+        true => serde_json::to_vec(&body),
+        false => serde_json::to_vec(&status_filter::apply(serde_json::to_value(body)?, audience)),
+    }
 }

@@ -16,6 +16,7 @@ use ringmain_base::text::shortened;
 use ringmain_cluster::ControllerError;
 use ringmain_cluster::controller::links::{LinkCommand, check_none_stopped, no_link};
 use ringmain_cluster::links::{Link, LinkSpec};
+use ringmain_config::secrets::without_credentials;
 use ringmain_engine::broker::errors::controller_code;
 use ringmain_engine::broker::links::{LINK_API_NAME, LinkCall};
 use ringmain_protocol::link::LinkError;
@@ -106,7 +107,10 @@ impl Mirrors {
                     audit::changed(
                         caller,
                         LINK_API_NAME,
-                        format_args!("created link {name} from {}", spec.source),
+                        format_args!(
+                            "created link {name} from {}",
+                            without_credentials(&spec.source)
+                        ),
                     );
                 }
                 return Ok(Response::Report(report));

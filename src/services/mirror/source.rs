@@ -53,7 +53,8 @@ impl Access {
         let addresses: Vec<String> = spec
             .source
             .split(',')
-            .map(|it| it.trim().to_owned())
+            // A password before the host would appear in each error. It is never used.
+            .map(|it| it.rsplit('@').next().unwrap_or(it).trim().to_owned())
             .collect();
         for address in &addresses {
             host_of(address).map_err(explain)?;

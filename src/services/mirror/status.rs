@@ -11,6 +11,7 @@ use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::controller::links::select;
 use ringmain_cluster::links::{Mirror, Phase};
+use ringmain_config::secrets::without_credentials;
 use ringmain_observability::node_metrics::LinkMetrics;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -93,7 +94,7 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
     let sync = &shared.sync;
     let mut status = LinkStatus {
         name: runner.name.clone(),
-        source: link.spec.source.clone(),
+        source: without_credentials(&link.spec.source),
         source_cluster_id: link.source_cluster_id.clone(),
         excluded_topics: link.spec.topics.exclude.clone(),
         state: if link.is_closing {

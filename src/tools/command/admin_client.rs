@@ -1,5 +1,6 @@
 //! Requests to a broker's admin HTTP server, with the TLS and credentials of the profile or `--command-config`.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -13,10 +14,12 @@ use super::options::ConnectArgs;
 use super::{Failure, Target};
 use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
+use ringmain_security::admin_token::{self, AdminToken};
 use ringmain_security::tls::Https;
 
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
+#[derive(Clone)]
 pub struct AdminClient {
     /// As it was given.
     pub address: String,
@@ -27,15 +30,28 @@ pub struct AdminClient {
     config: CommandConfigArgs,
     connector: Connector,
     may_send_credentials: bool,
+    token: Option<AdminToken>,
 }
 
 impl AdminClient {
     /// `address` is from `--admin`: `HOST:PORT`, with or without a scheme.
     pub fn new(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
-        match connect.config.admin() == Some(address) {
+        let client = match connect.config.admin() == Some(address) {
             true => Self::with(address, connect.config.clone()),
             false => Self::with(address, connect.config.for_server("--admin")),
+        };
+        Ok(client?.with_token(token_of_variable()?.as_ref()))
+    }
+
+    /// The admin token of a node on this host. It never crosses the network unencrypted.
+    pub fn with_token(mut self, token: Option<&AdminToken>) -> Self {
+        let host = host_of(&self.origin);
+        let is_loopback =
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
+        if token.is_some() && (self.has_tls() || is_loopback) {
+            self.token = token.cloned();
         }
+        self
     }
 
     fn with(address: &str, config: CommandConfigArgs) -> Result<Self, Failure> {
@@ -55,6 +71,7 @@ impl AdminClient {
             tls: tls.transpose().map_err(Failure::usage)?,
             may_send_credentials: may_travel_to(&origin, &config),
             origin,
+            token: None,
             config,
             connector,
         })
@@ -142,10 +159,10 @@ impl AdminClient {
             authorization.map_err(|error| format!("cannot log in to {admin}: {error}"))?;
         let url = format!("{}{path}", self.origin);
         let response = match json {
-            None => authorized(agent.get(url), authorization).call(),
+            None => self.authorized(agent.get(url), authorization).call(),
             Some(json) => {
                 let request = agent.post(url).content_type("application/json");
-                authorized(request, authorization).send(json)
+                self.authorized(request, authorization).send(json)
             }
         };
         let what = json.map_or("status", |_| "response");
@@ -164,6 +181,20 @@ impl AdminClient {
             .read_to_vec()
             .map(|body| (status, body))
             .map_err(failed)
+    }
+
+    fn authorized<B>(
+        &self,
+        mut request: RequestBuilder<B>,
+        authorization: Option<String>,
+    ) -> RequestBuilder<B> {
+        if let Some(token) = &self.token {
+            request = request.header(admin_token::HEADER, token.text());
+        }
+        match authorization {
+            Some(authorization) => request.header("Authorization", authorization),
+            None => request,
+        }
     }
 
     fn explain(&self, error: &ureq::Error) -> String {
@@ -202,9 +233,14 @@ pub(super) fn split_address(address: &str) -> Option<(Option<bool>, &str)> {
     is_valid.then_some((has_tls, authority))
 }
 
-fn authorized<B>(request: RequestBuilder<B>, authorization: Option<String>) -> RequestBuilder<B> {
-    match authorization {
-        Some(authorization) => request.header("Authorization", authorization),
-        None => request,
-    }
+fn token_of_variable() -> Result<Option<AdminToken>, Failure> {
+    let Some(path) = std::env::var_os(admin_token::VARIABLE) else {
+        return Ok(None);
+    };
+    AdminToken::read(path.as_ref()).map_err(|error| {
+        Failure::usage(format!(
+            "cannot read the file in {}: {error}; run this as the node's user",
+            admin_token::VARIABLE
+        ))
+    })
 }

@@ -11,6 +11,8 @@ export const securedSettings = (directory: string, keystore: string) => ({
   "ssl.keystore.location": keystore,
   "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER",
   "sasl.oauthbearer.jwks.endpoint.url": writeKeySet(directory),
+  "sasl.oauthbearer.expected.issuer": "issuer",
+  "sasl.oauthbearer.expected.audience": "kafka",
   "listener.name.client.plain.sasl.jaas.config":
     'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin-secret" user_alice="alice-secret";',
   "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

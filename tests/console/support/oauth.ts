@@ -12,7 +12,7 @@ export function writeKeySet(directory: string): string {
 }
 
 export function tokenFor(sub: string): string {
-  const claims = { sub, exp: Math.floor(Date.now() / 1000) + 3600 };
+  const claims = { sub, iss: "issuer", aud: "kafka", exp: Math.floor(Date.now() / 1000) + 3600 };
   const signed = [KEY, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
   const signature = sign("sha256", Buffer.from(signed), { key: privateKey, dsaEncoding: "ieee-p1363" });
   return `${signed}.${signature.toString("base64url")}`;

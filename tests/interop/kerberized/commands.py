@@ -1,5 +1,6 @@
 """`ringmain serve --check`, and the client commands with each kind of client file."""
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -104,6 +105,20 @@ def admin_http(commands: Commands) -> None:
     # A ticket for the Kafka listener counts for nothing here.
     found = [status("admin"), status("app"), status("admin", "--service-name", "kafka")]
     assert found == ["200", "403", "401"], found
+
+
+def http_challenge_and_replay(commands: Commands) -> None:
+    """With --anyauth, curl sends a ticket only after a challenge."""
+    servers, kdc = commands.servers, commands.servers.kdc
+    curl = ["curl", "-sv", "--stderr", "-", "--noproxy", "*", "-o", "/dev/null"]
+    curl.append(f"http://{servers.hosts[0]}:{ADMIN_PORT}/metrics")
+    trace = kdc.run("env", f"KRB5CCNAME=FILE:{kdc.kinit('admin')}", *curl, "--anyauth", "-u", ":")
+    assert re.findall(r"< HTTP/1.1 (\d+)", trace) == ["401", "200"], trace
+    assert re.search(r"< www-authenticate: Negotiate \S+", trace), f"the server has no proof:\n{trace}"
+    (used,) = re.findall(r"> (Authorization: Negotiate \S+)", trace)
+    assert "< HTTP/1.1 401" in kdc.run(*curl, "-H", used)
+    servers.restart(1)
+    assert "< HTTP/1.1 401" in kdc.run(*curl, "-H", used)
 
 
 def renew_cached_ticket(commands: Commands) -> None:

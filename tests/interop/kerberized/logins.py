@@ -103,7 +103,7 @@ def other_services(kcat: Kcat) -> None:
         assert_refused(probe(servers, servers.kdc.kinit("app"), service=qualified(service)))
 
 
-def replay(kcat: Kcat) -> None:
+def replay(kcat: Kcat, restarts: bool = False) -> None:
     """Several times, since connections land on different cores."""
     servers, login = kcat.servers, KerberosLogin(PROXIED, cache=kcat.servers.kdc.kinit("app"))
     servers.proxy.handshake_version_max = 0
@@ -116,6 +116,8 @@ def replay(kcat: Kcat) -> None:
     # No key protects the options, so a cache of whole tokens would miss this one.
     changed = token.replace(MUTUAL_OPTIONS, NO_OPTIONS, 1)
     assert changed != token
+    if restarts:
+        servers.restart(1)
     for it in (token, changed) * 3:
         assert_refused(probe(servers, servers.kdc.new_cache(), port=PROXIED_PORT, first_token=it))
     kcat.topics(login)

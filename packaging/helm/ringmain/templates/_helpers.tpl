@@ -85,6 +85,11 @@ controller:
 {{- if (.Values.schemaRegistry | default dict).enabled }}8081{{ end -}}
 {{- end }}
 
+{{/* The brokers' ringmain.admin.security.listener, or empty. Without SASL, only INTERNAL always requires a certificate. */}}
+{{- define "ringmain.adminListener" -}}
+{{- if (.Values.admin | default dict).secured }}{{ if .Values.sasl.secretName }}CLIENT{{ else }}INTERNAL{{ end }}{{ end -}}
+{{- end }}
+
 {{/* Refuses values that the schema cannot. */}}
 {{- define "ringmain.validate" -}}
 {{- $brokers := int .Values.brokers.replicas -}}
@@ -97,6 +102,14 @@ controller:
 {{- end -}}
 {{- if and .Values.sasl.superUsers (not .Values.sasl.secretName) -}}
 {{- fail "sasl.superUsers needs sasl.secretName" -}}
+{{- end -}}
+{{- if include "ringmain.adminListener" . -}}
+{{- if not (or .Values.tls.secretName .Values.sasl.secretName) -}}
+{{- fail "admin.secured needs tls.secretName or sasl.secretName" -}}
+{{- end -}}
+{{- if and .Values.serviceMonitor.enabled (not .Values.serviceMonitor.secretName) -}}
+{{- fail "with admin.secured, Prometheus needs a log-in; set serviceMonitor.secretName" -}}
+{{- end -}}
 {{- end -}}
 {{- if and .Values.brokers.rackRequired (not .Values.brokers.rackLabel) -}}
 {{- fail "brokers.rackRequired needs brokers.rackLabel" -}}

@@ -39,6 +39,10 @@ controller.quorum.voters: {{ include "ringmain.voters" .root | quote }}
 ringmain.schema.registry.listen: ":{{ $registryPort }}"
 ringmain.schema.registry.security.listener: CLIENT
 {{- end }}
+{{- $adminListener := include "ringmain.adminListener" .root }}
+{{- if and $adminListener (eq .set.values "brokers") }}
+ringmain.admin.security.listener: {{ $adminListener }}
+{{- end }}
 {{- if $values.tls.secretName }}
 {{ include "ringmain.stores" . }}
 {{- range .set.listeners }}
@@ -79,7 +83,10 @@ authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 {{- include "ringmain.flatten" (dict "from" . "into" $settings "prefix" "") -}}
 {{- end -}}
 {{- $fixed := include "ringmain.fixedSettings" . | fromYaml -}}
-{{- $reserved := concat (keys $fixed) (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "log.dirs" "metadata.log.dir" "controller.quorum.bootstrap.servers" "ringmain.admin.listener" "ringmain.admin.security.listener") -}}
+{{- $reserved := concat (keys $fixed) (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "log.dirs" "metadata.log.dir" "controller.quorum.bootstrap.servers" "ringmain.admin.listener") -}}
+{{- if hasKey $settings "ringmain.admin.security.listener" -}}
+{{- fail "the chart manages ringmain.admin.security.listener; set admin.secured=true instead" -}}
+{{- end -}}
 {{- if .root.Values.sasl.secretName -}}
 {{- $reserved = append $reserved "ringmain.scram.initial.users" -}}
 {{- end -}}

@@ -95,6 +95,8 @@ spec:
             - {name: FIRST_NODE_ID, value: "{{ $set.firstNodeId }}"}
             - {name: NODES_DOMAIN, value: {{ include "ringmain.nodesDomain" $ | quote }}}
             - {name: LISTENERS, value: {{ join " " $set.listeners | quote }}}
+            {{- /* For the pre-stop hook and `cluster status`. */}}
+            - {name: RINGMAIN_ADMIN_TOKEN_FILE, value: /var/lib/ringmain/data/admin-token}
             {{- if not $.Values.controllers.enabled }}
             - {name: BROKER_VOTERS, value: "3"}
             {{- end }}

@@ -241,7 +241,8 @@ impl SaslSession {
         let mechanism = Mechanism::from_name(&request.mechanism);
         let Some((mechanism, exchange)) = mechanism.and_then(|it| Some((it, server.start(it)?)))
         else {
-            self.audit(&request.mechanism, None, "the mechanism is not enabled");
+            let name = mechanism.map_or("unknown", Mechanism::name);
+            self.audit(name, None, "the mechanism is not enabled");
             let error = ResponseError::UnsupportedSaslMechanism;
             let response = response.with_error_code(error.code());
             return Ok(Verdict::Fail(Some((error, encode(&header, &response)?))));

@@ -9,14 +9,16 @@
 //!   wrap(its choice, a name)      ->
 //! ```
 //!
-//! [`server`] accepts tickets and maps their principals by [`names`]; [`client`] presents those of [`tickets`].
+//! [`server`] accepts each token once ([`replays`]) and maps their principals by [`names`]; [`client`] presents those of [`tickets`].
 
 mod client;
 mod names;
+mod replays;
 mod server;
 mod tickets;
 
 pub(super) use client::{Client, Initiating};
+pub(crate) use replays::keep_replays_in;
 pub(super) use server::{Accepting, Server};
 
 use std::io;

@@ -1,15 +1,16 @@
 //! The side that accepts tickets. It needs its keytab, and never the KDC.
 
-use std::sync::{Arc, OnceLock};
+use std::io;
+use std::sync::Arc;
 
 use super::names::NameRules;
-use super::{HTTP_SERVICE, NO_SECURITY_LAYER, check_keytab_file, example_entry};
+use super::{HTTP_SERVICE, NO_SECURITY_LAYER, check_keytab_file, example_entry, replays};
 use crate::SecurityError;
 use crate::sasl::{Login, LoginError, Mechanism, ServerStep, jaas};
 use ringmain_config::kerberos::{KerberosLogin, TicketSource};
 use ringmain_config::security::SecuritySettings;
 use ringmain_io::gssapi::{
-    self, Accepted, Acceptor, Context, GssError, GssErrorKind, Mechanisms, MemoryFile,
+    self, Accepted, Acceptor, Context, GssError, GssErrorKind, Mechanisms, ReplayCache,
 };
 
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
@@ -18,7 +19,6 @@ pub(crate) struct Server {
     principal: String,
     keytab: String,
     rules: NameRules,
-    replays: &'static MemoryFile,
 }
 
 impl Server {
@@ -49,9 +49,10 @@ impl Server {
             principal,
             keytab: path,
             rules,
-            replays: replay_cache().map_err(refuse)?,
         };
-        this.acceptor(&this.principal, Mechanisms::Kerberos)
+        // A check of the settings writes nothing.
+        let unused = ReplayCache::in_memory().map_err(|it| refuse(without_memory_file(it)))?;
+        this.acceptor(&this.principal, Mechanisms::Kerberos, &unused)
             .map_err(refuse)?;
         Ok(this)
     }
@@ -60,20 +61,26 @@ impl Server {
         Accepting::Ticket(Arc::clone(self))
     }
 
-    /// For HTTP Negotiate, with the host and realm of the listener's principal. Blocks.
-    pub fn check_ticket(&self, token: &[u8]) -> Result<Login, LoginError> {
+    /// For HTTP Negotiate, with the host and realm of the listener's principal. Also returns this side's proof, if the
+    /// client wants one. Blocks.
+    pub fn check_ticket(&self, token: &[u8]) -> Result<(Login, Vec<u8>), LoginError> {
         let (_, host_and_realm) = (self.principal.split_once('/'))
             .ok_or_else(|| refusal("the listener's principal has no host"))?;
         let principal = format!("{HTTP_SERVICE}/{host_and_realm}");
-        let (_, login) = self.accept(token, &principal, Mechanisms::KerberosOrSpnego)?;
-        Ok(login)
+        let (accepted, login) = self.accept(token, &principal, Mechanisms::KerberosOrSpnego)?;
+        Ok((login, accepted.reply))
     }
 
     /// With the principal named, tickets for other services in the keytab are refused.
-    fn acceptor(&self, principal: &str, mechanisms: Mechanisms) -> Result<Acceptor, String> {
+    fn acceptor(
+        &self,
+        principal: &str,
+        mechanisms: Mechanisms,
+        replays: &ReplayCache,
+    ) -> Result<Acceptor, String> {
         let keytab = &self.keytab;
         check_keytab_file(keytab)?;
-        Acceptor::acquire(principal, keytab, self.replays, mechanisms).map_err(|error| {
+        Acceptor::acquire(principal, keytab, replays, mechanisms).map_err(|error| {
             format!(
                 "the keytab {keytab} has no key of {principal} ({error}); `klist -k {keytab}` lists its principals"
             )
@@ -90,14 +97,15 @@ impl Server {
         if token.is_empty() {
             return Err(refusal("the first token is empty"));
         }
-        let accepted = self
-            .acceptor(principal, forms)
-            .map_err(refusal)?
-            .accept(token);
-        let accepted = accepted.map_err(|error| self.explain(&error, principal))?;
+        let accepted = replays::record(|cache| {
+            let acceptor = self.acceptor(principal, forms, cache).map_err(refusal)?;
+            (acceptor.accept(token)).map_err(|error| self.explain(&error, principal))
+        });
+        let accepted = accepted.map_err(|it| refusal(without_memory_file(it)))??;
         let name = self.rules.apply(&accepted.client).map_err(|problem| {
             let reason = format!("{problem}; add a rule for it to {RULES}");
-            with_cause(reason, "no rule maps the principal to a user").with_user(&accepted.client)
+            with_cause(reason, "no rule maps the principal to a user")
+                .with_user(Some(&accepted.client))
         })?;
         Ok((accepted, Login::of_user(&name)))
     }
@@ -134,13 +142,8 @@ impl Server {
     }
 }
 
-/// One for the process: several listeners may have the same principal, and a reload must not forget.
-fn replay_cache() -> Result<&'static MemoryFile, String> {
-    static CACHE: OnceLock<MemoryFile> = OnceLock::new();
-    let file = MemoryFile::new(&[]).map_err(|error| {
-        format!("the replay cache cannot be made: {error}; allow the system call memfd_create")
-    })?;
-    Ok(CACHE.get_or_init(|| file))
+fn without_memory_file(error: io::Error) -> String {
+    format!("the replay cache cannot be made: {error}; allow the system call memfd_create")
 }
 
 fn refusal(reason: impl Into<String>) -> LoginError {

@@ -40,10 +40,12 @@ impl<'a> InitialResponse<'a> {
     pub fn authorize(&self, login: Login) -> Result<Login, LoginError> {
         let subject = login.principal.strip_prefix("User:").unwrap_or_default();
         match &self.authorization_id {
-            Some(id) if id != subject => Err(LoginError::public(printable(&format!(
-                "Authentication failed: Client requested an authorization id ({id}) that is different from the token's principal name ({subject})"
-            )))
-            .with_user(subject)),
+            Some(id) if id != subject => Err(LoginError {
+                message: printable(&format!(
+                    "Authentication failed: Client requested an authorization id ({id}) that is different from the token's principal name ({subject})"
+                )),
+                ..LoginError::other_authorization_id().with_user(Some(subject))
+            }),
             _ => Ok(login),
         }
     }

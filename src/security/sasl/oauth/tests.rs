@@ -7,6 +7,11 @@ use super::{TokenSource, Validator, jwks};
 use crate::SecurityError;
 use ringmain_config::security::SecuritySettings;
 
+const UNVERIFIED: [(&str, &str); 2] = [
+    ("allow.unverified.issuer", "true"),
+    ("allow.unverified.audience", "true"),
+];
+
 /// The keys are given without `sasl.oauthbearer.`.
 fn settings(entries: &[(&str, &str)]) -> SecuritySettings {
     let entry = |(key, value): &(&str, &str)| match *key {
@@ -23,7 +28,12 @@ fn settings(entries: &[(&str, &str)]) -> SecuritySettings {
 
 fn load(issuer: &MockHttp, more: &[(&str, &str)]) -> Result<Validator, SecurityError> {
     let validator = Validator::load(&settings(
-        &[&[("jwks.endpoint.url", &*issuer.url())], more].concat(),
+        &[
+            &[("jwks.endpoint.url", &*issuer.url())][..],
+            &UNVERIFIED,
+            more,
+        ]
+        .concat(),
     ))?;
     validator.fetch_keys(true)?;
     Ok(validator)
@@ -188,8 +198,14 @@ fn claims_are_checked() {
             .map_or_else(|it| it, |it| it.principal);
         assert!(outcome.contains(expected), "{claims}: {outcome}");
     }
-    let unexpected = load(&issuer, &[]).unwrap().validate(&key.sign(&good));
-    assert!(unexpected.unwrap_err().contains("expected.audience"));
+    for claim in ["issuer", "audience"] {
+        let opt_out = format!("allow.unverified.{claim}");
+        let refusal = load(&issuer, &[(&opt_out, "false")]).err().unwrap();
+        assert!(
+            refusal.0.contains(&format!("expected.{claim}")),
+            "{refusal}"
+        );
+    }
     let any_audience = load(&issuer, &[("allow.unverified.audience", "true")]).unwrap();
     assert!(any_audience.validate(&key.sign(&good)).is_ok());
     let any_issuer = load(&issuer, &[]).unwrap();
@@ -222,7 +238,7 @@ fn withdrawn_keys_stop_working_after_the_refresh_interval_or_a_change_of_the_fil
     let url = format!("file://{}", file.path().display());
     let validators = [
         load(&issuer, &[("jwks.endpoint.refresh.ms", "30")]).unwrap(),
-        Validator::load(&settings(&[("jwks.endpoint.url", &url)])).unwrap(),
+        load(&issuer, &[("jwks.endpoint.url", &url)]).unwrap(),
     ];
     assert!(
         validators

@@ -13,6 +13,9 @@ use ringmain_config::security::SecuritySettings;
 /// Bounds the work for a token that names no key.
 const MAX_KEYS_TRIED: usize = 4;
 
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+
 pub(crate) struct Validator {
     keys: KeyStore,
     /// Its algorithm is replaced for each token.
@@ -30,24 +33,21 @@ impl Validator {
         rules.leeway = skew
             .unwrap_or_default()
             .min(jsonwebtoken::get_current_timestamp() / 2);
-        if let Some(issuer) = settings.get("sasl.oauthbearer.expected.issuer") {
+        let keys = KeyStore::load(settings)?;
+        let (issuer, audiences) = (settings.get(ISSUER), settings.list(AUDIENCE));
+        check_expectations(settings, issuer.is_some(), !audiences.is_empty())?;
+        if let Some(issuer) = issuer {
             rules.set_issuer(&[issuer]);
             rules.required_spec_claims.insert("iss".into());
         }
-        // Without an expected audience, a token that has one is refused unless that is allowed.
-        let audiences = settings.list("sasl.oauthbearer.expected.audience");
-        if !audiences.is_empty() {
+        rules.validate_aud = !audiences.is_empty();
+        if rules.validate_aud {
             rules.set_audience(&audiences);
             rules.required_spec_claims.insert("aud".into());
-        } else if settings
-            .get("sasl.oauthbearer.allow.unverified.audience")
-            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        {
-            rules.validate_aud = false;
         }
         let subject_claim = settings.get("sasl.oauthbearer.sub.claim.name");
         Ok(Self {
-            keys: KeyStore::load(settings)?,
+            keys,
             rules,
             subject_claim: subject_claim.unwrap_or("sub").to_owned(),
         })
@@ -106,6 +106,36 @@ impl Validator {
         // The issuer may have rotated its keys, with or without a new key id.
         self.keys.request_refresh();
         Err(reason.to_owned())
+    }
+}
+
+/// A provider signs the tokens of all its tenants and services with the same keys. So, as from Kafka 4.4 on, a listener
+/// must name its issuer and its audience, or opt out of each.
+fn check_expectations(
+    settings: &SecuritySettings,
+    has_issuer: bool,
+    has_audience: bool,
+) -> Result<(), SecurityError> {
+    let mut advice = Vec::new();
+    for (is_set, key, claim) in [
+        (has_issuer, ISSUER, "issuer"),
+        (has_audience, AUDIENCE, "audience"),
+    ] {
+        let opt_out = format!("sasl.oauthbearer.allow.unverified.{claim}");
+        let is_allowed = (settings.get(&opt_out)).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        if !is_set && !is_allowed {
+            advice.push(format!(
+                "set {} to the tokens' {claim}, or {opt_out}=true to accept any",
+                settings.name_of(key)
+            ));
+        }
+    }
+    match advice.is_empty() {
+        true => Ok(()),
+        false => Err(SecurityError(format!(
+            "OAUTHBEARER would accept tokens that are meant for others; {}",
+            advice.join("; ")
+        ))),
     }
 }
 

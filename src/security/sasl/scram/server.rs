@@ -62,6 +62,12 @@ impl Credentials {
         stored.map_or((decoy, false), |it| (it, true))
     }
 
+    /// With any mechanism.
+    pub fn has_user(&self, user: &str) -> bool {
+        let found = ScramMechanism::ALL.map(|it| (self.lookup)(user, it));
+        found.iter().any(Option::is_some)
+    }
+
     pub fn verify_password(&self, mechanism: ScramMechanism, user: &str, password: &str) -> bool {
         let (credential, is_known) = self.find(mechanism, user);
         let salted = mechanism.salt_password(password, &credential.salt, credential.iterations);
@@ -83,8 +89,10 @@ impl Credentials {
             )
         })?;
         let user = first.user;
+        let is_user = self.has_user(&user);
+        let known = is_user.then_some(&*user);
         if first.authorization_id.is_some_and(|it| it != user) {
-            return Err(LoginError::other_authorization_id().with_user(&user));
+            return Err(LoginError::other_authorization_id().with_user(known));
         }
         let (credential, account) = match (first.is_delegation_token, &self.tokens) {
             (false, _) => match self.find(mechanism, &user) {
@@ -95,13 +103,14 @@ impl Credentials {
                 Ok((token, credential)) => (credential, Account::Token(token)),
                 Err(reason) => (self.decoy(mechanism, &user), Account::Missing(reason)),
             },
-            (true, None) => return Err(refuse(mechanism, NO_TOKENS).with_user(&user)),
+            (true, None) => return Err(refuse(mechanism, NO_TOKENS).with_user(known)),
         };
         let nonce = format!("{}{server_nonce}", first.nonce);
         let salt = STANDARD.encode(&credential.salt);
         let challenge = format!("r={nonce},s={salt},i={}", credential.iterations);
         let challenged = Challenged {
             mechanism,
+            is_known: is_user || matches!(account, Account::Token(_)),
             user,
             credential,
             account,
@@ -125,6 +134,8 @@ enum Account {
 pub struct Challenged {
     mechanism: ScramMechanism,
     user: String,
+    /// Whether `user` is the name of a user or the id of a valid token.
+    is_known: bool,
     credential: ScramCredential,
     account: Account,
     client_nonce: String,
@@ -138,7 +149,8 @@ impl Challenged {
     /// Takes the client's final message and returns the server's. As in Kafka, a failure is not an `e=` message.
     pub fn verify(self, message: &str) -> Result<(String, Login), LoginError> {
         let mechanism = self.mechanism;
-        let refuse = |reason| refuse(mechanism, reason).with_user(&self.user);
+        let known = self.is_known.then_some(&*self.user);
+        let refuse = |reason| refuse(mechanism, reason).with_user(known);
         let last = ClientFinal::parse(message).filter(|it| it.proof.len() == mechanism.key_bytes());
         let last =
             last.ok_or_else(|| refuse("the final SCRAM message is malformed or too long"))?;
