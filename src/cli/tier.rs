@@ -23,6 +23,7 @@ use ringmain_tools::output::{Consent, print_json, print_lines, print_result};
 const STATUS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// For a request that reads much of the store.
 const LONG_TIMEOUT_MIN: Duration = Duration::from_secs(3600);
+const SILENCE: &str = "It may still run: one that cannot reach the object store looks stopped.";
 
 /// Inspect tiered storage, and restore topics from it.
 #[derive(Debug, Args)]
@@ -107,7 +108,8 @@ struct VerifyArgs {
 /// Let retention delete the objects that were restored from another cluster.
 ///
 /// That cluster must be gone for good, and no other cluster may have restored the same topics. It is refused
-/// while that cluster runs, and if it has uploaded records that the restored topics lack.
+/// while that cluster writes to the store, and if it has uploaded records that the restored topics lack. A cluster that
+/// cannot reach the store looks stopped, so you must confirm that it is gone.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -116,7 +118,7 @@ struct AdoptArgs {
     /// The former cluster's id, which `tier status` shows
     #[arg(allow_hyphen_values = true)]
     cluster_id: String,
-    /// Do not ask for confirmation
+    /// Confirm that the former cluster is gone for good; needed without a terminal
     #[arg(long, short = 'y')]
     yes: bool,
     #[command(flatten)]
@@ -315,11 +317,15 @@ fn verify_partition<'a>(
 fn adopt(args: &AdoptArgs) -> Result<(), Failure> {
     let (admin, id) = (args.node.admin()?, printable(&args.cluster_id));
     let question = || {
-        format!("Cluster {id} will lose the objects that this one deletes. Is it gone for good?")
+        format!(
+            "Cluster {id} will lose the objects that this one deletes. {SILENCE} Is it gone for good?"
+        )
     };
-    admin
-        .target(args.node.connect.timeout)
-        .confirm(args.yes, question, "nothing was changed")?;
+    admin.target(args.node.connect.timeout).confirm(
+        Consent::required_unless(args.yes),
+        question,
+        "nothing was changed",
+    )?;
     let request = AdoptRequest {
         cluster_id: args.cluster_id.clone(),
     };
@@ -334,7 +340,9 @@ fn adopt(args: &AdoptArgs) -> Result<(), Failure> {
 fn claim(args: &ClaimArgs) -> Result<(), Failure> {
     let admin = args.node.admin()?;
     let question = || {
-        "What another copy of this cluster has uploaded to its partitions will be deleted. Is that copy gone for good?".to_owned()
+        format!(
+            "What another copy of this cluster has uploaded to its partitions will be deleted. {SILENCE} Is that copy gone for good?"
+        )
     };
     admin.target(args.node.connect.timeout).confirm(
         Consent::required_unless(args.yes),

@@ -64,7 +64,7 @@ pub enum MetadataEntry {
         id: TopicId,
         changes: Vec<PartitionChange>,
     },
-    /// The controller's static settings that elections depend on, which hold for all nodes from now on. It also
+    /// The static settings that elections depend on, which hold for all nodes from now on. It also
     /// carries what older releases must preserve without knowing it, such as the permit to stop.
     ElectionDefaultsSet(Overrides),
     /// An ACL, a SCRAM credential, a quota or a delegation token.

@@ -31,7 +31,7 @@ pub mod tiers;
 mod topics;
 
 pub(crate) use reassignment::Reassignment;
-pub(crate) use replication::CONTROLLER_SETTINGS;
+pub(crate) use replication::{CONTROLLER_SETTINGS, FLUSH_MESSAGES, UNCLEAN_ELECTION};
 pub use replication::{
     DEFAULT_REPLICATION_FACTOR, DELETE_TOPIC_ENABLE, ELECTION_SETTINGS, MIN_IN_SYNC, NO_LEADER,
     NUM_PARTITIONS, PartitionChange, Registration, ReplicaStates,

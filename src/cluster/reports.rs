@@ -50,14 +50,18 @@ pub struct ReplicaReport {
     /// Of the partitions without a leader, with the leader epoch in which they have none.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
     /// On a disk that is full or stalled, while another disk of the node is not. Earlier releases neither send nor read
-    /// it, so nothing may follow it in a frame.
+    /// it, so only such fields may follow it in a frame.
     #[serde(deserialize_with = "trailing")]
     pub unwritable: Vec<PartitionKey>,
 }
 
 /// Postcard ignores bytes after a value, and fails for one that is not there.
-fn trailing<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<PartitionKey>, D::Error> {
-    Ok(Vec::deserialize(deserializer).unwrap_or_default())
+pub(crate) fn trailing<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// The replicas that their nodes report as [damaged](ReplicaReport::damaged). The image does not show them.

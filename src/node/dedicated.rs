@@ -42,6 +42,11 @@ impl DedicatedController {
             () = signals.next() => return Ok(()),
         };
         self.state.set_image(Arc::clone(&image));
+        let image = tokio::select! {
+            biased;
+            image = self.defaults.wait_until_usable(image, &self.quorum, &self.security, &self.state) => image,
+            () = signals.next() => return Ok(()),
+        };
         let data_dir = &self.config.data_dir;
         let previous_epoch = clean_stop::take(data_dir).map_err(|error| {
             let path = data_dir.display();

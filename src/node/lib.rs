@@ -55,7 +55,6 @@ use ringmain_cluster::reports::Incarnation;
 use ringmain_cluster::store::{RealFiles, SnapshotPolicy, read_image};
 use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::ClusterConfig;
-use ringmain_engine::shard::broker_config;
 use ringmain_io::open_files::OpenFiles;
 use ringmain_observability::MetricsRegistry;
 use ringmain_security::node::NodeSecurity;
@@ -112,7 +111,8 @@ impl Node {
             Err(problem) => problems.push(problem),
         }
         match stored_config(&config) {
-            Ok(stored) => problems.extend(NodeSecurity::problems(&stored)),
+            Ok((_, Some(conflict))) => problems.push(conflict),
+            Ok((stored, None)) => problems.extend(NodeSecurity::problems(&stored)),
             Err(error) => problems.push(message(error)),
         }
         problems
@@ -134,7 +134,12 @@ impl Node {
         let dirs = HeldDirs::open(&config)?;
         config.data_dir = dirs.metadata_dir.clone();
         // Before the quorum is opened, so that a refused start migrates nothing.
-        let security = NodeSecurity::load(&stored_config(&config)?)
+        let (stored, conflict) = stored_config(&config)?;
+        // In a cluster, the dynamic setting may have been deleted since.
+        if let Some(conflict) = conflict.filter(|_| !config.cluster().is_clustered()) {
+            return Err(NodeError::Config(conflict));
+        }
+        let security = NodeSecurity::load(&stored)
             .map(Arc::new)
             .map_err(|error| NodeError::Config(error.0))?;
         security.use_data_dir(&config.data_dir);
@@ -353,22 +358,18 @@ fn open_quorum(
     Quorum::open(RealFiles, settings, Duration::ZERO).map_err(NodeError::run)
 }
 
-/// The configuration under what was set while the broker ran, unless the stored metadata rules out its role. Opening the quorum reports whatever cannot be read.
-fn stored_config(config: &BrokerConfig) -> Result<BrokerConfig, NodeError> {
+/// The configuration with the stored dynamic settings for the listeners, and why they conflict with the file, if they do.
+/// Fails if the stored metadata rules out the node's role. Opening the quorum reports whatever cannot be read.
+fn stored_config(config: &BrokerConfig) -> Result<(BrokerConfig, Option<String>), NodeError> {
     let identity = read_identity(&config.data_dir).ok().flatten();
+    let mut stored = config.clone();
     let Some(image) = identity.and_then(|it| read_image(&config.data_dir, &it.cluster_id).ok())
     else {
-        return Ok(config.clone());
+        return Ok((stored, None));
     };
     if !config.has_broker_role() {
         check_controller_role(&image, config.node_id).map_err(NodeError::Config)?;
     }
-    broker_config(&image, config).map_err(|problems| {
-        let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        NodeError::Config(format!(
-            "the configuration does not fit what was set while the broker ran: {}; change the file, start, \
-                 and then alter the other",
-            problems.join("; ")
-        ))
-    })
+    stored.settings = settings::layers(config, &image);
+    Ok((stored, settings::conflict(config, &image)))
 }

@@ -78,12 +78,22 @@ impl Lifecycle {
                 self.defaults.watch(),
             ));
         }
-        let (image, directory_id) = tokio::select! {
+        let (stored, directory_id) = tokio::select! {
             joined = self.quorum.wait_for(|it| it.joined.clone()) => joined,
             () = signals.next() => return Ok(()),
             never = self.listeners.refuse_clients() => match never {},
         };
-        self.state.set_image(Arc::clone(&image));
+        self.state.set_image(Arc::clone(&stored));
+        let (quorum, security, state) = (&self.quorum, &self.security, &self.state);
+        let image = tokio::select! {
+            biased;
+            image = self.defaults.wait_until_usable(Arc::clone(&stored), quorum, security, state) => image,
+            () = signals.next() => return Ok(()),
+            never = self.listeners.refuse_clients() => match never {},
+        };
+        let deleted = stored.topics_gone_in(&image).map(|it| it.id);
+        Arc::make_mut(&mut self.deleted_topics).extend(deleted);
+        drop(stored);
         let heartbeats = tiering::prepare(self.state.bucket(), &self.config, &image)
             .map_err(NodeError::Config)?;
         let data_dir = self.config.data_dir.clone();

@@ -5,15 +5,42 @@ use std::time::Duration;
 
 use ringmain_base::log::warn;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use ringmain_base::TopicId;
 use ringmain_base::sync::lock;
 use ringmain_cluster::{ControllerContext, Defaults, MetadataImage};
 use ringmain_config::network::ConnectionLimits;
-use ringmain_config::{BrokerConfig, BrokerSettings, Entries, TopicDefaults, alter, flush};
+use ringmain_config::{
+    BrokerConfig, BrokerSettings, Entries, Problem, TopicDefaults, alter, flush,
+};
 use ringmain_engine::net::connection_quotas::ConnectionQuotas;
 use ringmain_engine::shard::broker_config;
+use ringmain_observability::rate_limit::RateLimit;
 use ringmain_protocol::versions;
+use ringmain_security::node::NodeSecurity;
+use ringmain_services::admin::AdminState;
+use ringmain_services::quorum_thread::QuorumLink;
+
+/// The file's settings under the dynamic ones, whether or not they fit each other.
+pub(super) fn layers(config: &BrokerConfig, image: &MetadataImage) -> BrokerSettings {
+    BrokerSettings {
+        static_entries: config.settings.static_entries.clone(),
+        dynamic_default_entries: image.broker_default_overrides().clone(),
+        dynamic_broker_entries: image.broker_overrides(config.node_id).clone(),
+    }
+}
+
+/// Why the file and the dynamic settings do not fit each other, if so.
+pub(super) fn conflict(config: &BrokerConfig, image: &MetadataImage) -> Option<String> {
+    let problems = broker_config(image, config).err()?;
+    let problems: Vec<String> = problems.iter().map(Problem::to_string).collect();
+    Some(format!(
+        "the configuration does not fit what was set while the broker ran: {}; change the file, start, \
+         and then alter the other",
+        problems.join("; ")
+    ))
+}
 
 pub(super) async fn update_connection_limits(
     quotas: &Arc<ConnectionQuotas>,
@@ -53,14 +80,57 @@ impl InForce {
 
     /// Returns the broker settings now in force.
     pub(super) fn apply(&self, image: &MetadataImage) -> Option<BrokerSettings> {
-        // Settings that no longer fit each other are reported by the shards.
-        let config = broker_config(image, &self.config).ok()?;
+        let Ok(config) = broker_config(image, &self.config) else {
+            // The shards report that. The listeners must not return to the file's certificates and users because of it.
+            let layers = layers(&self.config, image);
+            if *self.settings.borrow() != layers {
+                self.settings.send_replace(layers);
+            }
+            return None;
+        };
         *lock(&self.topic_defaults) = config.topic_defaults.clone();
         if *self.settings.borrow() != config.settings {
             self.settings.send_replace(config.settings.clone());
             self.warn_of_misfits(&config);
         }
         Some(config.settings)
+    }
+
+    /// Keeps a node of a cluster from registering while it cannot use its dynamic settings, so that others lead its
+    /// partitions. The stored `image` may be outdated, so it follows the quorum meanwhile. Returns the image to start with.
+    pub(super) async fn wait_until_usable(
+        &self,
+        mut image: Arc<MetadataImage>,
+        quorum: &QuorumLink,
+        security: &NodeSecurity,
+        state: &AdminState,
+    ) -> Arc<MetadataImage> {
+        const HEALTH_PART: &str = "settings";
+        const POLL_INTERVAL: Duration = Duration::from_millis(200);
+        let warnings = RateLimit::<1, 30>::new();
+        while self.config.cluster().is_clustered()
+            && let Some(problem) =
+                conflict(&self.config, &image).or_else(|| Some(security.trust_problem()?.0))
+        {
+            let reason = format!(
+                "waiting for usable dynamic settings: {problem}. To delete one, run `ringmain config unset KEY --broker {} \
+                 --bootstrap-controller HOST:PORT`",
+                self.config.node_id
+            );
+            state.health().set(HEALTH_PART, &reason);
+            if warnings.allows() {
+                warn!("not ready, {reason}");
+            }
+            sleep(POLL_INTERVAL).await;
+            let newest = quorum.wait_for(|it| it.unpublished.clone()).await;
+            if newest.version() > image.version() {
+                self.apply(&newest);
+                state.set_image(Arc::clone(&newest));
+                image = newest;
+            }
+        }
+        state.health().clear(HEALTH_PART);
+        image
     }
 
     /// Dynamic settings were checked against a host that may have changed since, or against another node.

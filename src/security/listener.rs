@@ -1,5 +1,7 @@
 //! The certificates and users of one listener, which can be replaced while it serves.
 
+mod fallback;
+
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use ringmain_config::security::{SecurityProtocol, SecuritySettings};
 
 /// Of a request before log-in, unless `sasl.server.max.receive.size` is set. Kafka's default is eight times as much.
 const LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
+pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
 pub struct ListenerSecurity {
     name: String,
@@ -43,8 +46,13 @@ pub struct Loaded {
     pub login_frame_bytes_max: usize,
     /// Those in force. TLS and SASL lag behind them while they cannot be loaded.
     settings: Arc<SecuritySettings>,
+    /// What `settings` were taken from.
+    layers: Arc<BrokerSettings>,
     tls_fingerprint: Option<[u8; 32]>,
     sasl_settings: Option<Arc<SecuritySettings>>,
+    /// Why the dynamic settings that decide whom it trusts have been [unusable](fallback) since startup.
+    tls_problem: Option<SecurityError>,
+    sasl_problem: Option<SecurityError>,
 }
 
 impl ListenerSecurity {
@@ -68,11 +76,13 @@ impl ListenerSecurity {
         if this.protocol != SecurityProtocol::Plaintext {
             this.replace(this.with_settings(settings));
         }
-        problems.extend(this.update_tls().err());
+        if let Err(problem) = this.update_tls() {
+            problems.extend(this.fall_back_tls(problem).err());
+        }
         match this.with_new_sasl(&this.current()) {
             Ok(Some(loaded)) => this.replace(loaded),
             Ok(None) => {}
-            Err(problem) => problems.push(problem),
+            Err(problem) => problems.extend(this.fall_back_sasl(problem).err()),
         }
         this
     }
@@ -93,8 +103,11 @@ impl ListenerSecurity {
             failure_delay: Duration::ZERO,
             login_frame_bytes_max: LOGIN_FRAME_BYTES_MAX,
             settings: Arc::new(SecuritySettings::of_client(Default::default())),
+            layers: Arc::default(),
             tls_fingerprint: None,
             sasl_settings: None,
+            tls_problem: None,
+            sasl_problem: None,
         };
         Self {
             name: SecurityProtocol::Plaintext.to_string(),
@@ -183,7 +196,14 @@ impl ListenerSecurity {
             }
         };
         // TLS first: SASL may wait for an OAuth issuer.
-        report("certificates", self.update_tls());
+        let tls = self.update_tls();
+        if let Err(problem) = &tls
+            && self.current().tls_problem.is_some()
+        {
+            // The trust store may be usable by now, while the key store is not.
+            let _ = self.fall_back_tls(problem.clone());
+        }
+        report("certificates", tls);
         report("SASL settings", self.update_sasl());
         *last_failures = failures;
     }
@@ -214,6 +234,7 @@ impl ListenerSecurity {
             failure_delay: Duration::from_millis(delay_ms.unwrap_or(0)),
             login_frame_bytes_max: frame_bytes.unwrap_or(LOGIN_FRAME_BYTES_MAX),
             settings: Arc::new(settings),
+            layers: Arc::new(broker.clone()),
             ..Loaded::clone(&self.current())
         }
     }
@@ -232,6 +253,7 @@ impl ListenerSecurity {
             tls: Some(Arc::new(server)),
             peer_tls: client.transpose()?.map(Arc::new),
             tls_fingerprint,
+            tls_problem: None,
             ..before.clone()
         }))
     }
@@ -252,6 +274,7 @@ impl ListenerSecurity {
             sasl: Some(Arc::new(server)),
             peer_sasl: client.transpose()?.map(Arc::new),
             sasl_settings: Some(Arc::clone(settings)),
+            sasl_problem: None,
             ..before.clone()
         }))
     }
@@ -326,6 +349,30 @@ mod tests {
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect(),
         )
+    }
+
+    #[test]
+    fn unusable_dynamic_sasl_settings_admit_nobody_until_they_are_deleted() {
+        let mut file = with_new_certificate("PLAIN");
+        let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_former=\"secret\";";
+        let key = "listener.name.sasl_ssl.plain.sasl.jaas.config";
+        file.static_entries.insert(key.into(), users.into());
+        let mut stored = file.clone();
+        // Nothing names the issuer's keys.
+        let dynamic = [("sasl.enabled.mechanisms".into(), "OAUTHBEARER".into())];
+        stored.dynamic_broker_entries = dynamic.into();
+        let (lookup, mut problems) = (Arc::new(|_: &str, _| None), Vec::new());
+        let listener =
+            ListenerSecurity::load(&stored, "SASL_SSL", None, lookup, None, &mut problems);
+        assert_eq!(problems, []);
+        let admits = || {
+            let sasl = listener.current().sasl.clone().unwrap();
+            sasl.check_password("former", "secret").is_ok()
+        };
+        listener.reload(None);
+        assert!(!admits() && listener.trust_problem().is_some());
+        listener.reload(Some(&file));
+        assert!(admits() && listener.trust_problem().is_none());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::acl::{Authorizer, CLUSTER, Caller, Operation, ResourceType, Rules};
 use super::admin_token::{self, AdminToken};
 use super::delegation::TokenAuthority;
 use super::image::SecurityImage;
-use super::listener::ListenerSecurity;
+use super::listener::{CONTROLLER_MECHANISM, ListenerSecurity};
 use super::peer_denials::PeerDenials;
 use super::quota::buckets::QuotaBuckets;
 use super::sasl::credential::{
@@ -146,7 +146,7 @@ impl NodeSecurity {
             .controller_listener
             .and(config.controller_listener_name())
         {
-            this.controller = load(&name, Some("sasl.mechanism.controller.protocol"), None);
+            this.controller = load(&name, Some(CONTROLLER_MECHANISM), None);
             this.has_anonymous_peers = !config.has_controller_role()
                 && this.controller.has_only_anonymous_callers()
                 && (this.authorizer.as_ref()).is_some_and(|it| !it.is_super_user(ANONYMOUS));
@@ -513,6 +513,11 @@ impl NodeSecurity {
     /// Takes over changed files, and the settings if they have `changed`. Blocks.
     pub fn reload(&self, changed: Option<&BrokerSettings>) {
         self.all_listeners().for_each(|it| it.reload(changed));
+    }
+
+    /// Why a listener still lacks the dynamic settings that decide whom it trusts.
+    pub fn trust_problem(&self) -> Option<SecurityError> {
+        self.all_listeners().find_map(|it| it.trust_problem())
     }
 
     pub fn has_secured_listener(&self) -> bool {

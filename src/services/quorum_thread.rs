@@ -60,6 +60,8 @@ pub struct QuorumLink {
 pub struct Progress {
     /// The image to start the shards with, and the directory id. `None` until the node belongs to a cluster.
     pub joined: Option<(Arc<MetadataImage>, String)>,
+    /// The newest image, until the first is published.
+    pub unpublished: Option<Arc<MetadataImage>>,
     /// The newest image to publish, numbered from 1.
     pub publish: Option<(u64, Arc<MetadataImage>)>,
     pub is_ready: bool,
@@ -197,6 +199,10 @@ impl QuorumThread {
                 self.plane.set_dial_only_brokers(dial_only);
                 self.share_contact(&inputs.contact);
                 self.report_status();
+                progress.send_if_modified(|it| {
+                    it.unpublished = it.publish.is_none().then(|| Arc::clone(self.plane.image()));
+                    it.unpublished.is_some()
+                });
             }
             // Lets the connections send before the next event blocks on a flush.
             tokio::task::yield_now().await;

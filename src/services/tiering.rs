@@ -65,6 +65,7 @@ pub fn prepare(
     let url = bucket.url().trim_end_matches('/');
     // A directory that the node or its cluster has had before is not mounted if it is not there.
     let mut file = stored.unwrap_or_default();
+    file.notice_copy(&config.data_dir);
     if file.url != url {
         file.url = url.to_owned();
         file.may_be_unshared = tiered.is_none() && bucket.seems_new();

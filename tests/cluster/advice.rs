@@ -2,8 +2,9 @@
 //!
 //! `restores`, `bad_input`, `dedicated` and `disk_failures` do so for the messages of their subjects.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kafka_protocol::messages::UnregisterBrokerRequest;
 use serde_json::Value;
@@ -268,6 +269,74 @@ fn the_only_voter_takes_the_metadata_of_a_broker() {
     for has_both_roles in sized(vec![false], vec![false, true]) {
         take_the_metadata_of_a_broker(has_both_roles);
     }
+}
+
+/// With their contents.
+fn files_below(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
+    let files = paths.flat_map(|path| match path.is_dir() {
+        true => files_below(&path),
+        false => BTreeMap::from([(path.clone(), fs::read(path).unwrap())]),
+    });
+    files.collect()
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_only_controller_changes_nothing_without_its_metadata_or_identity() {
+    let mut cluster = stopped_with_one_voter(false);
+    let (dir, aside) = (
+        &cluster[3].data_dir,
+        cluster[3].data_dir.with_extension("aside"),
+    );
+    let (dir, missing) = (dir.clone(), "quorum.log is missing");
+    for (name, message) in [
+        (QUORUM_LOG, missing),
+        ("metadata", missing),
+        ("ringmain.json", "no ringmain.json"),
+    ] {
+        fs::rename(dir.join(name), &aside).unwrap();
+        let before = files_below(&dir);
+        cluster[3].assert_refused(&[message, "Nothing was changed"]);
+        assert!(files_below(&dir) == before, "{name}");
+        fs::rename(&aside, dir.join(name)).unwrap();
+    }
+    cluster[3].start();
+    cluster[3].kill();
+
+    fs::remove_file(dir.join(QUORUM_LOG)).unwrap();
+    let advice = "Copy the metadata/quorum.log with the highest term and index";
+    cluster[3].assert_refused(&[missing, advice]);
+    copy_newest_metadata(&cluster);
+    recover_only_voter(&mut cluster);
+}
+
+#[test]
+#[ignore = "gate"]
+fn controllers_without_their_metadata_copy_it_and_found_no_cluster() {
+    let mut cluster = Cluster::configure(4, None, &[]);
+    cluster.dedicate_controllers(1);
+    cluster.revive();
+    cluster.create("t", &[1], &[]);
+    write(&cluster, "t", "old");
+    cluster.end_all(libc::SIGKILL);
+    let path = |cluster: &Cluster, id: i32, name| cluster[id].data_dir.join(name);
+    let identities =
+        |it: &Cluster| [2, 3, 4].map(|id| fs::read(path(it, id, "ringmain.json")).unwrap());
+    let before = identities(&cluster);
+    for id in 2..=4 {
+        fs::rename(path(&cluster, id, QUORUM_LOG), path(&cluster, id, "aside")).unwrap();
+        cluster[id].spawn();
+    }
+    cluster[2].wait_log(&["the file is missing"]);
+    cluster[2].wait_log(&["not ready", "waiting for a quorum"]);
+    for id in [3, 4] {
+        cluster[id].kill();
+        fs::rename(path(&cluster, id, "aside"), path(&cluster, id, QUORUM_LOG)).unwrap();
+    }
+    cluster.revive();
+    assert!(identities(&cluster) == before);
+    assert_holds(&cluster, "t", &["old"]);
 }
 
 #[test]

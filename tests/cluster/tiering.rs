@@ -587,7 +587,7 @@ fn a_cluster_comes_back_from_its_store_alone() {
     cluster.run("topic delete-records t --before 36 --yes");
     wait_equal("only the former objects", 3, || store.logs().len());
     cluster.run(&format!(
-        "tier adopt {}",
+        "tier adopt --yes {}",
         again["cluster_id"].as_str().unwrap()
     ));
     wait_equal("the adopted objects", 0, || store.logs().len());

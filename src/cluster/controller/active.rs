@@ -3,6 +3,7 @@
 //! One exists for each term in which this node leads the quorum. Its inputs only change what it has heard.
 //! [`Controller::decide`] compares that with the image, so a decision that was not applied is simply made again.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::elect_leaders::{self, ElectionType};
 use super::failover::{Deadlines, Failover};
 use super::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
-use super::{features, internal_topics, isr};
+use super::{features, internal_topics, isr, node_files};
 use crate::entries::MetadataEntry;
 use crate::image::{
     BrokerImage, CONTROLLER_SETTINGS, ELECTION_SETTINGS, MetadataImage, Overrides, Registration,
@@ -38,7 +39,7 @@ pub struct ControllerSettings {
     /// `None` on a single node, whose session never expires.
     pub session_timeout: Option<Duration>,
     pub leader_rebalance_interval: Option<Duration>,
-    /// From this node's file; recorded when the second broker registers. Its [`CONTROLLER_SETTINGS`] are kept current.
+    /// From this node's file. Its [`ELECTION_SETTINGS`] are stored with the second broker, for nodes that report no file.
     pub election_defaults: Overrides,
     pub internal_topics: InternalTopics,
     pub features: &'static [FeatureRange],
@@ -63,6 +64,8 @@ pub struct Controller {
     /// The image in which no partition needed a failover, and until when that holds without news.
     settled: Option<(MetadataImage, Duration)>,
     next_scan_at: Duration,
+    /// The version of the last image whose stored settings needed no change, unless there is news.
+    settings_checked_in: Option<i64>,
     #[cfg(test)]
     pub scans: usize,
     rebalanced_at: Duration,
@@ -96,6 +99,7 @@ impl Controller {
             restored: BTreeSet::new(),
             settled: None,
             next_scan_at: Duration::ZERO,
+            settings_checked_in: None,
             #[cfg(test)]
             scans: 0,
             rebalanced_at: Duration::ZERO,
@@ -141,7 +145,7 @@ impl Controller {
         if let Some(session) = self.sessions.get_mut(&heartbeat.node)
             && session.renew(heartbeat, fenced_in, self.clock)
         {
-            self.settled = None;
+            (self.settled, self.settings_checked_in) = (None, None);
         }
     }
 
@@ -259,20 +263,17 @@ impl Controller {
         self.open_sessions(image);
         let (mut entries, mut changes) = (Vec::new(), Changes::default());
         let restarts = self.decide_brokers(image, &mut entries, &mut changes);
-        entries.extend(self.publish_settings(image));
-        let with_brokers;
-        let image = if entries.is_empty() {
-            image
-        } else {
+        let mut decided = applied(Cow::Borrowed(image), &entries)?;
+        if !entries.is_empty() || self.settings_checked_in != Some(image.version()) {
+            let settings = Vec::from_iter(self.publish_settings(&decided));
+            decided = applied(decided, &settings)?;
+            entries.extend(settings);
+            self.settings_checked_in = entries.is_empty().then(|| image.version());
+        }
+        if !entries.is_empty() {
             (self.settled, self.next_scan_at) = (None, self.clock);
-            with_brokers = image
-                .with_entries(&entries)
-                .inspect_err(
-                    |error| error!(%error, "the controller decided records that do not fit"),
-                )
-                .ok()?;
-            &with_brokers
-        };
+        }
+        let image = &*decided;
         let needs_failover = self.is_scan_due(image);
         if needs_failover {
             changes.partitions = self.scan(image, &restarts);
@@ -357,19 +358,29 @@ impl Controller {
         defaults
     }
 
+    /// `image` has the registrations of this decision, so a node's file counts before it can lead.
     fn publish_settings(&self, image: &MetadataImage) -> Option<MetadataEntry> {
         let (stored, own) = (image.election_defaults()?, &self.settings.election_defaults);
-        let differs = |name: &&str| stored.get(*name) != own.get(*name);
-        CONTROLLER_SETTINGS.iter().any(differs).then(|| {
-            let mut settings = stored.clone();
-            for name in CONTROLLER_SETTINGS {
-                match own.get(name) {
-                    Some(text) => settings.insert(name.to_owned(), text.clone()),
-                    None => settings.remove(name),
-                };
+        let file_of = |node| {
+            let registration = image.registration(node)?;
+            let mut requests = self.pending.iter().map(|it| &it.request);
+            let is_accepted = |it: &&RegistrationRequest| {
+                (it.node, it.incarnation) == (node, registration.incarnation)
+            };
+            if let Some(request) = requests.find(is_accepted) {
+                return request.file.clone();
             }
-            MetadataEntry::ElectionDefaultsSet(settings)
-        })
+            let heard = self.sessions.get(&node).and_then(|it| it.file.clone());
+            heard.or_else(|| node_files::stored_file(stored, node))
+        };
+        let mut settings = node_files::merge(image, stored, file_of);
+        for name in CONTROLLER_SETTINGS {
+            match own.get(name) {
+                Some(text) => settings.insert(name.to_owned(), text.clone()),
+                None => settings.remove(name),
+            };
+        }
+        (settings != *stored).then_some(MetadataEntry::ElectionDefaultsSet(settings))
     }
 
     fn is_single_node(&self) -> bool {
@@ -582,4 +593,17 @@ impl Controller {
                 .then(|| (set_fenced(false), "broker unfenced".to_owned()))
         }
     }
+}
+
+fn applied<'a>(
+    image: Cow<'a, MetadataImage>,
+    entries: &[MetadataEntry],
+) -> Option<Cow<'a, MetadataImage>> {
+    if entries.is_empty() {
+        return Some(image);
+    }
+    let next = image.with_entries(entries);
+    next.inspect_err(|error| error!(%error, "the controller decided records that do not fit"))
+        .ok()
+        .map(Cow::Owned)
 }

@@ -25,6 +25,7 @@ mod configs;
 mod error;
 mod features;
 pub mod named_configs;
+mod node_files;
 mod partitions;
 mod topics;
 

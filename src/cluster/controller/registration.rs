@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::entries::MetadataEntry;
 use crate::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::records::MetadataRecord;
-use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
+use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport, trailing};
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::versions::VersionRange;
@@ -66,6 +66,9 @@ pub struct RegistrationRequest {
     /// The registration whose probe the sender has received.
     pub probed: Option<BrokerEpoch>,
     pub report: ReplicaReport,
+    /// The [election settings](crate::image::ELECTION_SETTINGS) in the node's file. `None` from releases up to 0.4.0.
+    #[serde(deserialize_with = "trailing")]
+    pub file: Option<Overrides>,
 }
 
 /// The answer to a request whose node id seems to be in use.

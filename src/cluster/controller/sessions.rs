@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::reports::{BrokerEpoch, LogEnd, ReplicaReport};
+use crate::image::Overrides;
+use crate::reports::{BrokerEpoch, LogEnd, ReplicaReport, trailing};
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_storage::log_manager::PartitionKey;
@@ -20,6 +21,9 @@ pub struct Heartbeat {
     pub published_version: i64,
     pub wants_shutdown: bool,
     pub report: ReplicaReport,
+    /// As in the registration request, which a controller of an earlier release may have accepted.
+    #[serde(deserialize_with = "trailing")]
+    pub file: Option<Overrides>,
 }
 
 pub(super) type Sessions = BTreeMap<NodeId, Session>;
@@ -38,6 +42,8 @@ pub(super) struct Session {
     pub unwritable: BTreeSet<PartitionKey>,
     /// The offline replicas whose records are gone for good.
     pub lost: BTreeSet<PartitionKey>,
+    /// Of the last heartbeat.
+    pub file: Option<Overrides>,
     sequence: Option<u64>,
     published_version: i64,
     /// The version that a fenced broker must reach: the controller's when it first heard from it.
@@ -57,6 +63,7 @@ impl Session {
             damaged: BTreeSet::new(),
             unwritable: BTreeSet::new(),
             lost: BTreeSet::new(),
+            file: None,
             sequence: None,
             published_version: -1,
             catch_up_to: None,
@@ -86,6 +93,7 @@ impl Session {
             || self.damaged != damaged
             || self.unwritable != unwritable
             || self.lost != lost
+            || self.file != heartbeat.file
             || self.log_ends != log_ends;
         *self = Self {
             wants_shutdown: heartbeat.wants_shutdown,
@@ -93,6 +101,7 @@ impl Session {
             damaged,
             unwritable,
             lost,
+            file: heartbeat.file,
             sequence: Some(heartbeat.sequence),
             published_version: heartbeat.published_version,
             catch_up_to: fenced_in.map(|version| self.catch_up_to.unwrap_or(version)),

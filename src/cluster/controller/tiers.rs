@@ -208,7 +208,10 @@ fn restore(
     Ok(entries)
 }
 
-fn adopt(image: &MetadataImage, cluster_id: &str) -> Result<Vec<MetadataEntry>, ControllerError> {
+pub fn adopt(
+    image: &MetadataImage,
+    cluster_id: &str,
+) -> Result<Vec<MetadataEntry>, ControllerError> {
     let refuse = |message: String| Err(ControllerErrorKind::InvalidRequest.with(message));
     let (mut entries, mut sources) = (Vec::new(), BTreeSet::new());
     for &(id, ref tier) in image.tiers().topics.iter() {

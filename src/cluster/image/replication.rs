@@ -18,8 +18,8 @@ use ringmain_storage::log_manager::PartitionKey;
 pub const NO_LEADER: NodeId = NodeId(-1);
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
-const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
-const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
+pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+pub(crate) const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
 
 /// The broker settings that elections depend on. All nodes of a cluster take them from the metadata.
 pub const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
@@ -267,7 +267,7 @@ impl MetadataImage {
         applies.then(|| text.trim().to_ascii_lowercase().parse().ok())?
     }
 
-    /// What replaces the [`ELECTION_SETTINGS`] of every node's file. `None` until a second broker registers.
+    /// The safest [`ELECTION_SETTINGS`] of all nodes' files, which replace each node's own. `None` until a second broker registers.
     #[doc(hidden)]
     pub fn election_defaults(&self) -> Option<&Overrides> {
         self.election_defaults.as_deref()

@@ -7,7 +7,7 @@ use super::PlaneSettings;
 use super::message::BrokerMessage;
 use crate::controller::registration::{BrokerIdentity, RegistrationReply, RegistrationRequest};
 use crate::controller::sessions::Heartbeat;
-use crate::image::MetadataImage;
+use crate::image::{ELECTION_SETTINGS, MetadataImage};
 use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use ringmain_base::NodeId;
 use ringmain_config::Endpoint;
@@ -61,6 +61,8 @@ impl Lifecycle {
         now: Duration,
     ) -> Self {
         let cluster = &settings.cluster;
+        let mut file = settings.static_entries.clone();
+        file.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
         Self {
             request: RegistrationRequest {
                 node: settings.node,
@@ -74,6 +76,7 @@ impl Lifecycle {
                 replaces: None,
                 probed: None,
                 report,
+                file: Some(file),
             },
             has_broker_role: cluster.has_broker_role,
             heartbeat_interval: cluster.is_clustered().then_some(cluster.heartbeat_interval),
@@ -215,6 +218,7 @@ impl Lifecycle {
             published_version: published.version(),
             wants_shutdown,
             report: self.request.report.clone(),
+            file: self.request.file.clone(),
         }))
     }
 }

@@ -78,7 +78,6 @@ impl<F: MetadataFiles> ControlPlane<F> {
     }
 
     pub(super) fn poll_readiness(&mut self) {
-        self.compare_defaults();
         let is_active =
             |it: &super::LocalBroker| it.lifecycle.is_active_in(it.publisher.published());
         if !self.readiness.was_ready
@@ -89,6 +88,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             self.warn_of_too_few_brokers();
             self.actions.push(Action::Ready);
         }
+        self.compare_defaults();
         if self.now < self.readiness.next_check
             || self.shutdown.is_some()
             || !self.settings.cluster.is_clustered()
@@ -165,7 +165,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
         let image = self.quorum.image();
         let Some(defaults) = image
             .election_defaults()
-            .filter(|_| !self.readiness.has_compared_defaults)
+            .filter(|_| self.readiness.was_ready && !self.readiness.has_compared_defaults)
         else {
             return;
         };
@@ -197,7 +197,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             {
                 warn!(
                     "`{name}` is {own} in this node's configuration, but the cluster's value {cluster} is in force; \
-                     to change it, set it as a dynamic default for all brokers"
+                     the safest value of all files counts, so upgrade and restart the other nodes with the same one"
                 );
             }
         }

@@ -1,9 +1,10 @@
-//! A node of a cluster whose `quorum.log` is damaged. It has forgotten its votes, so it joins like an empty node, under
+//! A node of a cluster whose `quorum.log` is damaged or missing. It has forgotten its votes, so it joins like an empty node, under
 //! a new Raft id, but keeps its cluster id, directory id and partitions.
 //!
 //! The file stays until the leader's snapshot replaces it, so an interrupted repair starts again. That snapshot has the
 //! new Raft id, so it is newer than any image that the partitions have seen.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use ringmain_base::log::{error, info, warn};
@@ -23,7 +24,13 @@ pub(super) fn identity_to_rejoin(
 ) -> Result<Identity, QuorumError> {
     let (cluster, path) = (&settings.cluster, path_in(&settings.data_dir));
     let reason = match &error {
+        // The directory check has found no logs, so this single node has never served. It keeps its ids.
+        QuorumError::Missing(_) if !cluster.is_clustered() => {
+            let found = read_identity_on(files, &settings.data_dir)?;
+            return found.map(|(identity, _)| identity).ok_or(error);
+        }
         _ if !cluster.is_clustered() => return Err(error),
+        QuorumError::Missing(_) if !cluster.is_standalone() => "the file is missing".to_owned(),
         QuorumError::Store(StoreError::TooNew { .. }) if cluster.is_standalone() => {
             return Err(QuorumError::OnlyVoter(error.to_string()));
         }
@@ -68,6 +75,7 @@ pub(super) fn keep_copy(files: &impl MetadataFiles, data_dir: &Path) {
         Ok(_) => {
             info!(copy = %copy.display(), "replacing the damaged metadata with the controller's")
         }
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => {
             warn!(%error, "replacing the damaged metadata with the controller's; no copy of it could be kept")
         }

@@ -2,6 +2,9 @@
 //!
 //! A migration writes the old image as the snapshot of a quorum of one, switches `ringmain.json` to format 2 by a
 //! rename, and removes the old files. After a crash it starts again, or finishes the removal.
+//!
+//! A first start writes `ringmain.json` and then `quorum.log`. The empty file `first-start` exists meanwhile, and tells a crash
+//! between the two from a `quorum.log` that was lost.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -18,11 +21,15 @@ use crate::identity::{
     DATA_FORMAT_VERSION, Identity, read_identity_file, read_identity_on, write_identity,
 };
 use crate::image::MetadataImage;
+use crate::store::files::publish_file;
 use crate::store::{
-    LocalMetadataStore, MetadataFiles, RealFiles, SnapshotPolicy, StoreError, io_error,
+    LocalMetadataStore, MetadataFiles, RealFiles, SnapshotPolicy, StoreError, has_records, io_error,
 };
 use ringmain_base::{NodeId, TopicId};
+use ringmain_config::cluster::ClusterConfig;
 use ringmain_storage::names::parse_file_name;
+
+const FIRST_START_FILE_NAME: &str = "first-start";
 
 /// The files of a node that belongs to a cluster.
 pub(super) struct Stored<F: MetadataFiles> {
@@ -48,11 +55,15 @@ pub(super) fn open<F: MetadataFiles + Clone>(
             if error.kind() == ErrorKind::NotFound
                 && format_1_files(files, &settings.data_dir).is_empty() =>
         {
-            return Ok(None);
+            return match is_first_start(files, &settings.data_dir) {
+                true => Ok(None),
+                false => Err(QuorumError::Missing(path)),
+            };
         }
         read => read.map_err(|error| io_error("read", &path, error))?,
     };
     let contents = decode(&path, &bytes, &identity.cluster_id)?;
+    end_first_start(files, &settings.data_dir)?;
     // A killed process may have left the switch to format 2 unflushed.
     files
         .sync_dir(&settings.data_dir)
@@ -79,12 +90,42 @@ pub(super) fn create<F: MetadataFiles>(
         .create_dir_all(&directory)
         .map_err(|error| io_error("create", &directory, error))?;
     let known = read_identity_file(files, &settings.data_dir)?;
+    if known.is_none() {
+        let marker = settings.data_dir.join(FIRST_START_FILE_NAME);
+        publish_file(files, &marker, &[]).map_err(|error| io_error("write", &marker, error))?;
+    }
     let format = known
         .map_or(0, |(_, format)| format)
         .max(DATA_FORMAT_VERSION);
     write_identity(files, &settings.data_dir, &identity, format)?;
     let file = QuorumFile::create(files, path_in(&settings.data_dir), id, log, settings.policy)?;
+    end_first_start(files, &settings.data_dir)?;
     Ok(Stored { identity, file })
+}
+
+fn is_first_start(files: &impl MetadataFiles, data_dir: &Path) -> bool {
+    files.read(&data_dir.join(FIRST_START_FILE_NAME)).is_ok()
+}
+
+fn end_first_start(files: &impl MetadataFiles, data_dir: &Path) -> Result<(), StoreError> {
+    let marker = data_dir.join(FIRST_START_FILE_NAME);
+    match files.remove(&marker) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => (removed.and_then(|()| files.sync_dir(data_dir)))
+            .map_err(|error| io_error("remove", &marker, error)),
+    }
+}
+
+/// Refuses a node that has lost its `quorum.log` and lists no other node to copy it from. Changes no file.
+pub fn check_metadata_exists(data_dir: &Path, cluster: &ClusterConfig) -> Result<(), QuorumError> {
+    let is_lost = cluster.is_standalone()
+        && is_migrated(&RealFiles, data_dir)
+        && !has_records(data_dir).unwrap_or(true)
+        && !is_first_start(&RealFiles, data_dir);
+    match is_lost {
+        true => Err(QuorumError::Missing(path_in(data_dir))),
+        false => Ok(()),
+    }
 }
 
 /// A quorum of one with a [rebuilt](crate::rebuild) image. Its history conflicts with that of any cluster, so a member

@@ -544,7 +544,8 @@ impl<F: MetadataFiles> Quorum<F> {
     }
 
     pub(super) fn found_cluster(&mut self) -> Result<(), QuorumError> {
-        let image = MetadataImage::empty(&self.new_uuid())
+        let known = self.known_identity().map(|it| it.cluster_id.clone());
+        let image = MetadataImage::empty(&known.unwrap_or_else(|| self.new_uuid()))
             .at_metadata_level(self.settings.cluster.metadata_levels.min);
         self.raft = raw_node(
             self.id(),

@@ -56,7 +56,7 @@ use ringmain_config::Endpoint;
 use ringmain_config::cluster::ClusterConfig;
 use state::{RaftId, State};
 
-pub use directory::is_single_node;
+pub use directory::{check_metadata_exists, is_single_node};
 pub use messages::Message;
 pub(crate) use proposals::Outcome;
 pub use recovery::Survivor;
@@ -99,6 +99,13 @@ pub enum QuorumError {
     Store(#[from] StoreError),
     #[error("{0}. {ONLY_VOTER_REMEDY}")]
     OnlyVoter(String),
+    #[error(
+        "{} is missing, but ringmain.json shows that this node belongs to a cluster. Nothing was changed; put the file back. \
+         If there are other voters, list them in controller.quorum.bootstrap.servers, and this node copies it from the \
+         controller. {ONLY_VOTER_REMEDY}. To begin a new cluster instead, empty the data directory",
+        .0.display()
+    )]
+    Missing(PathBuf),
     #[error(
         "metadata/quorum.log is a copy of node {0}'s. If this node is the only voter, run `ringmain cluster recover` here. Otherwise empty that file, and the node copies it from the controller"
     )]
@@ -148,7 +155,7 @@ pub struct Quorum<F: MetadataFiles> {
     raft: RawNode<RaftLog>,
     /// `None` until an empty node has founded a cluster or received a snapshot.
     stored: Option<Stored<F>>,
-    /// Of a node that waits for a snapshot to replace its [damaged](damage) file.
+    /// Of a node that waits for a snapshot to replace its [damaged or missing](damage) file.
     rejoining: Option<Identity>,
     now: Duration,
     next_tick: Duration,

@@ -115,11 +115,13 @@ impl<R: Runtime> ReplicaManager<R> {
     /// No checkpoint could be written: nothing is to be removed.
     async fn apply_retention(&self, store: &Store<R>, now: TimestampMs) -> io::Result<()> {
         let known = store.doomed.segments();
-        let mut due = Vec::new();
+        let (mut due, access) = (Vec::new(), self.0.tiered.access());
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
             self.0.hooks.observe(key, ReplicaEvent::Changing);
-            let local = partition.apply_local_retention(is_urgent, now).await;
+            let local = partition
+                .apply_local_retention(access, is_urgent, now)
+                .await;
             match local.and(partition.apply_retention(now).await) {
                 Ok(None) => {}
                 Ok(Some(expiry)) => {

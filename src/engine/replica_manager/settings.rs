@@ -83,7 +83,10 @@ fn broker_settings(image: &MetadataImage, config: &BrokerConfig) -> BrokerSettin
     };
     if let Some(defaults) = image.election_defaults() {
         for name in ELECTION_SETTINGS {
-            settings.dynamic_broker_entries.remove(name);
+            let in_force = (settings.dynamic_default_entries.get(name)).or(defaults.get(name));
+            if settings.dynamic_broker_entries.get(name) != in_force {
+                settings.dynamic_broker_entries.remove(name);
+            }
             settings.static_entries.remove(name);
             settings.static_entries.extend(
                 defaults

@@ -35,12 +35,19 @@ pub(super) struct TieredKeys {
     slots: RefCell<BTreeMap<PartitionKey, Slot>>,
     subscriptions: RefCell<Slab<(PartitionKey, Option<Subscription>)>>,
     subscriber: Subscriber,
+    /// Asks the node what it may do to the store. Set while [`ReplicaManager::run_tiering`] runs.
+    access: RefCell<Option<Box<dyn Fn() -> Access>>>,
 }
 
 impl TieredKeys {
     /// The next round looks at the replica.
     pub fn add(&self, key: PartitionKey) {
         self.subscribe(key).notify();
+    }
+
+    pub fn access(&self) -> Access {
+        let access = self.access.borrow();
+        access.as_ref().map_or(Access::Read, |it| it())
     }
 
     fn subscribe(&self, key: PartitionKey) -> Notifier {
@@ -67,6 +74,9 @@ impl<R: Runtime> ReplicaManager<R> {
     /// Starts the replicas' work with the object store until the task is dropped.
     pub async fn run_tiering(&self, tiering: &Rc<Tiering<impl TierHost>>) {
         let (tiered, mut timers) = (&self.0.tiered, Timers::default());
+        let host = Rc::downgrade(&tiering.host);
+        let access = move || host.upgrade().map_or(Access::Read, |it| it.access());
+        tiered.access.replace(Some(Box::new(access)));
         // Those that were looked at while the node could not write to the store.
         let mut blocked = BTreeSet::new();
         loop {

@@ -15,7 +15,7 @@ mod watching;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use ringmain_base::sync::lock;
 use ringmain_cluster::identity::{DataDirectoryError, check_for_node, lock_checked, lock_for_node};
 use ringmain_cluster::log_dirs::file::StoredDirs;
 use ringmain_cluster::log_dirs::survey::{Content, Role};
+use ringmain_cluster::quorum::check_metadata_exists;
 use ringmain_config::BrokerConfig;
 use ringmain_io::device::within;
 
@@ -64,6 +65,7 @@ impl HeldDirs {
     pub fn open(config: &BrokerConfig) -> Result<Self, NodeError> {
         config.check_cordoned_dirs().map_err(NodeError::Config)?;
         let mut held = checks::inspect(config).map_err(NodeError::Run)?;
+        check_metadata_dir(&held.metadata_dir, config).map_err(NodeError::Run)?;
         let file = lock_for_node(&held.metadata_dir, config.node_id).map_err(NodeError::run)?;
         lock(&held.locks).insert(held.metadata_dir.clone(), file);
         if !config.has_broker_role() {
@@ -90,9 +92,14 @@ impl HeldDirs {
     pub fn check(config: &BrokerConfig) -> Result<PathBuf, String> {
         config.check_cordoned_dirs()?;
         let metadata_dir = checks::inspect(config)?.metadata_dir.clone();
-        check_for_node(&metadata_dir, config.node_id).map_err(|it| it.to_string())?;
+        check_metadata_dir(&metadata_dir, config)?;
         Ok(metadata_dir)
     }
+}
+
+fn check_metadata_dir(path: &Path, config: &BrokerConfig) -> Result<(), String> {
+    check_for_node(path, config.node_id).map_err(|it| it.to_string())?;
+    check_metadata_exists(path, &config.cluster()).map_err(|it| it.to_string())
 }
 
 impl Listed {

@@ -51,6 +51,17 @@ impl SaslServer {
         })
     }
 
+    /// One without mechanisms, so nobody can log in.
+    pub(crate) fn closed(credentials: CredentialLookup) -> Self {
+        Self {
+            mechanisms: Vec::new(),
+            plain: None,
+            scram: Credentials::new(credentials),
+            oauth: None,
+            kerberos: None,
+        }
+    }
+
     /// Lets SCRAM accept delegation tokens.
     pub(crate) fn with_tokens(mut self, tokens: Option<Arc<TokenAuthority>>) -> Self {
         self.scram.tokens = tokens;

@@ -3,6 +3,7 @@
 use crate::substitution::Substitution;
 use ringmain_config::java_regex::TooSlow;
 
+#[derive(Default)]
 pub(super) struct MappingRules(Vec<Rule>);
 
 enum Rule {

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use ring::digest;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use rustls::server::NoServerSessionStorage;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCertUsingSni};
 use rustls::{ClientConfig, ClientConnection, CommonState, ServerConfig};
 
 use super::{ANONYMOUS, SecurityError};
@@ -104,6 +104,18 @@ impl ServerTls {
             asks_for_certificate: client_auth != ClientAuth::None,
             rules: rules.map_err(|it| error(RULES, &it))?,
         })
+    }
+
+    /// One whose handshakes all fail.
+    pub(crate) fn closed(&self) -> Self {
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver = Arc::new(ResolvesServerCertUsingSni::new());
+        Self {
+            config: Arc::new(config),
+            requires_certificate: true,
+            asks_for_certificate: true,
+            rules: MappingRules::default(),
+        }
     }
 
     pub fn config(&self) -> Arc<ServerConfig> {

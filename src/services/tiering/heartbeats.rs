@@ -39,8 +39,8 @@ enum Problem {
     )]
     OtherWriter(Writer),
     #[error(
-        "the object store has another writer: cluster {0} has adopted this cluster's objects, so this node changes \
-         nothing there; see docs/tiering.md#another-writer"
+        "the object store has another writer: cluster {0} has adopted this cluster's objects and may delete them, \
+         so this node changes nothing there and keeps its local records; see docs/tiering.md#adopt-the-objects"
     )]
     Adopted(String),
     #[error(
@@ -171,11 +171,12 @@ impl Heartbeats {
         let mut stopped = verdict.stopped;
         for (writer, seen) in &heartbeats {
             let key = writer.key(&cluster_id);
+            let seems_stopped = stopped.contains(writer) || verdict.silent.contains(writer);
             // A refusal says something about the key only while the store accepts other writes.
-            if is_sent && stopped.contains(writer) {
+            if is_sent && seems_stopped {
                 self.probe(bucket, writer, &key, seen).await;
             }
-            if stopped.contains(writer) && self.refused.contains(writer) {
+            if seems_stopped && self.refused.contains(writer) {
                 stopped.retain(|it| it != writer);
                 permission.access = permission.access.min(Access::Overwrite);
                 problem.get_or_insert(Problem::Refused(key));

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::SystemTime;
 use std::{fs, io};
 
 use ringmain_base::log::warn;
@@ -25,6 +26,9 @@ pub(super) struct WriterFile {
     /// The processes that this node has seen registered, while they are or have a heartbeat.
     #[serde(default)]
     pub members: BTreeSet<Writer>,
+    /// When the directory `metadata` was created, if the file system tells. Copying files does not preserve that.
+    #[serde(default)]
+    pub created_at: Option<SystemTime>,
 }
 
 impl WriterFile {
@@ -39,6 +43,15 @@ impl WriterFile {
         let log =
             |reason: &String| warn!(path = %path.display(), reason, "ignoring an unreadable file");
         decoded.inspect_err(log).ok()
+    }
+
+    /// In a copy of the data directory, disowns the original's heartbeats: it may still run, or start again.
+    pub fn notice_copy(&mut self, data_dir: &Path) {
+        let found = fs::metadata(data_dir.join("metadata")).and_then(|it| it.created());
+        let stored = std::mem::replace(&mut self.created_at, found.ok());
+        if stored.zip(self.created_at).is_some_and(|(a, b)| a != b) {
+            self.sequences.values_mut().for_each(|it| *it = 0);
+        }
     }
 
     /// Blocks until it is durable.

@@ -1,6 +1,7 @@
 //! Backups and copies of a cluster that use the original's object store.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use super::*;
@@ -109,6 +110,18 @@ fn a_snapshot_of_a_running_cluster_deletes_nothing_and_does_not_disturb_it() {
     });
 }
 
+#[test]
+#[ignore = "gate"]
+fn a_copy_of_a_silent_cluster_deletes_nothing_until_it_is_claimed() {
+    let (_original, copy, store) = original_and_copy();
+    let copy = start_on(copy, &store);
+    copy.run("topic delete t --yes");
+    wait_blocked(&copy);
+    assert_eq!(store.logs().len(), 1);
+    copy.run("tier claim --yes");
+    wait_equal("the objects", 0, || store.logs().len());
+}
+
 fn wait_heartbeat(store: &ObjectStore) {
     let latest = || {
         (store.heartbeats().iter())
@@ -153,7 +166,7 @@ fn adoption_is_refused_while_it_would_delete_anothers_records() {
     wait_catalog(&store, "t");
     let cluster = start_on(configure(1), &store);
     let trial = cluster.json("tier restore t");
-    let adopt = format!("tier adopt {}", trial["cluster_id"].as_str().unwrap());
+    let adopt = format!("tier adopt --yes {}", trial["cluster_id"].as_str().unwrap());
     assert!(failure_of(&cluster, &adopt).contains("still runs"));
     fill(&former, 6);
     wait_local_start(&former, 27);
@@ -190,4 +203,47 @@ fn adoption_is_refused_while_it_would_delete_anothers_records() {
     cluster[1].wait_log(&["has uploaded after its adoption"]);
     assert_eq!(initials(&former, "t", 39), "x".repeat(39));
     assert_eq!(initials(&cluster, "t", 27), "x".repeat(27));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_cluster_that_is_cut_off_from_its_store_is_adopted_only_on_confirmation_and_then_reports_it() {
+    let (mut former, store) = (configure(1), ObjectStore::directory());
+    // Only the former cluster reaches the store through this link.
+    let link = former[1].data_dir.with_extension("store");
+    fs::create_dir_all(store.root()).unwrap();
+    symlink(store.root(), &link).unwrap();
+    store.configure(&mut former[1]);
+    former[1].set("ringmain.tier.url", &format!("file://{}", link.display()));
+    former.revive();
+    former.create("t", &[1], &TIERED[..2]);
+    fill(&former, 4);
+    wait_equal("the upload", 1, || store.logs().len());
+    wait_catalog(&store, "t");
+    let cluster = start_on(configure(1), &store);
+    wait_until("the commit of the upload", || {
+        former.json("tier status")["partitions"][0]["remote"]["end_offset"] == 9
+    });
+    let id = cluster.json("tier restore t")["cluster_id"].take();
+    let id = id.as_str().unwrap();
+    fs::remove_file(&link).unwrap();
+
+    assert!(failure_of(&cluster, &format!("tier adopt {id}")).contains("--yes"));
+    assert_eq!(
+        cluster.json("tier status")["unadopted_clusters"],
+        json!([id])
+    );
+
+    cluster.run(&format!("tier adopt --yes {id}"));
+    cluster.run("topic delete t --yes");
+    wait_equal("the adopted objects", 0, || store.logs().len());
+    symlink(store.root(), &link).unwrap();
+    former[1].wait_log(&["ERROR", "has adopted this cluster's objects"]);
+    assert!(failure_of(&former, "tier status").contains("has adopted"));
+    former.run("topic alter t --config local.retention.bytes=1");
+    // Local retention has run by the time that another topic's has.
+    former.create("plain", &[1], &[TIERED[1], ("retention.bytes", "1")]);
+    (0..4).for_each(|_| _ = former.append("plain", &large_batch()));
+    wait_until("retention", || former.offset("plain", EARLIEST) > 0);
+    assert_eq!(initials(&former, "t", 12), "x".repeat(12));
 }

@@ -106,6 +106,7 @@ impl Cluster {
             metadata_levels: Default::default(),
             probed: self.epoch(node),
             report: ReplicaReport::default(),
+            file: None,
         }
     }
 
@@ -140,6 +141,7 @@ impl Cluster {
             published_version: self.image.version(),
             wants_shutdown: false,
             report: self.running.get(&node).cloned().unwrap_or_default(),
+            file: None,
         };
         edit(&mut heartbeat);
         self.controller.handle_heartbeat(&self.image, heartbeat);

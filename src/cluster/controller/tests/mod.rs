@@ -13,6 +13,7 @@ mod disks;
 mod elections;
 mod features;
 mod links;
+mod node_files;
 mod partitions;
 mod placement;
 mod reassignments;

@@ -70,8 +70,9 @@ fn a_single_node_needs_no_timer_and_never_fences_itself() {
 }
 
 #[test]
-fn a_new_cluster_waits_for_all_voters_and_takes_the_first_controllers_defaults() {
+fn a_new_cluster_waits_for_all_voters_and_takes_the_safest_of_their_defaults() {
     let mut network = Network::new(3);
+    network.min_in_sync.insert(3, 3);
     network.start(2);
     network.start(1);
     let error = network.call(1, create("t")).unwrap_err();
@@ -83,7 +84,7 @@ fn a_new_cluster_waits_for_all_voters_and_takes_the_first_controllers_defaults()
     network.wait_ready();
     assert_eq!(
         network.image(3).election_defaults().unwrap()["min.insync.replicas"],
-        "2"
+        "3"
     );
 }
 

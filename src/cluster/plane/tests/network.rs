@@ -42,6 +42,8 @@ pub struct Network {
     pub clean_stops: BTreeMap<i32, BrokerEpoch>,
     /// Which node listens where, if not node `n` at `address(n)`.
     pub hosts: BTreeMap<Endpoint, Option<i32>>,
+    /// A node's `min.insync.replicas` at its next start, if not 2.
+    pub min_in_sync: BTreeMap<i32, i32>,
     /// Counts the messages that found no node, or a wrong one.
     pub undelivered: usize,
     /// Keeps no old images, to save memory.
@@ -127,7 +129,8 @@ impl Network {
                 TopicId(uuid::Uuid::from_u64_pair(seed, topics))
             },
         );
-        let static_entries = [("min.insync.replicas".into(), (id + 1).to_string())].into();
+        let min_in_sync = self.min_in_sync.get(&id).unwrap_or(&2);
+        let static_entries = [("min.insync.replicas".into(), min_in_sync.to_string())].into();
         let settings = PlaneSettings {
             node,
             incarnation: Incarnation(seed),

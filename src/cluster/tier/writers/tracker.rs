@@ -5,7 +5,9 @@
 //! | This data directory | A predecessor's if the directory has its sequence or only its registration, and it stops; else another writer's |
 //! | A process that this node has seen registered | This cluster's |
 //! | Another process of a registered directory | Unexplained until that directory's node deletes it |
-//! | A directory that is not registered | A removed or wiped node's if it does not change, and else unexplained |
+//! | A directory that is not registered | Unexplained until a node that has seen it registered deletes it |
+//!
+//! A heartbeat that stops changing explains nothing: its writer may only be cut off from the store.
 //!
 //! A denied heartbeat hides its sequence, so its writer may have gone on from where this directory was copied. It allows
 //! overwrites once it has stopped changing, and never deletions.
@@ -36,6 +38,8 @@ pub struct Verdict {
     pub other_writer: Option<Writer>,
     /// Stopped processes of this cluster, whose heartbeats are to be deleted.
     pub stopped: Vec<Writer>,
+    /// Processes that this node has never seen registered, and whose heartbeats do not change.
+    pub silent: Vec<Writer>,
     /// A stopped process whose heartbeat is denied. To be reported.
     pub denied: Option<Writer>,
 }
@@ -64,7 +68,7 @@ impl Tracker {
         self.members.extend(registered.iter().cloned());
         self.first_seen.retain(|it, _| heartbeats.contains_key(it));
         let (mut access, mut other_writer, mut stopped) = (Access::Delete, None, Vec::new());
-        let (mut has_copy, mut denied) = (false, None);
+        let (mut has_copy, mut denied, mut silent) = (false, None, Vec::new());
         for (writer, &seen) in heartbeats {
             let first_seen = self.first_seen.entry(writer.clone());
             let (since, first) = *first_seen.or_insert((now, seen));
@@ -95,10 +99,17 @@ impl Tracker {
                 access = Access::Read;
             } else if seen.is_denied {
                 (access, denied) = (access.min(Access::Overwrite), Some(writer));
-            } else if age >= timeout_of(heartbeat) {
+            } else if age < timeout_of(heartbeat) {
+                access = access.min(Access::Overwrite);
+            } else if is_own || self.members.contains(writer) {
                 stopped.push(writer.clone());
             } else {
+                silent.push(writer.clone());
                 access = access.min(Access::Overwrite);
+                if age >= UNEXPLAINED_MAX {
+                    (access, other_writer) =
+                        (access.min(Access::Add), other_writer.or(Some(writer)));
+                }
             }
         }
         // Two nodes that have restarted must not wait for each other.
@@ -109,6 +120,7 @@ impl Tracker {
             access,
             other_writer: other_writer.cloned(),
             stopped,
+            silent,
             denied: denied.cloned(),
         }
     }
@@ -143,11 +155,12 @@ mod tests {
             (writer("own", 9), [1, 1], [Add, Add], false),
             (writer("peer", 3), [1, 1], [Delete, Delete], false),
             (writer("peer", 9), [1, 1], [Add, Add], false),
-            (writer("gone", 9), [1, 1], [Overwrite, Delete], true),
+            (writer("gone", 5), [1, 1], [Overwrite, Delete], true),
+            (writer("gone", 9), [1, 1], [Overwrite, Add], false),
             (writer("gone", 9), [1, 2], [Overwrite, Add], false),
         ] {
-            let mut tracker =
-                Tracker::new([writer("own", 1), writer("own", 8), writer("peer", 3)].into());
+            let members = [("own", 1), ("own", 8), ("peer", 3), ("gone", 5)];
+            let mut tracker = Tracker::new(members.map(|(id, it)| writer(id, it)).into());
             let [first, later] = [0, 1].map(|step| {
                 let heartbeat = Heartbeat {
                     sequence: row.1[step],
@@ -167,7 +180,9 @@ mod tests {
                 (row.2[0], 0),
                 "{row:?}"
             );
+            let is_silent = row.0 == writer("gone", 9) && row.1[0] == row.1[1];
             let expected = Verdict {
+                silent: Vec::from_iter(is_silent.then(|| row.0.clone())),
                 access: row.2[1],
                 other_writer: (row.2[1] == Add).then(|| row.0.clone()),
                 stopped: Vec::from_iter(row.3.then(|| row.0.clone())),

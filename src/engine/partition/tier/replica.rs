@@ -159,8 +159,11 @@ impl<D: Disk> Partition<D> {
 
     /// Moves the local start past what is uploaded and exceeds `local.retention.*`, or past all that is uploaded if the
     /// disk `is_short_of_space`, which also hastens the next upload. The caller goes on as after [`Partition::delete_records`].
+    ///
+    /// Nothing expires while the node may only read the store: the objects may be another cluster's, which deletes them.
     pub(crate) async fn apply_local_retention(
         &self,
+        access: Access,
         is_short_of_space: bool,
         now: TimestampMs,
     ) -> io::Result<()> {
@@ -169,10 +172,11 @@ impl<D: Disk> Partition<D> {
             return Ok(());
         };
         let retention = Retention {
-            ms: config.local_retention_ms,
+            ms: config.local_retention_ms.filter(|_| access > Access::Read),
             bytes: is_short_of_space
                 .then_some(0)
-                .or(config.local_retention_bytes),
+                .or(config.local_retention_bytes)
+                .filter(|_| access > Access::Read),
         };
         let uploaded = |tier: TierState| match flaw!(DeleteBeforeUpload) {
             true => self.high_watermark(),

@@ -8,7 +8,7 @@ use super::origins::unrestored_uploads;
 use super::{Claimed, TierError};
 use ringmain_base::text::printable;
 use ringmain_base::{TimestampMs, TopicId};
-use ringmain_cluster::controller::tiers::TierRequest;
+use ringmain_cluster::controller::tiers::{self, TierRequest};
 use ringmain_cluster::tier::inspect::Listing;
 use ringmain_cluster::tier::rotation::{Rotation, load_if_intact};
 use ringmain_cluster::tier::store::Store;
@@ -64,12 +64,13 @@ pub(crate) async fn adopt(
         }
     }
     check_not_refused(store, former, &silent).await?;
-    control
-        .change_tiers(TierRequest::Adopt(former.to_owned()))
-        .await?;
+    tiers::adopt(&image, former)?;
+    // The former cluster must be able to learn of the adoption before this one deletes anything.
     adopted.extend(restored(&image));
     let mut rotation = Rotation::new(adoption_key(former, image.cluster_id()));
-    Ok(rotation.save(store, &adopted, TimestampMs::now().0).await?)
+    rotation.save(store, &adopted, TimestampMs::now().0).await?;
+    let request = TierRequest::Adopt(former.to_owned());
+    Ok(control.change_tiers(request).await?)
 }
 
 /// Fails if another cluster has adopted one of the same topics. Returns those that this one has adopted before.
