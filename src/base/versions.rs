@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 /// Leaders store the state of share groups, and append dead letters.
 /// In version 4, a follower whose disk fills asks for an upload.
 /// In version 5, a controller also sends on connections that a broker has opened.
-pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 5 };
+/// In version 6, a replica asks its peers for the records of a missing segment, and a coordinator a leader where its log ended.
+pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 1, max: 6 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can return to the former release.
 /// Level 2 adds links, tiered storage and share groups. Level 3 adds delegation tokens and subscriptions to client metrics.
 pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 3 };

@@ -1,10 +1,12 @@
 //! What a node's replicas and the control plane tell each other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use ringmain_base::compact::CollectCompact;
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -66,6 +68,33 @@ where
 
 /// The replicas that their nodes report as [damaged](ReplicaReport::damaged). The image does not show them.
 pub(crate) type DamagedReplicas = BTreeSet<(NodeId, PartitionKey)>;
+
+/// One node's [`ReplicaReport::log_ends`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogEnds(BTreeMap<PartitionKey, (LeaderEpoch, LogEnd)>);
+
+impl LogEnds {
+    pub fn new(reported: &[(PartitionKey, LeaderEpoch, LogEnd)]) -> Self {
+        let ends = reported
+            .iter()
+            .map(|(key, epoch, end)| (*key, (*epoch, *end)));
+        Self(ends.collect_compact())
+    }
+
+    /// Only a report from the leaderless epoch counts: before it the log could still change.
+    pub fn get(&self, key: PartitionKey, epoch: LeaderEpoch) -> Option<LogEnd> {
+        let (reported_in, end) = self.0.get(&key)?;
+        (*reported_in == epoch).then_some(*end)
+    }
+}
+
+/// What an election on request needs to know of the replicas, beside the image.
+#[derive(Debug, Default)]
+pub struct SharedReports {
+    pub(crate) damaged: DamagedReplicas,
+    /// Of the nodes that were heard just now.
+    pub(crate) log_ends: BTreeMap<NodeId, Arc<LogEnds>>,
+}
 
 /// What a node knows of the metadata quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

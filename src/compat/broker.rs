@@ -92,7 +92,7 @@ pub mod quotas {
 
 pub mod replicas {
     pub use crate::compat::adapters::broker::{
-        alter_partition_reassignments, elect_leaders, list_partition_reassignments,
+        alter_partition_reassignments, list_partition_reassignments,
     };
 }
 

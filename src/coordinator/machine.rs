@@ -6,6 +6,7 @@ mod consumers;
 pub mod input;
 mod migrating;
 mod progress;
+mod rewinding;
 mod shares;
 mod stored;
 mod topic_ids;
@@ -37,6 +38,7 @@ use ringmain_base::{TimestampMs, TopicId};
 use transactions::Transactions;
 
 pub use progress::GroupProgress;
+pub use rewinding::Takeover;
 
 /// Kafka's settings of groups, by their names there.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -187,7 +187,7 @@ impl Record {
     }
 
     /// [`Self::decode`], and the id of an offset's topic. Earlier releases stored none.
-    pub(crate) fn decode_with_topic_id(
+    pub fn decode_with_topic_id(
         key: &[u8],
         value: Option<&[u8]>,
         transaction: Option<ProducerSession>,

@@ -12,6 +12,7 @@ use super::world::{CLIENTS, World};
 use ringmain_base::NodeId;
 use ringmain_cluster::plane::{self, Event};
 use ringmain_cluster::reports::IsrChange;
+use ringmain_engine::partition::gap_copy::{GapRequest, GapResponse};
 use ringmain_engine::partition::replica::commit::CommitError;
 use ringmain_engine::partition::replication::{FetchResponse, Position, ReplicaId};
 use ringmain_io::local::{OneshotSender, oneshot};
@@ -56,6 +57,8 @@ pub enum Message {
         id: u64,
         reply: Reply,
     },
+    GapRequest(u64, GapRequest),
+    GapResponse(u64, Option<GapResponse>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,8 +94,8 @@ impl Message {
             Self::IsrChanges(_) => Kind::IsrChanges,
             Self::Position { .. } => Kind::Position,
             Self::Fetched { .. } => Kind::Fetched,
-            Self::Request { .. } | Self::Call { .. } => Kind::Request,
-            Self::Response { .. } | Self::Reply { .. } => Kind::Response,
+            Self::Request { .. } | Self::Call { .. } | Self::GapRequest(..) => Kind::Request,
+            Self::Response { .. } | Self::Reply { .. } | Self::GapResponse(..) => Kind::Response,
         }
     }
 }
@@ -279,7 +282,16 @@ impl World {
                     .world
                     .send(to, from, Message::Response { id, response });
             }),
-            Message::Response { id, .. } | Message::Reply { id, .. } => {
+            Message::GapRequest(id, request) => broker().spawn(async move |broker| {
+                let response = match broker.route(request.key).await {
+                    Some(replica) => replica.serve_gap(request).await,
+                    None => None,
+                };
+                (broker.world).send(to, from, Message::GapResponse(id, response));
+            }),
+            Message::Response { id, .. }
+            | Message::Reply { id, .. }
+            | Message::GapResponse(id, _) => {
                 if let Some(caller) = self.network.borrow_mut().calls.remove(&id) {
                     // It may have timed out.
                     let _ = caller.send(message);

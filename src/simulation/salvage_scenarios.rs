@@ -26,13 +26,14 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::sim_disk::SimFile;
 use ringmain_io::sim_executor::SimExecutor;
 use ringmain_storage::names::{FileKind, file_name};
-use ringmain_storage::salvage::{Replica, Salvage};
+use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
 
 /// What the salvage has shown of a partition.
 #[derive(Default)]
 struct Shown {
     lost: Vec<Range<Offset>>,
-    is_end_uncertain: bool,
+    /// Where the offsets begin that were skipped because the end is uncertain.
+    skipped_from: Option<Offset>,
     has_guessed: bool,
     /// Known to the test only.
     may_be_torn: bool,
@@ -59,8 +60,9 @@ impl World {
         let replica = |key| Replica {
             key,
             folder: self.folder(key),
-            has_peers: false,
-            marks_uncertain_end: false,
+            peers: Peers::None,
+            skipped_offsets: SEGMENT_OFFSETS_MAX,
+            consumed_below: Offset::ZERO,
             uploaded_below: Offset::ZERO,
             copies: Vec::new(),
         };
@@ -80,7 +82,9 @@ impl World {
                 );
                 let shown = shown.entry(finding.replica.key).or_default();
                 shown.lost.extend(lost.iter().cloned());
-                shown.is_end_uncertain |= finding.is_end_uncertain;
+                if finding.is_end_uncertain && finding.end.0 >= SEGMENT_OFFSETS_MAX {
+                    (shown.skipped_from).get_or_insert(finding.end.plus(-SEGMENT_OFFSETS_MAX));
+                }
                 shown.has_guessed |= finding.aborted_transactions > 0;
             }
             salvage.apply(&replicas, findings).await.unwrap();
@@ -109,17 +113,16 @@ impl World {
             }
             (reader.log_start(), records)
         });
-        let is_lost = |offset: Offset| shown.lost.iter().any(|it| it.contains(&offset));
+        let skipped_from = shown.skipped_from.unwrap_or(end);
+        let is_lost =
+            |at: Offset| at >= skipped_from || shown.lost.iter().any(|it| it.contains(&at));
         let history = self.history(key);
         let committed_end = history.committed_end();
-        if shown.may_be_torn && !shown.is_end_uncertain && end < committed_end {
+        if shown.may_be_torn && end < committed_end {
             self.trace.count(node, "damage taken for a torn write");
             return;
         }
-        assert!(
-            shown.is_end_uncertain || end >= committed_end,
-            "an acknowledged offset is used again"
-        );
+        assert!(end >= committed_end, "an acknowledged offset is used again");
         records.retain(|it| !is_lost(it.offset) && (start..committed_end).contains(&it.offset));
         let compacted_below = history.gaps_below.max(replica.log().gaps_below());
         let mut kept = history.committed.iter().map(|it| it.0.offset);
@@ -243,12 +246,13 @@ impl Script {
     }
 
     /// Returns the end of the segment.
-    fn remove_first_segment(&self, node: i32) -> Offset {
+    fn remove_segment(&self, node: i32, nth: usize) -> Offset {
         let (disk, folder) = self.locate(NodeId(node), self.key);
-        block_on(disk.remove_file(&folder.join(file_name(Offset::ZERO, FileKind::Log)))).unwrap();
+        let segment = self.replica(node).log().segments()[nth];
+        block_on(disk.remove_file(&folder.join(file_name(segment.base, FileKind::Log)))).unwrap();
         block_on(disk.sync_dir(&folder)).unwrap();
         self.machine(NodeId(node)).damaged.set(Some(self.key));
-        self.replica(node).log().segments()[0].end
+        segment.end
     }
 
     /// As its next retention check would.
@@ -267,7 +271,7 @@ impl Script {
 #[test]
 fn a_gap_that_all_replicas_have_is_skipped_and_copied_and_rebuilds_nobody() {
     let script = Script::with_segments();
-    let ends = [1, 2, 3].map(|node| script.remove_first_segment(node));
+    let ends = [1, 2, 3].map(|node| script.remove_segment(node, 0));
     script.notice_gap(1);
     script.run_until("a consumer passes the gap", || {
         script.run_for(200);
@@ -306,7 +310,7 @@ fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
     script.power_off(3);
     script.wait_for(1, &[1, 2]);
     for node in [2, 1] {
-        script.remove_first_segment(node);
+        script.remove_segment(node, 0);
     }
     script.notice_gap(1);
     script.run_for(20_000);
@@ -319,5 +323,26 @@ fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
     assert_eq!(found, None, "a search by time skips the gap");
     script.commit(script.record());
     script.finish();
-    assert_eq!(script.trace.count_of("rebuild"), 2);
+    for node in [1, 2] {
+        assert_eq!(script.gaps_of(node), Some(Vec::new()));
+    }
+}
+
+/// The power fails at another moment of the repair in each run.
+#[test]
+fn replicas_that_lack_different_segments_fill_their_gaps_from_each_other() {
+    for delay_ms in (0..700).step_by(sized(230, 3)) {
+        let script = Script::with_segments();
+        for node in 1..=3 {
+            script.remove_segment(node, node as usize - 1);
+        }
+        (1..=3).for_each(|node| script.notice_gap(node));
+        script.run_for(delay_ms);
+        script.power_off(2);
+        script.start_node(NodeId(2));
+        script.run_until("all replicas are whole", || {
+            (1..=3).all(|node| script.gaps_of(node) == Some(Vec::new()))
+        });
+        script.finish();
+    }
 }

@@ -13,6 +13,7 @@ use super::tiering::SimHost;
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
 use ringmain_coordinator::MemoryBudget;
+use ringmain_engine::partition::gap_copy::{GapRequest, GapResponse};
 use ringmain_engine::partition::tier::Tiering;
 use ringmain_engine::replica_manager::ReplicaManager;
 use ringmain_engine::replica_manager::compaction::DiskShare;
@@ -97,7 +98,7 @@ impl Shard {
             while this.replicas.own_id().is_none() {
                 running_broker().image_changed.notified().await;
             }
-            this.replicas.keep_repairing().await;
+            this.replicas.keep_repairing(&this).await;
         });
         if let Some(tiering) = self.tiering.clone() {
             self.spawn(async move |this| this.replicas.run_tiering(&tiering).await);
@@ -235,6 +236,19 @@ impl Core for Shard {
 
     /// There are no worker threads.
     async fn validations_ended(&self, _: PartitionKey) {}
+
+    async fn ask_about_gap(
+        self: &Rc<Self>,
+        peer: NodeId,
+        request: GapRequest,
+    ) -> Option<GapResponse> {
+        let broker = running_broker();
+        let request = |id| Message::GapRequest(id, request);
+        match broker.world.exchange(broker.node, peer, request).await? {
+            Message::GapResponse(_, response) => response,
+            _ => None,
+        }
+    }
 
     async fn pass_on_shares(&self, key: PartitionKey, to: ShardId) {
         self.send_shares(key, to).await;

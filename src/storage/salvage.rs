@@ -3,9 +3,10 @@
 //! Reading order: [`evidence`] (what the node's shared files say), [`batches`] and [`groups`] (what is readable of a
 //! damaged file), [`survey`] and [`examine`] (one replica), [`merge`] and [`transactions`] (its new contents), [`rewrite`].
 //!
-//! Lost offsets become empty batches, so later records keep theirs, and none that is known is used again. Each replica
-//! changes by one [truncation](crate::truncation), which is atomic and fences its checkpoint and commit log entries. The
-//! shared files go last, so a startup is refused for as long as it was before. What is replaced is renamed, not removed.
+//! Lost offsets become empty batches, so later records keep theirs, and none is used again: where no file tells
+//! how far a log went, empty batches skip all offsets that it may have reached. Each replica changes by one
+//! [truncation](crate::truncation), which is atomic and fences its checkpoint and commit log entries. The shared files go last,
+//! so a startup is refused for as long as it was before. What is replaced is renamed, not removed.
 
 mod batches;
 mod evidence;
@@ -35,20 +36,35 @@ pub use transactions::{ReadSnapshot, SnapshotTransactions};
 
 /// A file that was replaced gets this, a number and a dot before its name.
 pub const ASIDE_PREFIX: &str = "before-salvage-";
+/// The offsets of a segment, and so of an empty batch.
+pub const SEGMENT_OFFSETS_MAX: i64 = i32::MAX as i64;
+/// The base sequence of an empty batch whose offsets were given up. A replica that has records there is of another history.
+pub const GIVEN_UP_SEQUENCE: i32 = -3;
 
 /// A replica of the data directory.
 #[derive(Debug, Clone)]
 pub struct Replica {
     pub key: PartitionKey,
     pub folder: String,
-    /// Another replica may have what this one has lost, so it must not look whole.
-    pub has_peers: bool,
-    /// If its last records may be lost without a trace, an empty batch at the end tells its reader.
-    pub marks_uncertain_end: bool,
+    pub peers: Peers,
+    /// If its last records may be lost without a trace, the next one comes so many offsets behind the last known one.
+    pub skipped_offsets: i64,
+    /// A group has read up to here.
+    pub consumed_below: Offset,
     /// The object store has the records below it.
     pub uploaded_below: Offset,
     /// Other folders of the partition, from which lost records are taken.
     pub copies: Vec<PathBuf>,
+}
+
+/// The partition's other replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Peers {
+    None,
+    /// One may have what this replica has lost, so it must not look whole.
+    MayBeWhole,
+    /// The operator has named this replica the last copy.
+    GivenUp,
 }
 
 /// A file that all replicas share, and with which the node does not start or cannot trust them.

@@ -1,11 +1,20 @@
 //! Who may lead, and what becomes of the other replicas' logs.
 
+use kafka_protocol::messages::ElectLeadersRequest;
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::{Message, TopicPartitionList};
 use serde_json::json;
 
+use crate::clients;
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::NO_LEADER;
-use crate::harness::{Cluster, wait_equal, wait_for};
+use crate::harness::{Cluster, PATIENCE, wait_equal, wait_for};
+use crate::repair::assert_consumed;
+use crate::share_groups::{coordinator, member, start_at_zero};
 use crate::support::batch::Batch;
+use crate::support::share::ACCEPT;
+use crate::support::{calls, groups};
 
 /// Leaves node 2 running without the record `tail`, which only the dead node 1 has.
 fn lose_the_leader(min_isr: &str, acks: i16, is_clean: bool) -> Cluster {
@@ -134,4 +143,123 @@ fn leadership_returns_to_the_preferred_replica_by_itself() {
     cluster.revive();
     cluster.wait_state("t", 1, &[1, 2, 3]);
     assert_eq!(cluster.read("t"), ["meanwhile"]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn every_unclean_election_takes_the_best_running_log() {
+    let mut cluster = Cluster::start(&[]);
+    // These do not vote, so the quorum outlasts the failures.
+    (0..2).for_each(|_| cluster.add_node(3).start());
+    let topics = ["command", "setting", "api-1", "api-2", "api-5"];
+    for topic in topics {
+        cluster.create(topic, &[4, 5, 1], &[("min.insync.replicas", "1")]);
+        cluster.write(topic, "first");
+    }
+    cluster[5].stop();
+    for topic in topics {
+        cluster.append(topic, &Batch::of(&["acknowledged"; 20]));
+    }
+    cluster[1].stop();
+    cluster[4].kill();
+    for id in [5, 1] {
+        cluster[id].start();
+    }
+    for topic in topics {
+        cluster.wait_state(topic, NO_LEADER, &[]);
+    }
+
+    // Any node decides a request.
+    for id in [1, 2, 5] {
+        let partitions = TopicPartitions::default()
+            .with_topic(calls::name(&format!("api-{id}")))
+            .with_partitions(vec![0]);
+        let request = ElectLeadersRequest::default()
+            .with_election_type(1)
+            .with_topic_partitions(Some(vec![partitions]));
+        let response = cluster[id].wire().call(2, &request);
+        let result = &response.replica_election_results[0].partition_result[0];
+        assert_eq!(result.error_code, 0, "{result:?}");
+    }
+    cluster.run("cluster elect-leaders --unclean --topic command --yes");
+    cluster.run("topic alter setting -c unclean.leader.election.enable=true");
+    let values = [&["first"][..], &["acknowledged"; 20]].concat();
+    for topic in topics {
+        cluster.wait_state(topic, 1, &[1, 5]);
+        assert_consumed(&cluster, topic, &values);
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn groups_read_the_records_that_take_the_offsets_of_lost_ones() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.create("t", &[1, 2], &[("min.insync.replicas", "1")]);
+    cluster.write("t", "shared");
+    start_at_zero(&cluster, "share", "t");
+    cluster[2].stop();
+    cluster.write("t", "lost");
+    let mut before = member(&cluster, "share", "before", "t");
+    before.take(2);
+    assert_eq!(before.acknowledge(&[(0, 1, ACCEPT)]), 0);
+    let consumer = group_consumer(&cluster);
+    clients::consume(&consumer, 2, PATIENCE, |_| {});
+    consumer.commit_consumer_state(CommitMode::Sync).unwrap();
+    drop(consumer);
+    // As `group reset-offsets` and older clients do, without a leader epoch.
+    let committed = |cluster: &Cluster| {
+        groups::committed(
+            &mut cluster[coordinator(cluster, "plain")].wire(),
+            "plain",
+            "t",
+            0,
+        )
+    };
+    let commit = |cluster: &Cluster, offset| {
+        wait_equal("the commit's error", 0, || {
+            let mut wire = cluster[coordinator(cluster, "plain")].wire();
+            groups::commit(&mut wire, "plain", (-1, ""), "t", (0, offset))
+        })
+    };
+    commit(&cluster, 2);
+    cluster[1].kill();
+    cluster[2].start();
+    cluster.wait_state("t", NO_LEADER, &[]);
+    cluster.run("cluster elect-leaders --unclean --topic t --yes");
+    for value in ["new", "newer"] {
+        cluster.write("t", value);
+    }
+    cluster.revive();
+    wait_equal("the group's offset", (0, 1), || committed(&cluster));
+    let taken = member(&cluster, "share", "after", "t").take(1);
+    assert_eq!(taken[0], (1, 1));
+    clients::consume(&group_consumer(&cluster), 1, PATIENCE, |message| {
+        assert_eq!(message.payload(), Some(&b"new"[..]));
+    });
+
+    // A later commit stays, under any coordinator.
+    commit(&cluster, 3);
+    cluster.wait_healthy();
+    for id in [3, 1] {
+        cluster[id].stop();
+        cluster[id].start();
+        cluster.wait_healthy();
+    }
+    wait_equal("the group's offset", (0, 3), || committed(&cluster));
+}
+
+/// librdkafka, from the group's offset, which it commits with the leader epoch.
+fn group_consumer(cluster: &Cluster) -> BaseConsumer {
+    let mut config = clients::config(&cluster.bootstrap());
+    config
+        .set("group.id", "g")
+        .set("enable.auto.commit", "false");
+    let consumer: BaseConsumer = config
+        .set("auto.offset.reset", "earliest")
+        .create()
+        .unwrap();
+    let mut stored = TopicPartitionList::new();
+    stored.add_partition("t", 0);
+    consumer.assign(&stored).unwrap();
+    consumer
 }

@@ -1,8 +1,11 @@
 //! Partitions of which no replica is whole.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
+use crate::clients;
 use crate::harness::disk::{FIRST_RECORD, flip};
+use crate::harness::node::Node;
 use crate::harness::requests::NO_LEADER;
 use crate::harness::{Cluster, wait_equal};
 use crate::repair::{SMALL_SEGMENTS, assert_consumed, write_segments};
@@ -78,7 +81,7 @@ fn one_replica_is_salvaged_with_the_records_of_another_and_the_others_are_rebuil
         copy.display()
     ));
     assert!(
-        said.contains("gives up offsets 2; the next record gets offset 3"),
+        said.contains("gives up offsets 2; the next record gets offset 2147483650"),
         "{said}"
     );
     cluster.revive();
@@ -91,39 +94,73 @@ fn one_replica_is_salvaged_with_the_records_of_another_and_the_others_are_rebuil
     cluster.stop_and_compare(&[]);
 }
 
-#[test]
-#[ignore = "gate, release"]
-fn replicas_that_lack_different_segments_keep_theirs_and_are_merged() {
-    let mut cluster = Cluster::start(&[("ringmain.scrub.bytes.per.second", "0")]);
+/// Three stopped replicas of five segments. Returns the values.
+fn stopped_with_segments(cluster: &mut Cluster) -> Vec<String> {
     cluster.create("t", &[1, 2, 3], &[SMALL_SEGMENTS]);
-    let values = write_segments(&cluster, "t");
+    let values = ["a", "b", "c", "d", "e"].map(|letter| letter.repeat(600_000));
+    for value in &values {
+        cluster.write("t", value);
+    }
     cluster.end_all(libc::SIGTERM);
-    fs::remove_file(&cluster[1].segments("t-0")[0]).unwrap();
-    for id in [2, 3] {
-        // Without its indexes, a startup does not miss it.
-        let middle = cluster[id].segments("t-0").remove(1);
+    values.into()
+}
+
+/// With their indexes, so that a startup does not miss them.
+fn remove_segments(node: &Node, nths: &[usize]) {
+    let segments = node.segments("t-0");
+    for nth in nths {
         for kind in ["log", "index", "timeindex"] {
-            fs::remove_file(middle.with_extension(kind)).unwrap();
+            fs::remove_file(segments[*nth].with_extension(kind)).unwrap();
         }
     }
-    cluster.revive();
-    for node in &cluster.nodes {
-        wait_equal("the missing offsets", 1.0, || {
-            node.metric("missing_offsets")
-        });
+}
+
+fn wait_segments(cluster: &Cluster, count: usize) {
+    for node in cluster.up() {
+        wait_equal("the segments", count, || node.segments("t-0").len());
     }
-    cluster.wait_healthy();
-    cluster.end_all(libc::SIGTERM);
-    cluster.run(&format!(
-        "log salvage {} --yes --from {}",
-        cluster[2].data_dir.display(),
-        cluster[1].data_dir.join("t-0").display()
-    ));
-    cluster.revive();
-    for id in [1, 3] {
-        wait_equal("the repairs", 1.0, || {
-            cluster[id].metric("replica_repairs_total")
-        });
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn replicas_that_lack_different_segments_fill_their_gaps_from_each_other() {
+    let one_each: [&[usize]; 3] = [&[0], &[1], &[2]];
+    for lacked in [one_each, [&[0, 1, 2], &[1, 2, 3], &[0, 3]]] {
+        let mut cluster = Cluster::start(&[]);
+        let values = stopped_with_segments(&mut cluster);
+        for (node, nths) in cluster.nodes.iter().zip(lacked) {
+            remove_segments(node, nths);
+        }
+        cluster.revive();
+        assert_consumed(&cluster, "t", &values);
+        wait_segments(&cluster, 5);
+        cluster.end_all(libc::SIGKILL);
+        cluster.revive();
+        cluster.wait_healthy();
+        assert_consumed(&cluster, "t", &values);
+        cluster.stop_and_compare(&[]);
     }
-    assert_consumed(&cluster, "t", &values);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_gap_is_skipped_only_as_far_as_every_replica_is_known_to_lack_it() {
+    let mut cluster = Cluster::start(&[]);
+    let mut values = stopped_with_segments(&mut cluster);
+    for (id, nths) in [(1, &[0, 1, 2][..]), (2, &[0, 1, 2]), (3, &[0, 2])] {
+        remove_segments(&cluster[id], nths);
+    }
+    (1..=2).for_each(|id| cluster[id].spawn());
+    (1..=2).for_each(|id| cluster[id].wait_ready());
+    let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
+    cluster.leader("t");
+    let silent_until = Instant::now() + Duration::from_secs(3);
+    while Instant::now() < silent_until {
+        let polled = consumer.poll(Duration::from_millis(200));
+        assert!(!matches!(polled, Some(Ok(_))), "the gap was skipped");
+    }
+    cluster.revive();
+    values.remove(2);
+    assert_consumed(&cluster, "t", &values[1..]);
+    wait_segments(&cluster, 3);
 }

@@ -21,7 +21,7 @@ const LONG_LOCKS: &[(&str, &str)] = &[
     ("share.coordinator.write.timeout.ms", "20000"),
 ];
 
-fn coordinator(cluster: &Cluster, group: &str) -> i32 {
+pub fn coordinator(cluster: &Cluster, group: &str) -> i32 {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text(group)]);
     wait_for("a coordinator", || {
         let found = cluster[1].wire().call(4, &request).coordinators.remove(0);

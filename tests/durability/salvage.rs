@@ -5,8 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rdkafka::Message;
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseRecord, Producer};
+use rdkafka::{Message, TopicPartitionList};
 use serde_json::{Value, json};
 
 use crate::backlog::{assert_fails, json as log_json};
@@ -16,7 +17,7 @@ use crate::support::batch::Batch;
 use crate::support::calls::{self, create_topic_with};
 use crate::support::waiting::{PATIENCE, wait_equal};
 use crate::support::{
-    Broker, Settings, broker_binary, groups, lacks_own_process, run_to_end, skip, temp_dir,
+    Broker, Settings, broker_binary, groups, lacks_own_process, run_to_end, share, skip, temp_dir,
     transactions,
 };
 
@@ -27,6 +28,8 @@ offsets.topic.num.partitions = 1
 transaction.state.log.num.partitions = 1
 ";
 const ADVICE: &str = "ringmain log salvage";
+/// Behind the last known offset, if later ones may have been handed out.
+const SKIPPED: i64 = i32::MAX as i64;
 
 fn settings() -> Settings {
     Settings::default().config(CONFIG)
@@ -319,7 +322,7 @@ fn salvage_follows_each_refused_startup_after_a_kill() {
             |data| fs::write(data.join("core-000/commit-log-entries"), "RMCG").unwrap(),
             &[],
             &all,
-            3,
+            3 + SKIPPED,
         ),
         // One bit is corrected.
         (
@@ -338,13 +341,13 @@ fn salvage_follows_each_refused_startup_after_a_kill() {
             |data| damage(&commit_file_with(data, "hit:"), "RMCL", 1),
             &[],
             &all,
-            3,
+            3 + SKIPPED,
         ),
         (
             |data| damage(&data.join("core-000/checkpoint"), "\0\0\0\x03", 1),
             &[],
             &all,
-            3,
+            3 + SKIPPED,
         ),
         (
             |data| {
@@ -353,7 +356,7 @@ fn salvage_follows_each_refused_startup_after_a_kill() {
             },
             &[],
             &all,
-            3,
+            3 + SKIPPED,
         ),
     ];
     for (harm, lost, kept, next) in harms {
@@ -474,10 +477,12 @@ fn salvage_follows_each_reason_for_an_offline_partition() {
         );
         assert_fails("salvage --yes", data, "stop it first");
         broker.stop();
+        let shown = log_json("salvage --dry-run", data);
+        let is_uncertain = shown["partitions"][0]["may_have_lost_later_records"] == true;
         assert_eq!(salvage(data, ""), lost);
         log_json("verify", data);
         broker.start_again();
-        assert_serves(&broker, kept, 3);
+        assert_serves(&broker, kept, 3 + SKIPPED * i64::from(is_uncertain));
     }
 }
 
@@ -619,12 +624,156 @@ fn no_offset_is_used_again_that_a_damaged_batch_or_a_copy_tells_of() {
         copy.join("partition.metadata"),
     )
     .unwrap();
-    let [absurd, snapshot] = [i64::MAX, 5].map(|it| copy.join(format!("{it:020}.snapshot")));
+    let [absurd, snapshot] =
+        [i64::MAX, 5 + SKIPPED].map(|it| copy.join(format!("{it:020}.snapshot")));
     fs::write(&absurd, "").unwrap();
     let from = format!(" --from {}", copy.display());
     assert_fails(&format!("salvage --yes{from}"), data, "which cannot be");
     fs::rename(absurd, snapshot).unwrap();
-    assert_eq!(salvage(data, &from), [(2, 4)]);
+    assert_eq!(salvage(data, &from), [(2 + SKIPPED, 4 + SKIPPED)]);
     broker.start_again();
-    assert_serves(&broker, &[(0, "aa")], 5);
+    assert_serves(&broker, &[(0, "aa")], 5 + SKIPPED);
+}
+
+/// Removes the files of `t-0` whose names have this text.
+fn remove_files(data: &Path, text: &str) {
+    for entry in fs::read_dir(data.join("t-0")).unwrap() {
+        let entry = entry.unwrap();
+        if entry.file_name().to_string_lossy().contains(text) {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+}
+
+fn remove_checkpoints(data: &Path) {
+    for core in ["core-000", "core-001"].map(|it| data.join(it)) {
+        if core.exists() {
+            fs::remove_file(core.join("checkpoint")).unwrap();
+        }
+    }
+}
+
+/// Writes six records, of which only the first is in a checkpoint, and none in the commit log.
+fn write_six_relaxed(broker: &mut Broker) {
+    let altered = calls::alter_topic(&mut broker.wire(), "t", "flush.messages", "1000");
+    assert_eq!(altered, 0);
+    write(broker, &["a"], 600_000);
+    broker.restart();
+    write(broker, &["b"], 600_000);
+    write(broker, &["c", "d", "e", "f"], 10);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn no_offset_is_used_again_whatever_was_lost() {
+    type Harm = fn(&mut Broker, &Path);
+    let harms: [Harm; 6] = [
+        |broker, data| {
+            broker.kill();
+            fs::remove_dir_all(data.join("t-0")).unwrap();
+        },
+        // The operator sees the loss on the running node, and stops it cleanly.
+        |broker, data| {
+            broker.kill();
+            fs::remove_dir_all(data.join("t-0")).unwrap();
+            broker.start_again();
+            broker.stop();
+        },
+        |broker, data| {
+            broker.kill();
+            remove_files(data, "00000000000000000001.");
+            fs::write(segment(data, 0), "").unwrap();
+        },
+        |broker, data| {
+            broker.stop();
+            remove_checkpoints(data);
+            remove_files(data, "00000000000000000001.");
+            remove_files(data, ".snapshot");
+        },
+        |broker, data| {
+            broker.stop();
+            remove_checkpoints(data);
+            fs::remove_dir_all(data.join("t-0")).unwrap();
+        },
+        |broker, data| {
+            broker.kill();
+            remove_files(data, ".log");
+        },
+    ];
+    for (nth, harm) in harms.into_iter().enumerate() {
+        let Some(mut broker) = start() else { return };
+        let data = &broker.data_dir().to_owned();
+        write_six_relaxed(&mut broker);
+        harm(&mut broker, data);
+        salvage(data, "");
+        broker.start_again();
+        let offset = calls::produce_ok(&mut broker.wire(), "t", 0, Batch::of(&["new"]).build());
+        assert!(offset >= 6, "loss {nth}: offset {offset} is used again");
+    }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn groups_read_the_records_that_follow_a_loss_which_only_their_offsets_show() {
+    for is_share_group in [false, true] {
+        let Some(mut broker) = start() else { return };
+        let data = &broker.data_dir().to_owned();
+        // Retention must not pass the skipped offsets at once.
+        let altered = calls::alter_topic(&mut broker.wire(), "t", "retention.ms", "3600000");
+        assert_eq!(altered, 0);
+        write_six_relaxed(&mut broker);
+        let mut wire = broker.wire();
+        groups::find_coordinator(&mut wire, "g");
+        match is_share_group {
+            true => wait_equal("the start offset", Some(6), || {
+                wire.call(0, &share::reset_request("g", "t", &[6]));
+                share::start_offset(&mut wire, "g")
+            }),
+            false => assert_eq!(groups::commit(&mut wire, "g", (-1, ""), "t", (0, 6)), 0),
+        }
+        broker.stop();
+        remove_checkpoints(data);
+        fs::remove_dir_all(data.join("t-0")).unwrap();
+        // This leaves new checkpoints, and an empty log.
+        broker.start_again();
+        broker.stop();
+        assert_eq!(salvage(data, ""), [(0, 5)]);
+
+        broker.start_again();
+        write(&broker, &["new"; 5], 10);
+        let (expected, mut found) = (Vec::from_iter(6 + SKIPPED..11 + SKIPPED), Vec::new());
+        if is_share_group {
+            let topic = calls::describe_topic(&mut broker.wire(), "t").topic_id;
+            let mut member = share::Member::new(broker.wire(), "g", "member", topic);
+            found.extend(member.take(5).into_iter().map(|(offset, _)| offset));
+        } else {
+            let mut config = clients::config(&broker.bootstrap());
+            config
+                .set("group.id", "g")
+                .set("auto.offset.reset", "error");
+            let consumer: BaseConsumer = config.create().unwrap();
+            let mut stored = TopicPartitionList::new();
+            stored.add_partition("t", 0);
+            consumer.assign(&stored).unwrap();
+            clients::consume(&consumer, 5, PATIENCE, |it| found.push(it.offset()));
+        }
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_group_goes_back_to_the_end_of_a_relaxed_log_that_a_power_loss_has_shortened() {
+    let Some(mut broker) = start() else { return };
+    let data = &broker.data_dir().to_owned();
+    write_six_relaxed(&mut broker);
+    let mut wire = broker.wire();
+    groups::find_coordinator(&mut wire, "g");
+    assert_eq!(groups::commit(&mut wire, "g", (-1, ""), "t", (0, 6)), 0);
+    broker.kill();
+    fs::write(segment(data, 1), "").unwrap();
+    broker.start_again();
+    write(&broker, &["new"; 7], 10);
+    wait_equal("the group's offset", (0, 1), || {
+        groups::committed(&mut broker.wire(), "g", "t", 0)
+    });
 }

@@ -17,7 +17,7 @@ use ringmain_tools::output::{Consent, print_result};
 /// Partitions that the confirmation prompt names.
 const NAMED_MAX: usize = 10;
 
-/// Return leadership to the preferred replicas, or give offline partitions any leader.
+/// Return leadership to the preferred replicas, or give offline partitions a leader.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -27,9 +27,8 @@ Examples:
 
 A partition's preferred replica is its first. The exit code is 1 if an election fails.
 
-An unclean election asks for confirmation, and needs --yes without a terminal. It does not compare
-the replicas' logs; on Ringmain, the topic setting unclean.leader.election.enable=true elects the
-longest.")]
+An unclean election asks for confirmation, and needs --yes without a terminal. Ringmain elects the
+running replica with the most recent records.")]
 pub(super) struct ElectArgs {
     /// Only this topic [default: all]
     #[arg(long)]
@@ -176,7 +175,9 @@ fn why_failed(code: i16) -> Option<&'static str> {
         ResponseError::PreferredLeaderNotAvailable => {
             Some("the preferred replica is down or not in sync")
         }
-        ResponseError::EligibleLeadersNotAvailable => Some("no replica is available"),
+        ResponseError::EligibleLeadersNotAvailable => {
+            Some("no replica is available, or a running one has not reported its log yet")
+        }
         ResponseError::UnknownTopicOrPartition => Some("the topic was deleted"),
         _ => None,
     }

@@ -21,7 +21,7 @@ use crate::events::Events;
 use crate::image::MetadataImage;
 use crate::quorum::{QuorumDescription, QuorumRequest};
 use crate::records::MetadataRecord;
-use crate::reports::DamagedReplicas;
+use crate::reports::SharedReports;
 use crate::store::BATCH_BYTES_MAX;
 use ringmain_base::NodeId;
 use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
@@ -102,7 +102,7 @@ pub struct Batch {
     pub entries: Vec<MetadataEntry>,
     /// Of the quorum, which the image does not show.
     pub voters: Vec<NodeId>,
-    pub damaged: DamagedReplicas,
+    pub reports: SharedReports,
     /// Whether the next block of producer ids is the first of this process.
     pub(crate) must_skip_producer_ids: bool,
     bytes: usize,
@@ -118,7 +118,7 @@ impl Batch {
             image: image.clone(),
             entries: Vec::new(),
             voters: Vec::new(),
-            damaged: DamagedReplicas::new(),
+            reports: SharedReports::default(),
             must_skip_producer_ids: false,
             bytes: 0,
             security_changes: 0,
@@ -194,7 +194,7 @@ impl Batch {
                 reply,
             } => {
                 let (drafts, results) =
-                    elect_leaders::decide(&self.image, *kind, partitions.as_ref(), &self.damaged);
+                    elect_leaders::decide(&self.image, *kind, partitions.as_ref(), &self.reports);
                 respond(reply, self.add_drafts(drafts).map(|()| results))
             }
             Request::Link(name, command, reply) => {

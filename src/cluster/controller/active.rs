@@ -20,7 +20,7 @@ use crate::image::{
     BrokerImage, CONTROLLER_SETTINGS, ELECTION_SETTINGS, MetadataImage, Overrides, Registration,
 };
 use crate::records::MetadataRecord;
-use crate::reports::{DamagedReplicas, IsrChange};
+use crate::reports::{DamagedReplicas, IsrChange, SharedReports};
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_config::Endpoint;
@@ -396,7 +396,11 @@ impl Controller {
             .iter()
             .flat_map(|(node, it)| it.damaged.union(&it.unwritable).map(|key| (*node, *key)))
             .collect_compact();
-        let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None, &damaged);
+        let reports = SharedReports {
+            damaged,
+            ..SharedReports::default()
+        };
+        let (partitions, _) = elect_leaders::decide(image, ElectionType::Preferred, None, &reports);
         let partitions = partitions.truncated();
         let entries = partitions.entries();
         if entries.is_empty() {

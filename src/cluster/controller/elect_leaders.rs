@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::best_log::{Contender, best_logs};
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use crate::image::{MetadataImage, NO_LEADER, PartitionImage};
-use crate::reports::DamagedReplicas;
+use crate::reports::SharedReports;
 use ringmain_base::NodeId;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -21,6 +22,8 @@ pub enum ElectionResult {
     NotNeeded,
     PreferredNotAvailable,
     NoneAvailable,
+    /// This running node has not reported its log yet, or has the best one and is still starting.
+    AwaitsNode(NodeId),
 }
 
 /// Unknown partitions are left out. If all partitions were asked for, so are those that need no election.
@@ -31,14 +34,14 @@ pub fn decide(
     image: &MetadataImage,
     kind: ElectionType,
     wanted: Option<&BTreeSet<PartitionKey>>,
-    damaged: &DamagedReplicas,
+    reports: &SharedReports,
 ) -> (Drafts, ElectionResults) {
     let (mut drafts, mut results) = (Drafts::default(), ElectionResults::new());
     for (key, topic, partition) in all_partitions(image) {
         if wanted.is_some_and(|wanted| !wanted.contains(&key)) {
             continue;
         }
-        let result = match candidate(image, kind, key, partition, damaged) {
+        let result = match candidate(image, kind, key, partition, reports) {
             Ok(leader) => {
                 let mut draft = PartitionDraft::new(image, key, topic, partition);
                 draft.elect(leader);
@@ -58,9 +61,9 @@ fn candidate(
     kind: ElectionType,
     key: PartitionKey,
     partition: &PartitionImage,
-    damaged: &DamagedReplicas,
+    reports: &SharedReports,
 ) -> Result<NodeId, ElectionResult> {
-    let is_damaged = |node: &NodeId| damaged.contains(&(*node, key));
+    let is_damaged = |node: &NodeId| reports.damaged.contains(&(*node, key));
     let preferred = partition.replicas.first().copied();
     match kind {
         ElectionType::Preferred if preferred == Some(partition.leader) => {
@@ -75,20 +78,21 @@ fn candidate(
             .ok_or(ElectionResult::PreferredNotAvailable),
         ElectionType::Unclean if partition.leader != NO_LEADER => Err(ElectionResult::NotNeeded),
         ElectionType::Unclean => {
-            let state = image.replica_states(key).cloned().unwrap_or_default();
-            partition
-                .replicas
-                .iter()
-                .copied()
-                .filter(|node| image.is_active(*node) && !state.offline.contains(node))
-                .min_by_key(|node| {
-                    (
-                        !state.eligible.contains(node),
-                        state.crashed.contains(node),
-                        state.emptied.contains(node),
-                        is_damaged(node),
-                    )
+            let states = image.replica_states(key).cloned().unwrap_or_default();
+            let contender = |&node: &NodeId| {
+                let (can_lead, heard) = (image.is_active(node), reports.log_ends.get(&node));
+                let is_starting = heard.is_some()
+                    && (image.registration(node)).is_some_and(|it| !it.is_shutting_down);
+                ((can_lead || is_starting) && !states.offline.contains(&node)).then(|| Contender {
+                    node,
+                    log_end: heard.and_then(|it| it.get(key, partition.leader_epoch)),
+                    can_lead,
                 })
+            };
+            let contenders: Vec<_> = partition.replicas.iter().filter_map(contender).collect();
+            let best = best_logs(&contenders, &states).map_err(ElectionResult::AwaitsNode)?;
+            best.into_iter()
+                .min_by_key(|node| (states.crashed.contains(node), is_damaged(node)))
                 .ok_or(ElectionResult::NoneAvailable)
         }
     }

@@ -2,19 +2,18 @@
 //!
 //! It looks at the state and not at events, so a new controller or a changed config needs no code of its own.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::best_log::{Contender, best_logs};
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::registration::Restart;
 use super::sessions::{Session, Sessions};
 use crate::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
-use ringmain_base::compact::SortCompact;
 use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_storage::log_manager::PartitionKey;
 
-/// How long an election by log end waits for further replicas after the first one has answered.
+/// How long an election by log end waits for eligible replicas that are down, after the running ones have answered.
 const LOG_END_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// When each election by log end stops waiting.
@@ -280,98 +279,59 @@ impl Failover<'_> {
             return partition.isr.clone();
         }
         // Electing a dead broker could end the ELR, so a new controller first waits to hear from it.
-        let is_available = |node: &NodeId| {
+        let can_lead = |node: &NodeId| {
             self.image.is_active(*node)
-                && !state.offline.contains(node)
-                && !state.is_new(*node)
                 && (self.restarts.contains_key(node)
                     || self.sessions.get(node).is_some_and(Session::is_heard))
         };
-        let available: Vec<NodeId> = partition
-            .replicas
-            .iter()
-            .copied()
-            .filter(is_available)
-            .collect();
-        let eligible: Vec<NodeId> = state
-            .eligible
-            .iter()
-            .copied()
-            .filter(is_available)
-            .collect();
-        let clean: Vec<NodeId> = eligible
-            .iter()
-            .copied()
-            .filter(|node| !state.crashed.contains(node))
-            .collect();
-        let allows_unclean = self.image.allows_unclean_election(topic);
-        let election = (key, partition.leader_epoch);
+        let is_online = |node: &NodeId| !state.offline.contains(node);
+        let is_available =
+            |node: &NodeId| can_lead(node) && is_online(node) && !state.is_new(*node);
+        let eligible = state.eligible.iter().copied().filter(is_available);
+        let (crashed, clean): (Vec<NodeId>, Vec<NodeId>) =
+            eligible.partition(|node| state.crashed.contains(node));
         if !clean.is_empty() {
-            clean
-        } else if !eligible.is_empty() {
-            let may_time_out = allows_unclean || !self.image.has_relaxed_flushing(topic);
-            // After a restore, a replica outside the ELR may be the newer copy.
-            let is_restored = eligible.iter().any(|node| self.restored.contains(node));
-            let is_expected = |node: &&NodeId| {
-                !state.offline.contains(node)
-                    && (state.eligible.contains(node)
-                        || (is_restored && self.is_running(**node) && !state.is_new(**node)))
-            };
-            let expected = partition.replicas.iter().filter(is_expected).count();
-            let has_reported = |node: &NodeId| {
-                let session = self.sessions.get(node);
-                session.is_some_and(|it| it.log_end(key, partition.leader_epoch).is_some())
-            };
-            let nodes = match is_restored && eligible.iter().any(has_reported) {
-                true => available,
-                false => eligible,
-            };
-            let mut longest = self.longest_logs(election, nodes, expected, may_time_out);
-            if longest.iter().any(|node| state.eligible.contains(node)) {
-                longest.retain(|node| state.eligible.contains(node));
-            }
-            longest
-        } else if allows_unclean {
-            let expected = partition
-                .replicas
-                .iter()
-                .filter(|node| self.is_running(**node) && !state.offline.contains(node));
-            self.longest_logs(election, available, expected.count(), true)
-        } else {
+            return clean;
+        }
+        let allows_unclean = self.image.allows_unclean_election(topic);
+        let is_relaxed = self.image.has_relaxed_flushing(topic);
+        // A crashed replica may then lack records that one outside the ELR has.
+        let compares_all = allows_unclean
+            || self.image.may_lose_committed(topic, key)
+            || crashed.iter().any(|node| self.restored.contains(node));
+        let contender = |node: NodeId| {
+            // Until the registration is applied, the session is the former process's.
+            let session = (self.sessions.get(&node)).filter(|_| !self.restarts.contains_key(&node));
+            let log_end = session.and_then(|it| it.log_end(key, partition.leader_epoch));
+            // A replica that its disk had no room for has no log to report.
+            let competes = (compares_all || state.eligible.contains(&node))
+                && self.is_running(node)
+                && (log_end.is_some() || !self.is_unwritable(key, node));
+            competes.then(|| Contender {
+                node,
+                log_end,
+                can_lead: can_lead(&node),
+            })
+        };
+        let replicas = partition.replicas.iter().copied().filter(is_online);
+        let contenders: Vec<_> = replicas.filter_map(contender).collect();
+        let is_due = !crashed.is_empty()
+            || (allows_unclean && contenders.iter().any(|it| is_available(&it.node)));
+        let best = best_logs(&contenders, state).ok().filter(|_| is_due);
+        let election = (key, partition.leader_epoch);
+        let Some(best) = best else {
             self.deadlines.remove(&election);
-            Vec::new()
-        }
-    }
-
-    /// Those of `nodes` whose logs end last, once `expected` replicas have answered or the wait is over.
-    fn longest_logs(
-        &mut self,
-        (key, epoch): (PartitionKey, LeaderEpoch),
-        nodes: Vec<NodeId>,
-        expected: usize,
-        may_time_out: bool,
-    ) -> Vec<NodeId> {
-        if expected == 1 {
-            return nodes;
-        }
-        let answer = |node| Some((node, self.sessions.get(&node)?.log_end(key, epoch)?));
-        let mut answers: Vec<_> = nodes.into_iter().filter_map(answer).collect();
-        answers.sort_compact_by_key(|(_, end)| Reverse(*end));
-        let Some(&(_, longest)) = answers.first() else {
-            self.deadlines.remove(&(key, epoch));
             return Vec::new();
         };
-        let deadline = *self
-            .deadlines
-            .entry((key, epoch))
-            .or_insert(self.now + LOG_END_WAIT_MAX);
-        if answers.len() < expected && !(may_time_out && self.now >= deadline) {
-            return Vec::new();
+        let is_down = |node: &NodeId| is_online(node) && !self.is_running(*node);
+        if crashed.is_empty() || !state.eligible.iter().any(is_down) {
+            return best;
         }
-        answers
-            .into_iter()
-            .take_while(|(_, end)| *end == longest)
-            .map(|(node, _)| node)
-            .collect()
+        let deadline = self.deadlines.entry(election);
+        let has_waited = self.now >= *deadline.or_insert(self.now + LOG_END_WAIT_MAX);
+        match has_waited && (allows_unclean || !is_relaxed) {
+            true => best,
+            false => Vec::new(),
+        }
     }
 }

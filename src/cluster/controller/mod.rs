@@ -21,6 +21,7 @@ use super::image::{
 use super::records::MetadataRecord;
 
 mod assign;
+mod best_log;
 mod configs;
 mod error;
 mod features;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::image::Overrides;
-use crate::reports::{BrokerEpoch, LogEnd, ReplicaReport, trailing};
+use crate::reports::{BrokerEpoch, LogEnd, LogEnds, ReplicaReport, trailing};
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_storage::log_manager::PartitionKey;
@@ -49,7 +49,7 @@ pub(super) struct Session {
     /// The version that a fenced broker must reach: the controller's when it first heard from it.
     catch_up_to: Option<i64>,
     offline: BTreeSet<PartitionKey>,
-    log_ends: BTreeMap<PartitionKey, (LeaderEpoch, LogEnd)>,
+    log_ends: LogEnds,
 }
 
 impl Session {
@@ -68,7 +68,7 @@ impl Session {
             published_version: -1,
             catch_up_to: None,
             offline: BTreeSet::new(),
-            log_ends: BTreeMap::new(),
+            log_ends: LogEnds::default(),
         }
     }
 
@@ -82,12 +82,7 @@ impl Session {
         let lost = lost.filter(|key| offline.contains(key)).collect_compact();
         let unwritable = heartbeat.report.unwritable.into_iter().collect_compact();
         let damaged = heartbeat.report.damaged.into_iter().collect_compact();
-        let log_ends = heartbeat
-            .report
-            .log_ends
-            .into_iter()
-            .map(|(key, epoch, end)| (key, (epoch, end)))
-            .collect_compact();
+        let log_ends = LogEnds::new(&heartbeat.report.log_ends);
         let is_news = !self.is_heard()
             || self.offline != offline
             || self.damaged != damaged
@@ -139,9 +134,7 @@ impl Session {
         self.sequence.map(|_| &self.offline)
     }
 
-    /// Only a report from the leaderless epoch counts: before it the log could still change.
     pub fn log_end(&self, key: PartitionKey, epoch: LeaderEpoch) -> Option<LogEnd> {
-        let (reported_in, end) = self.log_ends.get(&key)?;
-        (*reported_in == epoch).then_some(*end)
+        self.log_ends.get(key, epoch)
     }
 }

@@ -240,6 +240,12 @@ impl MetadataImage {
             .is_some_and(|text| text.parse() != Ok(1_u64))
     }
 
+    /// Whether a new leader can lack committed records.
+    pub fn may_lose_committed(&self, topic: &TopicImage, key: PartitionKey) -> bool {
+        self.has_relaxed_flushing(topic)
+            || (self.replica_states(key)).is_some_and(|it| it.had_unclean_election)
+    }
+
     fn election_setting<'a>(
         &'a self,
         topic: &'a TopicImage,

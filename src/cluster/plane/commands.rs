@@ -7,20 +7,25 @@ use std::time::Duration;
 use ringmain_base::log::warn;
 
 use crate::control::{Batch, QUEUED_COMMANDS_MAX, Request};
+use crate::controller::elect_leaders::{self, ElectionResult};
 use crate::controller::{ControllerContext, ControllerError, ControllerErrorKind};
 use crate::entries::MetadataEntry;
 use crate::image::MetadataImage;
 use crate::quorum::Outcome;
-use crate::reports::DamagedReplicas;
+use crate::reports::SharedReports;
 use ringmain_base::NodeId;
 
 /// After this long without a batch being applied, all waiting commands get NOT_CONTROLLER, which clients retry.
 const STALL_MAX: Duration = Duration::from_secs(5);
+/// How long an unclean election waits for the running replicas to report their logs. Then it fails for their partitions.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Commands {
     /// Requests leave it when their batch is applied.
     queue: VecDeque<Request>,
+    /// Elections that join the queue when the replicas have reported, each with the time of its arrival.
+    postponed: Vec<(Request, Duration)>,
     /// With the number of its requests, which are at the front of the queue.
     in_flight: Option<(Batch, usize)>,
     /// Waits for the shards.
@@ -31,7 +36,7 @@ pub(super) struct Commands {
 
 impl Commands {
     pub fn has_room(&self) -> bool {
-        self.queue.len() < QUEUED_COMMANDS_MAX
+        self.queue.len() + self.postponed.len() < QUEUED_COMMANDS_MAX
     }
 
     pub fn is_waiting(&self) -> bool {
@@ -40,6 +45,30 @@ impl Commands {
 
     pub fn push(&mut self, request: Request) {
         self.queue.push_back(request);
+    }
+
+    pub fn postpone(&mut self, election: Request, now: Duration) {
+        self.postponed.push((election, now));
+    }
+
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
+    /// Queues the postponed elections that wait for no node any more, or have waited long enough.
+    pub fn resume(&mut self, image: &MetadataImage, reports: &SharedReports, now: Duration) {
+        let is_due = |(request, since): &mut (Request, Duration)| match request {
+            Request::ElectLeaders {
+                kind, partitions, ..
+            } if now < *since + REPORT_WAIT_MAX => {
+                let (_, results) =
+                    elect_leaders::decide(image, *kind, partitions.as_ref(), reports);
+                !(results.values()).any(|it| matches!(it, ElectionResult::AwaitsNode(_)))
+            }
+            _ => true,
+        };
+        let due = self.postponed.extract_if(.., is_due);
+        self.queue.extend(due.map(|(request, _)| request));
     }
 
     pub fn is_in_flight(&self) -> bool {
@@ -51,14 +80,14 @@ impl Commands {
         &mut self,
         image: &MetadataImage,
         voters: Vec<NodeId>,
-        damaged: DamagedReplicas,
+        reports: SharedReports,
         context: &mut ControllerContext,
     ) -> Option<&[MetadataEntry]> {
         if self.queue.is_empty() || self.in_flight.is_some() || self.applied.is_some() {
             return None;
         }
         let (batch, requests) = self.in_flight.insert((Batch::new(image), 0));
-        (batch.voters, batch.damaged) = (voters, damaged);
+        (batch.voters, batch.reports) = (voters, reports);
         batch.must_skip_producer_ids = !self.has_skipped_producer_ids;
         while batch.has_room()
             && let Some(request) = self.queue.get(*requests)
@@ -108,7 +137,8 @@ impl Commands {
 
     /// A batch that was proposed may still take effect, as after a timeout.
     pub fn refuse_waiting(&mut self, error: &ControllerError) {
-        for request in self.queue.drain(..) {
+        let postponed = self.postponed.drain(..).map(|(request, _)| request);
+        for request in self.queue.drain(..).chain(postponed) {
             request.refuse(error.clone());
         }
         (self.in_flight, self.waiting_since) = (None, None);

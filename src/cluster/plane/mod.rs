@@ -12,6 +12,7 @@ use ringmain_base::log::warn;
 use super::addressing::{Destination, Greeting};
 use super::control::Request;
 use super::controller::active::{Controller, ControllerSettings};
+use super::controller::elect_leaders::ElectionType;
 use super::controller::registration::{BrokerDefaults, RegistrationRequest};
 use super::controller::{ControllerContext, ControllerError, ControllerErrorKind, Defaults};
 use super::events::Events;
@@ -26,18 +27,17 @@ use ringmain_config::{Endpoint, Entries};
 
 mod commands;
 mod contact;
-mod damage;
 mod lifecycle;
 mod message;
 mod publisher;
 mod quorum_calls;
 mod readiness;
+mod shared_reports;
 mod shutdown;
 
 pub use super::controller::registration::BrokerIdentity;
 use commands::Commands;
 use contact::Contact;
-use damage::DamageReports;
 use lifecycle::Lifecycle;
 pub use lifecycle::check_controller_role;
 use message::BrokerMessage;
@@ -45,6 +45,7 @@ pub use message::Message;
 use publisher::Publisher;
 use quorum_calls::QuorumCalls;
 use readiness::Readiness;
+use shared_reports::NodeReport;
 use shutdown::Shutdown;
 
 /// How long the controller waits after a decision that the quorum could not store.
@@ -130,7 +131,7 @@ pub struct ControlPlane<F: MetadataFiles> {
     quorum_calls: QuorumCalls,
     readiness: Readiness,
     contact: Contact,
-    damage: DamageReports,
+    reports: BTreeMap<NodeId, NodeReport>,
     shutdown: Option<Shutdown>,
     /// The listeners that have refused a connection since the shutdown began.
     stopped_peers: BTreeSet<Endpoint>,
@@ -174,7 +175,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             quorum_calls: QuorumCalls::default(),
             readiness: Readiness::default(),
             contact: Contact::default(),
-            damage: DamageReports::new(),
+            reports: BTreeMap::new(),
             shutdown: None,
             stopped_peers: BTreeSet::new(),
             now,
@@ -217,6 +218,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
     pub fn queue_request(&mut self, request: Request) {
         match request {
             Request::Quorum(request, reply) => self.begin_quorum_call(request, reply),
+            Request::ElectLeaders {
+                kind: ElectionType::Unclean,
+                ..
+            } if self.settings.cluster.is_clustered() => self.commands.postpone(request, self.now),
             other => self.commands.push(other),
         }
     }
@@ -267,6 +272,10 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn handle_event(&mut self, event: Event) -> Result<(), String> {
         match event {
+            Event::Tick if self.commands.has_postponed() => {
+                let reports = self.shared_reports();
+                (self.commands).resume(self.quorum.image(), &reports, self.now);
+            }
             Event::Tick => {}
             Event::Message(message) => self.handle_message(message)?,
             Event::ConnectionRefused(address) => {
@@ -336,8 +345,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn handle_broker_message(&mut self, message: BrokerMessage) -> Result<(), String> {
         if let BrokerMessage::Heartbeat(heartbeat) = &message {
-            self.relay_damage(heartbeat);
-            self.record_damage(heartbeat);
+            self.relay_report(heartbeat);
+            self.record_report(heartbeat);
         }
         let Some(ActiveController { state, .. }) = &mut self.controller else {
             return Ok(());
@@ -453,7 +462,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn new_controller(&self) -> Controller {
         let mut controller = Controller::new(self.controller_settings());
-        controller.assume_damaged(self.image(), self.damaged_replicas());
+        controller.assume_damaged(self.image(), self.shared_reports().damaged);
         for address in self.quorum.closed_listeners() {
             controller.handle_connection_refused(self.image(), address);
         }
@@ -530,7 +539,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             return Ok(false);
         };
         if let BrokerMessage::Heartbeat(heartbeat) = &message {
-            self.share_damage(heartbeat);
+            self.share_report(heartbeat);
         }
         let leader = self.quorum.leader_node();
         if self.settings.cluster.has_broker_role
@@ -589,11 +598,11 @@ impl<F: MetadataFiles> ControlPlane<F> {
             return false;
         }
         let (image, voters) = (self.quorum.image(), self.quorum.status().voters);
-        let damaged = self.damaged_replicas();
+        let reports = self.shared_reports();
         self.context.defaults = (self.own_defaults).in_force(image, &self.settings.static_entries);
         let Some(entries) = self
             .commands
-            .decide(image, voters, damaged, &mut self.context)
+            .decide(image, voters, reports, &mut self.context)
         else {
             return false;
         };

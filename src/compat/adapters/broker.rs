@@ -1,6 +1,5 @@
 //! Released items of `broker` that the broker no longer uses.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 
@@ -8,23 +7,20 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse, ApiKey, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ElectLeadersRequest,
-    ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse, UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 };
 use ringmain_base::limits::FETCH_BYTES_OVER_LIMIT;
 use ringmain_cluster::ControllerErrorKind;
-use ringmain_cluster::controller::elect_leaders::{ElectionResult, decide};
 use ringmain_cluster::controller::reassign;
 use ringmain_engine::broker::context::RequestContext;
 use ringmain_engine::broker::dispatch::{BrokerOutcome, BrokerStarted};
-use ringmain_engine::broker::errors::ResponseError;
 use ringmain_engine::broker::metadata::{handle_describe_topic_partitions, handle_metadata};
 use ringmain_engine::broker::quotas::{check_filter, refuse_describe};
 use ringmain_engine::broker::reassignments::{alter_response, wanted};
-use ringmain_engine::broker::replicas::{election_response, wanted_elections};
 use ringmain_engine::broker::security_changes::Refusal;
 use ringmain_engine::broker::{Broker, configs, features};
 use ringmain_engine::net::{ConnectionContext, ConnectionUnsent, Frame};
@@ -159,24 +155,6 @@ pub fn list_partition_reassignments(
     _: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse::default().with_error_message(None)
-}
-
-/// Answers from the image alone, which is enough on a single node. If a leader would have to change, the answer is
-/// NOT_CONTROLLER.
-#[deprecated(note = "answers as a single node would; use `dispatch`")]
-pub fn elect_leaders(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
-    let image = broker.image();
-    let results = wanted_elections(&image, &request).and_then(|(kind, partitions)| {
-        let (_, results) = decide(&image, kind, partitions.as_ref(), &BTreeSet::new());
-        if results.values().any(|it| *it == ElectionResult::Elected) {
-            return Err((
-                ResponseError::NotController,
-                "The election needs the controller.".to_owned(),
-            ));
-        }
-        Ok(results)
-    });
-    election_response(&image, request, &results)
 }
 
 fn anonymous(broker: &Broker, api: ApiKey) -> RequestContext {

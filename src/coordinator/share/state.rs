@@ -43,6 +43,12 @@ impl Snapshot {
         }
     }
 
+    /// No record from here on was delivered.
+    pub fn end(&self) -> Offset {
+        let lengths = self.runs.iter().map(|it| it.length);
+        Offset(lengths.fold(self.start.0, i64::saturating_add_unsigned))
+    }
+
     /// The start offset if all finished records came first. The lag is the high watermark minus this.
     pub fn progress(&self) -> Offset {
         let finished = self

@@ -49,7 +49,7 @@ pub(super) async fn hold_elections(
     election_response(&image, request, &results)
 }
 
-pub fn wanted_elections(
+fn wanted_elections(
     image: &MetadataImage,
     request: &ElectLeadersRequest,
 ) -> Result<(ElectionType, Option<BTreeSet<PartitionKey>>), Refusal> {
@@ -77,7 +77,7 @@ pub fn wanted_elections(
     Ok((kind, partitions))
 }
 
-pub fn election_response(
+fn election_response(
     image: &MetadataImage,
     request: ElectLeadersRequest,
     results: &Result<ElectionResults, Refusal>,
@@ -95,6 +95,12 @@ pub fn election_response(
                 ResponseError::PreferredLeaderNotAvailable,
                 "The preferred replica is not in the ISR, is damaged, or has a full disk.",
             ),
+            Some(ElectionResult::AwaitsNode(node)) => {
+                let message = format!(
+                    "Broker {node} may have the best log, but is not ready. Try again, or stop it to elect another replica."
+                );
+                return Err((ResponseError::EligibleLeadersNotAvailable, message));
+            }
             Some(ElectionResult::NoneAvailable) => (
                 ResponseError::EligibleLeadersNotAvailable,
                 "No replica of the partition is online.",

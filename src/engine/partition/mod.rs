@@ -25,6 +25,7 @@ pub mod error;
 pub mod fetch_plan;
 #[cfg(any(test, feature = "testing"))]
 pub mod flaws;
+pub mod gap_copy;
 mod leadership;
 pub mod list_offsets;
 pub mod mirror;

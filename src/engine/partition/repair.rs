@@ -5,7 +5,10 @@
 //! 3. The node sees that in its image, puts the folder aside, opens an empty one, and reports it no more.
 //! 4. The replica copies the leader's log and joins the ISR. The node deletes the damaged copy.
 //!
-//! A replica from another history of the cluster goes the same way, but its folder is left to the operator.
+//! A replica from another history of the cluster goes the same way, but its folder is left to the operator. One that only
+//! lacks segments first tries to [copy just those](filling), which needs no intact replica.
+
+mod filling;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +25,7 @@ use ringmain_base::{NodeId, Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::Disk;
+use ringmain_observability::rate_limit::RateLimit;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
 
@@ -40,9 +44,10 @@ pub struct Repairs<D: Disk> {
     /// Outlasts a failed attempt to set one aside, which closes the replica.
     diverged: RefCell<BTreeSet<PartitionKey>>,
     attempted_at: RefCell<BTreeMap<PartitionKey, Duration>>,
-    /// Since when each replica with a gap awaits its rebuild.
+    /// Since when each replica with a gap awaits its rebuild, and has copied none of the missing records.
     gap_due_since: RefCell<BTreeMap<PartitionKey, Duration>>,
     full_until: Cell<Option<Duration>>,
+    fill_failures: RateLimit<1, 10>,
     /// Within it, the controller has heard what a node knows, and has acted on that.
     report_time: Duration,
 }
@@ -74,6 +79,7 @@ where
             attempted_at: RefCell::default(),
             gap_due_since: RefCell::default(),
             full_until: Cell::new(None),
+            fill_failures: RateLimit::default(),
             report_time,
         }
     }
@@ -171,8 +177,9 @@ where
         copies.len() + reported.filter(|key| !copies.contains_key(key)).count()
     }
 
-    /// Looks for missing segments where that was asked for, and decides which gaps readers skip.
-    pub async fn review_gaps(&self, now: Duration, timestamp: TimestampMs) {
+    /// Looks for missing segments where that was asked for. True if any replica has a gap.
+    pub async fn find_gaps(&self, timestamp: TimestampMs) -> bool {
+        let mut has_gaps = false;
         for (_, slot) in self.unhealthy() {
             let Slot::Online(replica) = slot else {
                 continue;
@@ -181,10 +188,9 @@ where
                 replica.log().check_files(timestamp).await;
                 replica.log().check_segment_ends(async || {}).await;
             }
-            if replica.log().has_gaps() {
-                replica.review_gaps(self.report_time, now);
-            }
+            has_gaps |= replica.log().has_gaps();
         }
+        has_gaps
     }
 
     /// Verifies the segments in which a read has failed.

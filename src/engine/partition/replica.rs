@@ -508,9 +508,10 @@ impl<D: Disk> Partition<D> {
             Plan::Answer(answer) => return Ok(answer),
             Plan::FindTimestamp { timestamp, below } => {
                 let found = self.log.search_time(timestamp, below, None).await;
-                if let Ok(Some(found)) = &found {
+                if let Ok(found) = &found {
                     // The right answer may be in a gap just before it.
-                    self.skip_gap(found.offset.plus(-1))?;
+                    let next = found.as_ref().map_or(below, |it| it.offset);
+                    self.skip_gap(next.plus(-1))?;
                 }
                 (found, below)
             }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use ringmain_base::{LeaderEpoch, Offset, ProducerSession};
 use ringmain_protocol::batch::BatchHeader;
+use ringmain_storage::salvage::GIVEN_UP_SEQUENCE;
 
 /// Each costs both replicas a read. Once two logs differ they differ to the end, so the last batch usually decides.
 pub(super) const SAMPLES_MAX: usize = 4;
@@ -30,11 +31,11 @@ pub struct BatchSample {
 }
 
 impl BatchSample {
-    /// `None` for an empty batch, which may stand for any number of removed ones.
+    /// `None` for an empty batch, which may stand for any number of removed ones, unless a salvage has given its offsets up.
     pub fn of(header: &BatchHeader) -> Option<Self> {
         let has_own_timestamp = !header.attributes.has_delete_horizon();
         let is_whole = header.record_count.checked_sub(1) == Some(header.last_offset_delta);
-        (header.record_count > 0).then(|| Self {
+        (header.record_count > 0 || header.base_sequence == GIVEN_UP_SEQUENCE).then(|| Self {
             leader_epoch: header.leader_epoch,
             base_offset: header.base_offset,
             last_offset: header.last_offset(),

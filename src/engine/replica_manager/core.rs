@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ReplicaManager;
+use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::tier::{TierHost, Tiering};
 use ringmain_base::{NodeId, PartitionKey, ShardId};
 use ringmain_cluster::MetadataImage;
@@ -43,6 +44,12 @@ pub trait Core: Sized + 'static {
     async fn validations_ended(&self, key: PartitionKey);
     /// Sends a departing partition's share-partitions ahead of it.
     async fn pass_on_shares(&self, key: PartitionKey, to: ShardId);
+    /// Asks another node's replica. `None` if it gives no response in time.
+    async fn ask_about_gap(
+        self: &Rc<Self>,
+        peer: NodeId,
+        request: GapRequest,
+    ) -> Option<GapResponse>;
 
     /// `None` if that core is stopping.
     async fn call<T: Send + 'static>(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 
+use super::core::Core;
 use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
@@ -13,6 +14,7 @@ use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
 use ringmain_cluster::log_dirs::LogDir;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::local_task;
+use ringmain_io::local::Notify;
 use ringmain_io::runtime::{Runtime, Task};
 use ringmain_storage::log_manager::Slot;
 
@@ -22,6 +24,8 @@ const SINGLE_NODE_INTERVAL: Duration = Duration::from_secs(1);
 const ARRIVALS_INTERVAL: Duration = Duration::from_secs(60);
 /// The rate at which a core verifies suspect segments.
 const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
+/// After asking the peers about all gaps, a log store pauses for as long as that took, up to this.
+const FILL_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// After reading where a segment ends.
 const SEGMENT_END_PAUSE: Duration = Duration::from_millis(10);
 
@@ -91,16 +95,19 @@ impl<R: Runtime> ReplicaManager<R> {
     }
 
     /// For a registered node of a cluster. Runs until it is dropped.
-    pub async fn keep_repairing(&self) {
-        self.keep_each_store(Self::keep_store_repaired).await;
+    pub async fn keep_repairing<C: Core>(&self, core: &Rc<C>) {
+        self.keep_each_store(|this, store| this.keep_store_repaired(store, Rc::clone(core)))
+            .await;
     }
 
-    async fn keep_store_repaired(self, store: Rc<Store<R>>) {
-        let repairs = &store.repairs;
+    async fn keep_store_repaired<C: Core>(self, store: Rc<Store<R>>, core: Rc<C>) {
+        let (repairs, gaps_found) = (&store.repairs, Notify::new());
         repairs.resume().await;
         let repairing = async {
             loop {
-                repairs.review_gaps(R::now(), R::timestamp()).await;
+                if repairs.find_gaps(R::timestamp()).await {
+                    gaps_found.notify_all();
+                }
                 repairs
                     .verify_suspects(paced::<R>(SUSPECT_BYTES_PER_SECOND))
                     .await;
@@ -111,7 +118,17 @@ impl<R: Runtime> ReplicaManager<R> {
                 }
             }
         };
-        zip(repairing, self.keep_scrubbing(&store)).await;
+        let filling = async {
+            let ask = async |peer, request| core.ask_about_gap(peer, request).await;
+            loop {
+                gaps_found.notified().await;
+                let began_at = R::now();
+                let repaired = Box::pin(repairs.fill_gaps(&ask)).await;
+                self.0.metrics.count_repairs(repaired);
+                R::sleep(R::now().saturating_sub(began_at).min(FILL_PAUSE_MAX)).await;
+            }
+        };
+        zip(filling, zip(repairing, self.keep_scrubbing(&store))).await;
     }
 
     async fn keep_scrubbing(&self, store: &Store<R>) {

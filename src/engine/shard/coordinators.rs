@@ -1,8 +1,10 @@
 //! The coordinators of this shard: `replica_manager::coordinators` on its executor and its partitions. `subscriptions`
-//! matches the patterns of consumer groups, and `lag` measures the groups' lag.
+//! matches the patterns of consumer groups, `lag` measures the groups' lag, and `rewinds` takes their offsets
+//! back after a loss of records.
 
 mod compat;
 mod lag;
+mod rewinds;
 mod subscriptions;
 
 use std::rc::Rc;
@@ -20,6 +22,7 @@ pub(super) use compat::ReleasedHandles;
 pub use compat::{Coordinators, Decided, Hosted, Kind};
 pub use groups::{GroupCoordinators, OFFSETS_TOPIC};
 pub(super) use lag::publish_lag;
+pub(super) use rewinds::{ReadLeaderStarts, keep_rewinding};
 pub(crate) use subscriptions::{Sender, TakeHeartbeat};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinators};
 

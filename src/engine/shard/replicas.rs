@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use super::core::Shard;
 use super::partitions::Replicas;
+use super::replication::messages::{PeerRequest, PeerResponse};
 use super::tiering::ShardHost;
+use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::tier::Tiering;
 use crate::replica_manager::core::Core;
 use crate::replica_manager::core_moves::{MAINTENANCE_PATIENCE, move_to_cores};
@@ -77,6 +79,17 @@ impl Core for Shard {
     async fn verifications_ended(&self, key: PartitionKey) {
         while self.openings().is_expected(key) {
             self.openings().settled.notified().await;
+        }
+    }
+
+    async fn ask_about_gap(
+        self: &Rc<Self>,
+        peer: NodeId,
+        request: GapRequest,
+    ) -> Option<GapResponse> {
+        match self.request_peer(peer, PeerRequest::Gap(request)).await? {
+            PeerResponse::Gap(response) => response,
+            _ => None,
         }
     }
 

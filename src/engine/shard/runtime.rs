@@ -9,7 +9,7 @@ use ringmain_base::log::{info, warn};
 
 use super::compaction::DiskShare;
 use super::connections::{Acceptor, Connections, ConsoleServer, Places, refuse_until_registered};
-use super::coordinators::publish_lag;
+use super::coordinators::{keep_rewinding, publish_lag};
 use super::core::Shard;
 pub use super::handle::ShardsHandle;
 use super::mailbox::{Address, Inbox, Router, mailboxes};
@@ -455,7 +455,7 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
                 return shard.replicas().keep_verifying().await;
             }
             shard.peers().registered.pass().await;
-            shard.replicas().keep_repairing().await;
+            shard.replicas().keep_repairing(&shard).await;
         }));
         for (index, (listener, service)) in self.listeners.drain(..).enumerate() {
             let listener = listener
@@ -502,6 +502,8 @@ impl<S: Service<<ShardDisk as Disk>::File>> Host<S> {
         self.background.push(executor::spawn_local(snapshots));
         let lag = publish_lag(Rc::clone(&self.shard));
         self.background.push(executor::spawn_local(lag));
+        let rewinds = keep_rewinding(Rc::clone(&self.shard));
+        self.background.push(executor::spawn_local(rewinds));
         if let Some(tiering) = self.shard.tiering() {
             let tiering = keep_tiering(Rc::clone(&self.shard), Rc::clone(tiering));
             self.background.push(executor::spawn_local(tiering));

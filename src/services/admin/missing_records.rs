@@ -9,10 +9,10 @@ use ringmain_base::compact::SortCompact;
 pub const KIND: &str = "missing_records";
 
 /// Commands stand between backticks.
-pub const ACTION: &str = "An intact replica restores them by itself; start any that is down. \
+pub const ACTION: &str = "The node copies them from any replica that has them; start any that is down. \
     Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
-    Its `--from` takes records from a backup, or from replicas that lack other segments. \
-    Until then, compaction waits there and a new replica may; so do consumers at a damaged batch. If the topic's cleanup.policy has delete, \
+    Its `--from` takes records from a backup, or from replicas that are damaged elsewhere. \
+    Until then, compaction waits there and a new replica may; so do consumers, unless every replica lacks the segment. If the topic's cleanup.policy has delete, \
     retention or `ringmain topic delete-records` also ends this.";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

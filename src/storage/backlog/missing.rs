@@ -65,6 +65,11 @@ impl Backlog {
         self.state().mismatches.is_empty()
     }
 
+    /// Whether the last run did not stop cleanly. Known until the inventory is corrected.
+    pub fn follows_crash(&self) -> bool {
+        self.state().mismatches.crashed_generation.is_some()
+    }
+
     pub fn missing_files(&self) -> Vec<MissingFile> {
         let mismatches = &self.state().mismatches;
         let files = mismatches.absent.iter().chain(&mismatches.shortened);

@@ -333,7 +333,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 }
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
-    async fn save_mark(&self, mark: CompactionMark) -> io::Result<()> {
+    pub(super) async fn save_mark(&self, mark: CompactionMark) -> io::Result<()> {
         let text = encode_compaction_mark(mark);
         let disk = &self.core.disk;
         replace_file(disk, &self.dir, COMPACTION_CHECKPOINT, text.as_bytes()).await?;
@@ -613,7 +613,7 @@ pub(crate) struct Output<'a, F: DiskFile> {
     /// Bytes of the next write that are there.
     filled: usize,
     writing: Option<Begun<'a, io::Result<()>>>,
-    account: Account<'a>,
+    pub(super) account: Account<'a>,
 }
 
 impl<'a, F: DiskFile> Output<'a, F> {

@@ -24,6 +24,12 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().compaction.gaps_below
     }
 
+    /// No record below this offset is superseded by another one below it, as far as compaction knows.
+    pub fn clean_below(&self) -> Offset {
+        let state = self.inner.state.borrow();
+        state.compaction.dirty_from.max(state.dropped_below)
+    }
+
     /// Above the highest tombstone or marker that this log lacks.
     #[doc(hidden)]
     pub fn dropped_below(&self) -> Offset {

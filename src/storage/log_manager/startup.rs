@@ -107,6 +107,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub async fn quarantine(&self, logged: LoggedEntries) -> Result<(), String> {
         let disk = &self.storage.disk;
         let data_dir = &self.setup.data_dir;
+        let knows_ends = self.storage.found_all_checkpoints.get()
+            && !(self.storage.backlog.node()).is_some_and(|it| it.follows_crash());
         for ((topic_id, partition), entries) in logged.partitions {
             let key = PartitionKey {
                 topic_id,
@@ -116,6 +118,15 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 Some(Slot::Offline(offline)) => Some(data_dir.join(&offline.folder)),
                 Some(Slot::Online(_)) | None => None,
             };
+            if let Some(dir) = offline
+                .as_ref()
+                .filter(|_| entries.is_empty() && !knows_ends)
+            {
+                // The folder alone tells a salvage after a later clean stop that the checkpoint is not the log's end.
+                if let Err(error) = spill(disk, &lost::spill_folder(dir, key), &[]).await {
+                    warn!(dir = %dir.display(), %error, "cannot note that an offline partition has crashed");
+                }
+            }
             if let Some(dir) = offline.filter(|_| !entries.is_empty()) {
                 let kept = async {
                     let entries = spill(disk, &lost::spill_folder(&dir, key), &entries).await?;

@@ -32,7 +32,7 @@ pub(super) struct Evidence<D: Disk> {
     pub checkpoints: MergedCheckpoint,
     pub has_all_checkpoints: bool,
     /// The last run did not stop cleanly.
-    pub has_crashed: bool,
+    has_crashed: bool,
     pub high_watermarks: SavedOffsets,
     /// What a startup reads once the bad files are gone.
     pub logged: LoggedEntries,
@@ -52,6 +52,8 @@ pub(super) struct Evidence<D: Disk> {
     incomplete_cores: Vec<PathBuf>,
     /// Likewise, of spill folders.
     incomplete_spills: BTreeSet<PartitionKey>,
+    /// The partitions with a spill folder, which have been offline since a crash.
+    spilled: BTreeSet<PartitionKey>,
     pub bad_files: Vec<BadFile>,
     /// The files to rename, and then the inventory's entries to remove.
     pub replaced: Vec<PathBuf>,
@@ -93,6 +95,7 @@ impl<D: Disk> Evidence<D> {
             shard_count: None,
             incomplete_cores: Vec::new(),
             incomplete_spills: BTreeSet::new(),
+            spilled: BTreeSet::new(),
             bad_files: Vec::new(),
             replaced: Vec::new(),
             delisted: Vec::new(),
@@ -104,6 +107,7 @@ impl<D: Disk> Evidence<D> {
         let listed = inventory::read(disk, data_dir).await?;
         this.read_cores(data_dir, &listed).await?;
         for (key, dir) in lost::spill_folders(disk, data_dir).await? {
+            this.spilled.insert(key);
             if !this.read_kept(&dir).await? {
                 this.incomplete_spills.insert(key);
             }
@@ -125,6 +129,12 @@ impl<D: Disk> Evidence<D> {
             _ => true,
         };
         self.incomplete_spills.contains(&key) || self.incomplete_cores.iter().any(may_hold)
+    }
+
+    /// Whether a checkpoint says where the partition's log ended. After a crash none does, and the commit log learns of a
+    /// direct write up to a second after its acknowledgement.
+    pub fn knows_end(&self, key: PartitionKey) -> bool {
+        self.has_all_checkpoints && !self.has_crashed && !self.spilled.contains(&key)
     }
 
     pub fn has_bad_runs(&self, id: MarkerId) -> bool {

@@ -10,7 +10,7 @@ use super::merge::merge;
 use super::rewrite::{KeptSegment, Layout};
 use super::survey::{SegmentFile, Survey};
 use super::transactions::{Hole, MarkerSearch};
-use super::{Action, Finding, Replica, Salvage};
+use super::{Action, Finding, Peers, Replica, Salvage};
 use crate::backlog::segment::parse_marker_name;
 use crate::high_watermarks::SavedOffset;
 use crate::names::{FileKind, file_name, parse_file_name, parse_gap_name};
@@ -21,6 +21,8 @@ use ringmain_io::disk::Disk;
 
 /// No log has more. Empty batches for so many offsets take 8,192 segments.
 const OFFSETS_MAX: i64 = 1 << 44;
+/// A client can commit any number. One that is further behind a log's end is no sign of lost records.
+const CONSUMED_AHEAD_MAX: i64 = 1 << 40;
 
 impl<D: Disk> Salvage<D> {
     /// Reads all of the replica, and changes nothing. `None` if nothing is wrong with it.
@@ -32,6 +34,11 @@ impl<D: Disk> Salvage<D> {
         let high_watermark = self.evidence.high_watermarks.get(&replica.key);
         survey.check_segments();
         survey.correct_epochs(high_watermark);
+        survey.check_end(
+            replica,
+            high_watermark,
+            self.evidence.knows_end(replica.key),
+        );
         let is_damaged = !survey.causes.is_empty();
         if !is_damaged && !survey.is_end_uncertain {
             return Ok(None);
@@ -46,19 +53,15 @@ impl<D: Disk> Salvage<D> {
         let mut layout = survey.lay_out(end, replica.uploaded_below);
         let lost = layout.holes.iter().map(|it| it.offsets.clone());
         let lost: Vec<_> = lost.filter(|it| !it.is_empty()).collect();
-        let is_deferred = replica.has_peers && (survey.is_end_uncertain || !lost.is_empty());
+        let is_deferred =
+            replica.peers == Peers::MayBeWhole && (survey.is_end_uncertain || !lost.is_empty());
         let mut aborted_transactions = 0;
         let may_lack_markers = layout.holes.iter().any(|it| it.may_have_markers);
         if survey.has_transactions && may_lack_markers && !is_deferred {
             aborted_transactions = self.restore_markers(&survey, &mut layout).await?;
         }
-        if let Some(last) = layout.holes.last_mut()
-            && replica.marks_uncertain_end
-            && last.can_grow
-            && last.offsets.is_empty()
-            && end > survey.log_start
-        {
-            last.offsets.end = end.next();
+        if let Some(last) = layout.holes.last_mut().filter(|it| it.can_grow) {
+            last.offsets.end = last.offsets.end.max(end.plus(replica.skipped_offsets));
         }
         layout.holes.retain(|it| !it.offsets.is_empty());
         let end = layout
@@ -147,6 +150,7 @@ impl Survey {
         let mut causes = Vec::new();
         for file in &self.segments {
             let (found, name) = (&file.scanned, file_name(file.base, FileKind::Log));
+            let known_causes = causes.len();
             let is_short = file.next_base.is_some_and(|next| next != found.clean_end)
                 || (file.next_base.is_none() && found.clean_end.max(self.log_start) < closed_below)
                 || (mark == Some(file.base) && !found.has_mark)
@@ -158,12 +162,16 @@ impl Survey {
             } else if file.next_base.is_some() && file.size_bytes < file.runs_end {
                 causes.push(format!("{name} is shortened"));
             }
+            self.has_damaged_end |= file.next_base.is_none() && causes.len() > known_causes;
         }
         if let Some(base) = mark.filter(|it| !self.folder.logs.contains_key(it)) {
             causes.push(format!("{} is missing", file_name(base, FileKind::Log)));
+            self.has_damaged_end |= self.folder.logs.range(base..).next().is_none();
         }
         let own = &self.pieces[..self.own_piece_count];
         let (_, holes) = merge(own.iter(), self.log_start..self.acknowledged);
+        self.has_damaged_end |= holes.last().is_some_and(|it| it.end == self.acknowledged)
+            && (self.segments.last()).is_none_or(|it| it.base < self.acknowledged);
         let (parts, _) = merge(self.pieces.iter(), self.log_start..Offset(i64::MAX));
         let own_sources = own.last().map_or(0, |it| it.source + 1);
         if parts.iter().any(|it| it.source >= own_sources) {
@@ -216,6 +224,37 @@ impl Survey {
                 (self.causes).push(format!("{name} has a wrong leader epoch at byte {at}"));
             }
             pieces[nth].epoch = epoch;
+        }
+    }
+
+    /// Decides whether offsets may have been handed out of which no file of the replica tells.
+    fn check_end(
+        &mut self,
+        replica: &Replica,
+        high_watermark: Option<&SavedOffset>,
+        is_known: bool,
+    ) {
+        self.is_end_uncertain |= self.has_damaged_end && !is_known;
+        // A leader would send a follower the rest.
+        if replica.peers == Peers::MayBeWhole || replica.skipped_offsets == 0 {
+            return;
+        }
+        if self.has_lost_checkpoint {
+            self.causes.push("its checkpoint is lost".into());
+            self.is_end_uncertain = true;
+        }
+        let end = self.known_end(high_watermark, !self.causes.is_empty());
+        let consumed = replica.consumed_below;
+        if end < consumed && consumed <= end.plus(CONSUMED_AHEAD_MAX) {
+            (self.causes).push(format!(
+                "a group has committed offset {consumed}, behind its end"
+            ));
+            (self.acknowledged, self.is_end_uncertain) = (consumed, true);
+        }
+        // The leader may have been ahead of this copy.
+        self.is_end_uncertain |= replica.peers == Peers::GivenUp && !self.causes.is_empty();
+        if self.is_end_uncertain {
+            self.acknowledged = self.acknowledged.max(replica.uploaded_below);
         }
     }
 

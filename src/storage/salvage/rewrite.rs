@@ -7,9 +7,9 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::batches::{Piece, Reader, Source};
-use super::merge::Epochs;
+use super::merge::{Epochs, merge};
 use super::transactions::Hole;
-use super::{Finding, Salvage, aside_prefix};
+use super::{Finding, GIVEN_UP_SEQUENCE, Replica, SEGMENT_OFFSETS_MAX, Salvage, aside_prefix};
 use crate::BatchView;
 use crate::commit::kept::{KEPT_ENTRIES, keep_logged};
 use crate::log::Output;
@@ -22,15 +22,15 @@ use crate::partition_files::{
 };
 use crate::truncation::{PENDING_TRUNCATION, SET_ASIDE, STAGED_SUFFIX, Truncation, finish_pending};
 use ringmain_base::limits::BATCH_HEADER_BYTES;
-use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_protocol::batch::assign;
-use ringmain_protocol::compaction::gap_filler;
+use ringmain_protocol::compaction::filler;
 
 /// A new segment is larger only if it has a single part, which is from one segment.
 const SEGMENT_BYTES: u64 = 1 << 30;
-/// The offsets of a segment, and so of an empty batch.
-const SEGMENT_OFFSETS_MAX: i64 = i32::MAX as i64;
+/// Of an empty batch for offsets that compaction has removed.
+const NO_SEQUENCE: i32 = -1;
 
 /// A replica's new contents.
 #[derive(Debug, Default)]
@@ -133,7 +133,7 @@ impl Layout {
     }
 
     /// Empty batches for `offsets`, one for each leader epoch.
-    fn fillers(&self, mut offsets: Range<Offset>) -> Vec<u8> {
+    fn fillers(&self, mut offsets: Range<Offset>, sequence: i32) -> Vec<u8> {
         let mut bytes = Vec::new();
         while !offsets.is_empty() {
             let (base, end) = (
@@ -141,7 +141,7 @@ impl Layout {
                 offsets.end.min(self.epochs.end_at(offsets.start)),
             );
             let delta = (end.0 - base.0 - 1) as i32;
-            bytes.extend_from_slice(&gap_filler(base, delta, self.epoch_at(base)));
+            bytes.extend_from_slice(&filler(base, delta, self.epoch_at(base), sequence));
             offsets.start = end;
         }
         bytes
@@ -149,6 +149,26 @@ impl Layout {
 }
 
 impl<D: Disk> Salvage<D> {
+    /// Shows `visit` the replica's readable batches in order, and changes nothing.
+    pub async fn visit(&self, replica: &Replica, mut visit: impl FnMut(&Bytes)) -> io::Result<()> {
+        let Ok(survey) = self.survey(replica).await? else {
+            return Ok(());
+        };
+        let (parts, _) = merge(survey.pieces.iter(), survey.log_start..Offset(i64::MAX));
+        let layout = Layout {
+            sources: survey.sources,
+            ..Layout::default()
+        };
+        for part in &parts {
+            let see = async |batch: &Bytes, _| {
+                visit(batch);
+                Ok(())
+            };
+            self.visit_part(&layout, part, see).await?;
+        }
+        Ok(())
+    }
+
     /// Shows `visit` the batches that lie within the part's offsets.
     pub(super) async fn visit_part(
         &self,
@@ -229,6 +249,16 @@ impl<D: Disk> Salvage<D> {
             let base = items[0].offsets().start;
             let staged = path(&file_name(base, FileKind::Log));
             last = last.max((base, self.write_segment(&staged, layout, &items).await?));
+            // Without timestamps, retention goes by a file's time. It must not keep the segments behind this one. Nor must
+            // it pass these offsets early: a group that has committed one of them would be reset.
+            let next = layout.kept.iter().find(|it| it.offsets.start > base);
+            if let Some(next) = next.filter(|_| items.iter().all(|it| matches!(it, Item::Empty(_))))
+            {
+                let next = dir.join(file_name(next.offsets.start, FileKind::Log));
+                if let Some(time) = disk.modified(&next).await? {
+                    disk.set_modified(&staged, time).await?;
+                }
+            }
         }
         let prefix = aside_prefix(&disk.list_dir(dir).await?, &layout.replaced);
         let list = [&[prefix][..], &layout.replaced].concat().join("\n");
@@ -256,7 +286,9 @@ impl<D: Disk> Salvage<D> {
             match item {
                 Item::Part(part) => {
                     let copy = async |batch: &Bytes, offsets: Range<Offset>| {
-                        output.put(&layout.fillers(next..offsets.start)).await?;
+                        output
+                            .put(&layout.fillers(next..offsets.start, NO_SEQUENCE))
+                            .await?;
                         next = offsets.end;
                         let mut header = batch[..BATCH_HEADER_BYTES].to_vec();
                         assign(&mut header, offsets.start, part.epoch);
@@ -271,16 +303,15 @@ impl<D: Disk> Salvage<D> {
                 }
                 Item::Empty(_) => {}
             }
+            let sequence = match item {
+                Item::Empty(_) => GIVEN_UP_SEQUENCE,
+                Item::Part(_) | Item::Marker(..) => NO_SEQUENCE,
+            };
             let end = item.offsets().end;
-            output.put(&layout.fillers(next..end)).await?;
+            output.put(&layout.fillers(next..end, sequence)).await?;
             next = end;
         }
-        let size_bytes = output.finish().await?;
-        if items.iter().all(|it| matches!(it, Item::Empty(_))) {
-            // Without timestamps, retention goes by this, and would keep the segments behind it too.
-            self.disk.set_modified(path, TimestampMs(0)).await?;
-        }
-        Ok(size_bytes)
+        output.finish().await
     }
 
     /// Keeps a replica offline until it is rebuilt, with the entries that a later salvage would need.

@@ -53,6 +53,10 @@ pub(super) struct Survey {
     pub damaged: Vec<DamagedBatch>,
     pub has_transactions: bool,
     pub causes: Vec<String>,
+    /// The last segment is missing or damaged.
+    pub has_damaged_end: bool,
+    /// Nothing could show that the last segment is missing or shortened.
+    pub has_lost_checkpoint: bool,
     pub is_end_uncertain: bool,
     pub has_bad_file: bool,
     /// Small files that go, and those that take their place.
@@ -218,6 +222,10 @@ impl<D: Disk> Salvage<D> {
             survey.is_end_uncertain = true;
         }
         let saved = evidence.checkpoints.partitions.get(&id);
+        // A salvage leaves an empty segment where it has ended the log.
+        let last = survey.folder.logs.last_key_value();
+        let is_as_cut = truncation.is_some_and(|it| last == Some((&it.end, &0)));
+        survey.has_lost_checkpoint = !evidence.has_all_checkpoints && saved.is_none() && !is_as_cut;
         let all = [&logged[..], &rescued].concat();
         survey.truncations = known_count(saved, &all).max(truncation.map_or(0, |it| it.count));
         let first_base = survey.folder.first_base();
@@ -281,8 +289,7 @@ impl<D: Disk> Salvage<D> {
             None => return,
         };
         survey.causes.push(cause);
-        // The commit log learns of a direct write up to a second after its acknowledgement.
-        survey.is_end_uncertain |= self.evidence.has_crashed || !self.evidence.has_all_checkpoints;
+        survey.has_damaged_end = true;
     }
 
     async fn scan_source(

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 
 use super::holder::holder;
 use crate::command::{Failure, require_owner, tell};
-use ringmain_base::PartitionKey;
+use ringmain_base::{Offset, PartitionKey};
 use ringmain_cluster::identity::{Identity, is_one_of_several, lock_checked, read_identity};
 use ringmain_cluster::log_dirs::file;
 use ringmain_cluster::store::{RealFiles, read_image};
 use ringmain_cluster::{MetadataImage, TopicImage};
-use ringmain_engine::shard::coordinators::TRANSACTIONS_TOPIC;
+use ringmain_engine::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringmain_storage::log_manager::damaged::key_of_copy;
 use ringmain_storage::names::parse_partition_folder;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
-use ringmain_storage::salvage::Replica;
+use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX};
 
 /// Among the last copies, it names every partition.
 const ALL: &str = "all";
@@ -29,7 +29,7 @@ pub(crate) fn find_replicas(
     dirs: &[PathBuf],
     last_copies: &[String],
     copies: &[PathBuf],
-) -> Result<Vec<DataDir>, Failure> {
+) -> Result<(MetadataImage, Vec<DataDir>), Failure> {
     let mut given: Vec<(&PathBuf, Identity)> = Vec::new();
     for dir in dirs {
         let identity = identity_of(dir)?;
@@ -81,8 +81,13 @@ pub(crate) fn find_replicas(
         let own_copies = copies.iter().filter(|it| it.0 == key);
         nodes.contains(&own.node_id).then(|| Replica {
             key,
-            has_peers: nodes.len() > 1 && !last_copies.iter().any(|it| *it == folder || it == ALL),
-            marks_uncertain_end: &*topic.name == TRANSACTIONS_TOPIC,
+            peers: match last_copies.iter().any(|it| *it == folder || it == ALL) {
+                _ if nodes.len() == 1 => Peers::None,
+                true => Peers::GivenUp,
+                false => Peers::MayBeWhole,
+            },
+            skipped_offsets: skipped_offsets(&image, topic),
+            consumed_below: Offset::ZERO,
             uploaded_below: image.tier(key).map(|it| it.end.offset).unwrap_or_default(),
             copies: own_copies.map(|it| it.1.clone()).collect(),
             folder,
@@ -105,10 +110,21 @@ pub(crate) fn find_replicas(
         .find(|it| replicas().all(|own| own.key != it.0));
     let unused = unused.map(|it| it.1.display().to_string());
     match last_copies.iter().find(is_unknown).cloned().or(unused) {
-        None => Ok(found),
+        None => Ok((image, found)),
         Some(name) => Err(Failure::usage(format!(
             "these directories have no replica of {name}; name one such as orders-0, and give its data directory"
         ))),
+    }
+}
+
+fn skipped_offsets(image: &MetadataImage, topic: &TopicImage) -> i64 {
+    match &*topic.name {
+        // No client keeps the offsets of these two. An empty batch tells the transaction coordinator of the loss.
+        OFFSETS_TOPIC => 0,
+        TRANSACTIONS_TOPIC => 1,
+        // The link copies the same records to the same offsets again.
+        _ if image.links().unpromoted(topic.id).is_some() => 0,
+        _ => SEGMENT_OFFSETS_MAX,
     }
 }
 

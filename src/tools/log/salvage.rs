@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
 
@@ -10,8 +11,10 @@ use crate::command::{Failure, progress, tell};
 use crate::inspect::salvage::{DataDir, find_replicas, lock};
 use crate::output::{Consent, confirm, print_json, print_line};
 use ringmain_base::text::{counted, listed, printable};
-use ringmain_cluster::shard_of;
+use ringmain_cluster::{MetadataImage, shard_of};
 use ringmain_engine::partition::producers::snapshot_transactions;
+use ringmain_engine::replica_manager::coordinators::consumed::ConsumedOffsets;
+use ringmain_engine::shard::coordinators::OFFSETS_TOPIC;
 use ringmain_io::executor::{self, ExecutorSettings};
 use ringmain_io::real_disk::RealDisk;
 use ringmain_storage::salvage::{ASIDE_PREFIX, Action, Finding, Salvage};
@@ -23,8 +26,9 @@ const NAMED_MAX: usize = 10;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Stop the broker first, and run this as its user. It reads every record, shows the offsets that are
-lost, and asks. Other records keep their offsets. Files that it replaces are renamed to
-before-salvage-N.NAME; remove them when you no longer need them. It can be interrupted and run again.
+lost, and asks. Other records keep their offsets, and no offset is used again. Files that it replaces
+are renamed to before-salvage-N.NAME; remove them when you no longer need them. It can be interrupted
+and run again.
 
 A partition with other replicas is left to be rebuilt from them. If none of them is whole, name it
 with --last-copy, on one node only.
@@ -92,7 +96,7 @@ const REBUILD: &str = "rebuild";
 const REFUSE: &str = "refuse";
 
 pub(super) fn run(args: SalvageArgs) -> Result<(), Failure> {
-    let dirs = find_replicas(&args.dirs, &args.last_copy, &args.from)?;
+    let (image, mut dirs) = find_replicas(&args.dirs, &args.last_copy, &args.from)?;
     let locked = dirs.iter().filter(|_| !args.dry_run);
     let _locks: Vec<_> = locked.map(|it| lock(&it.path)).collect::<Result<_, _>>()?;
     let settings = ExecutorSettings {
@@ -100,17 +104,30 @@ pub(super) fn run(args: SalvageArgs) -> Result<(), Failure> {
         ..ExecutorSettings::default()
     };
     let executor = executor::spawn(settings, false, move || async move {
-        salvage(&args, &dirs).await
+        salvage(&args, &image, &mut dirs).await
     });
     executor.and_then(|it| it.join()).map_err(Failure::run)?
 }
 
-async fn salvage(args: &SalvageArgs, dirs: &[DataDir]) -> Result<(), Failure> {
+async fn salvage(
+    args: &SalvageArgs,
+    image: &MetadataImage,
+    dirs: &mut [DataDir],
+) -> Result<(), Failure> {
+    let unchanged = |dir: &DataDir, error| failed(&dir.path, &error, "Nothing was changed");
+    let (mut salvages, mut consumed) = (Vec::new(), ConsumedOffsets::default());
+    for dir in &*dirs {
+        let read = read(dir, image, &mut consumed).await;
+        salvages.push(read.map_err(|it| unchanged(dir, it))?);
+    }
+    let consumed = consumed.highest();
+    for replica in dirs.iter_mut().flat_map(|it| &mut it.replicas) {
+        replica.consumed_below = consumed.get(&replica.key).copied().unwrap_or_default();
+    }
     let (mut report, mut examined) = (Report::default(), Vec::new());
-    for dir in dirs {
-        let found = examine(dir).await;
-        let (salvage, findings) =
-            found.map_err(|it| failed(&dir.path, &it, "Nothing was changed"))?;
+    for (dir, salvage) in dirs.iter().zip(salvages) {
+        let findings = examine(dir, &salvage).await;
+        let findings = findings.map_err(|it| unchanged(dir, it))?;
         report
             .files
             .extend(salvage.bad_files().iter().map(|it| FileRow {
@@ -176,9 +193,25 @@ async fn salvage(args: &SalvageArgs, dirs: &[DataDir]) -> Result<(), Failure> {
     }
 }
 
-async fn examine(dir: &DataDir) -> io::Result<(Salvage<RealDisk>, Vec<Finding>)> {
+/// Adds the offsets of the groups that the directory has.
+async fn read(
+    dir: &DataDir,
+    image: &MetadataImage,
+    consumed: &mut ConsumedOffsets,
+) -> io::Result<Salvage<RealDisk>> {
     let disk = RealDisk::probed_elsewhere();
     let salvage = Salvage::read(disk, &dir.path, shard_of, snapshot_transactions).await?;
+    let offsets_topic = image.topic(OFFSETS_TOPIC).map(|it| it.id);
+    for replica in &dir.replicas {
+        if Some(replica.key.topic_id) == offsets_topic {
+            let replay = |batch: &Bytes| consumed.replay(batch, image);
+            salvage.visit(replica, replay).await?;
+        }
+    }
+    Ok(salvage)
+}
+
+async fn examine(dir: &DataDir, salvage: &Salvage<RealDisk>) -> io::Result<Vec<Finding>> {
     let template = "{bar:30} {pos} of {len} partitions, {msg}";
     let (bar, mut findings) = (
         progress::bar(dir.replicas.len() as u64, template),
@@ -190,7 +223,7 @@ async fn examine(dir: &DataDir) -> io::Result<(Salvage<RealDisk>, Vec<Finding>)>
         bar.inc(1);
     }
     bar.finish_and_clear();
-    Ok((salvage, findings))
+    Ok(findings)
 }
 
 fn failed(dir: &Path, error: &io::Error, outcome: &str) -> Failure {
@@ -283,7 +316,7 @@ impl Report {
         };
         summarize(
             |it| it.may_have_lost_later_records && it.action != REBUILD && it.next_offset.is_some(),
-            "later records may be lost without a trace, and their offsets used again, so check the groups' offsets of",
+            "later records may be lost without a trace, and no new record takes their offsets, in",
         );
         summarize(
             |it| it.action == REBUILD,

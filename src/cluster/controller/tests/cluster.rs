@@ -124,12 +124,16 @@ impl Cluster {
 
     /// Starts a crashed broker that reports where its log ends.
     pub fn start_with_log(&mut self, node: i32, epoch: i32, offset: i64) {
+        let reported = self.reported_end(epoch, offset);
+        self.start(node, |it| it.report.log_ends.push(reported));
+    }
+
+    pub fn reported_end(&self, epoch: i32, offset: i64) -> (PartitionKey, LeaderEpoch, LogEnd) {
         let end = LogEnd {
             epoch: LeaderEpoch(epoch),
             offset: Offset(offset),
         };
-        let reported = (KEY, self.partition().leader_epoch, end);
-        self.start(node, |it| it.report.log_ends.push(reported));
+        (KEY, self.partition().leader_epoch, end)
     }
 
     pub fn heartbeat(&mut self, node: i32, edit: impl FnOnce(&mut Heartbeat)) {

@@ -4,6 +4,31 @@ use super::cluster::{Cluster, KEY};
 use super::*;
 use crate::controller::elect_leaders::{self, ElectionResult, ElectionType};
 use crate::controller::registration::RegistrationRequest;
+use crate::reports::{LogEnds, SharedReports};
+
+/// As any node decides it, from the heartbeats of the running brokers.
+fn elect(cluster: &mut Cluster, kind: ElectionType) -> ElectionResult {
+    let mut reports = SharedReports::default();
+    for (&node, report) in &cluster.running {
+        let (node, log_ends) = (NodeId(node), LogEnds::new(&report.log_ends));
+        (reports.damaged).extend(report.damaged.iter().map(|key| (node, *key)));
+        reports.log_ends.insert(node, log_ends.into());
+    }
+    let (drafts, results) =
+        elect_leaders::decide(&cluster.image, kind, Some(&[KEY].into()), &reports);
+    cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
+    results[&KEY]
+}
+
+/// Only broker 1, which is down, is eligible.
+fn without_eligible_replica() -> Cluster {
+    let mut cluster = Cluster::new(&[1, 2, 3]);
+    cluster.configure("min.insync.replicas", "1");
+    for node in [2, 3, 1] {
+        cluster.kill(node);
+    }
+    cluster
+}
 
 #[test]
 fn a_cleanly_stopped_replica_is_elected_at_once_and_before_a_crashed_one() {
@@ -48,19 +73,58 @@ fn wiped_and_lost_replicas_leave_the_elr_and_are_the_last_choice() {
     ];
     for failure in failures {
         let mut cluster = Cluster::leaderless();
-        cluster.start(1, failure);
-        cluster.expect(-1, &[], &[2]);
-        cluster.start(2, failure);
-        cluster.expect(-1, &[], &[]);
-        cluster.start(3, |_| {});
-        let (drafts, _) = elect_leaders::decide(
-            &cluster.image,
-            elect_leaders::ElectionType::Unclean,
-            None,
-            &[].into(),
-        );
-        let image = cluster.image.with_entries(&drafts.entries()).unwrap();
-        assert_eq!(image.partition(KEY).unwrap().1.leader.0, 3);
+        for (node, eligible) in [(1, &[2][..]), (2, &[])] {
+            let reported = cluster.reported_end(0, 0);
+            cluster.start(node, |it| {
+                it.report.log_ends.push(reported);
+                failure(it);
+            });
+            cluster.expect(-1, &[], eligible);
+        }
+        cluster.start_with_log(3, 0, 0);
+        elect(&mut cluster, ElectionType::Unclean);
+        cluster.expect(3, &[3], &[]);
+    }
+}
+
+#[test]
+fn every_unclean_election_waits_for_the_running_replicas_and_takes_the_best_log() {
+    for (epoch, offset, leader) in [(1, 21, 3), (1, 1, 2), (2, 1, 3), (0, 500, 2)] {
+        for is_requested in [true, false] {
+            let mut cluster = without_eligible_replica();
+            cluster.start_with_log(2, 1, 10);
+            cluster.start(3, |_| {});
+            if is_requested {
+                let result = elect(&mut cluster, ElectionType::Unclean);
+                assert_eq!(result, ElectionResult::AwaitsNode(NodeId(3)));
+            } else {
+                cluster.configure("unclean.leader.election.enable", "true");
+            }
+            cluster.pass_seconds(10);
+            cluster.expect(-1, &[], &[1]);
+            let reported = cluster.reported_end(epoch, offset);
+            cluster.running.get_mut(&3).unwrap().log_ends.push(reported);
+            cluster.heartbeat(3, |_| {});
+            if is_requested {
+                elect(&mut cluster, ElectionType::Unclean);
+            }
+            cluster.expect(leader, &[leader], &[]);
+        }
+    }
+}
+
+#[test]
+fn a_crashed_eligible_replica_that_may_have_lost_records_yields_to_a_better_log() {
+    for (name, value) in [
+        ("unclean.leader.election.enable", "true"),
+        ("flush.messages", "1000"),
+    ] {
+        let mut cluster = Cluster::leaderless();
+        cluster.configure(name, value);
+        cluster.start_with_log(1, 0, 1);
+        cluster.start_with_log(3, 0, 20);
+        cluster.start_with_log(2, 0, 2);
+        cluster.expect(3, &[3], &[]);
     }
 }
 
@@ -144,16 +208,11 @@ fn leadership_does_not_return_to_a_damaged_replica() {
 
 #[test]
 fn an_unclean_election_on_request_prefers_an_intact_replica() {
-    let mut cluster = Cluster::new(&[1, 2, 3]);
-    cluster.configure("min.insync.replicas", "1");
-    for node in [2, 3, 1] {
-        cluster.kill(node);
-    }
-    cluster.start(2, |_| {});
-    cluster.start(3, |_| {});
-    let damaged = [(NodeId(2), KEY)].into();
-    let (drafts, _) = elect_leaders::decide(&cluster.image, ElectionType::Unclean, None, &damaged);
-    cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
+    let mut cluster = without_eligible_replica();
+    cluster.start_with_log(2, 0, 10);
+    cluster.start_with_log(3, 0, 10);
+    cluster.damage(2);
+    elect(&mut cluster, ElectionType::Unclean);
     cluster.expect(3, &[3], &[]);
 }
 
@@ -180,12 +239,6 @@ fn a_full_disk_does_not_hand_over_to_a_damaged_replica() {
 fn elections_on_request_say_why_they_fail() {
     use ElectionResult::*;
     use ElectionType::*;
-    let elect = |cluster: &mut Cluster, kind| {
-        let (drafts, results) =
-            elect_leaders::decide(&cluster.image, kind, Some(&[KEY].into()), &[].into());
-        cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();
-        results[&KEY]
-    };
     let mut cluster = Cluster::leaderless();
     assert_eq!(elect(&mut cluster, Unclean), NoneAvailable);
     cluster.start(3, |_| {});

@@ -144,13 +144,31 @@ fn without_a_leader_a_new_replica_is_neither_elected_nor_removed() {
     cluster.configure("unclean.leader.election.enable", "true");
     cluster.reassign(Some(&[2])).unwrap();
     cluster.kill(1);
+    cluster.start_with_log(2, 0, 5);
     cluster.pass_seconds(10);
     cluster.expect(-1, &[], &[1]);
     cluster.reassign(None).unwrap();
     cluster.expect_replicas(&[1, 2], true);
     cluster.expect(-1, &[], &[1]);
-    cluster.start(1, |_| {});
+    cluster.start_with_log(1, 0, 10);
     cluster.expect_replicas(&[1], false);
+}
+
+#[test]
+fn a_new_replica_wins_an_unclean_election_only_with_a_better_log() {
+    for (offset, leader) in [(20, 3), (1, 2)] {
+        let mut cluster = Cluster::new(&[1, 2]);
+        cluster.configure("min.insync.replicas", "1");
+        cluster.kill(2);
+        cluster.reassign(Some(&[1, 2, 3])).unwrap();
+        for node in [3, 1] {
+            cluster.kill(node);
+        }
+        cluster.start_with_log(2, 0, 1);
+        cluster.start_with_log(3, 0, offset);
+        cluster.configure("unclean.leader.election.enable", "true");
+        assert_eq!(cluster.partition().leader.0, leader);
+    }
 }
 
 #[test]

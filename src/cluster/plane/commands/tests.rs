@@ -32,7 +32,7 @@ fn create(commands: &mut Commands, topic: NewTopic, validate_only: bool) -> Pend
 /// Decides one batch on [`image`], and returns its entries.
 fn propose(commands: &mut Commands, outcome: Outcome) -> Vec<MetadataEntry> {
     let mut context = ControllerContext::permissive(Defaults::default(), TopicId::random);
-    let entries = commands.decide(&image(), Vec::new(), DamagedReplicas::new(), &mut context);
+    let entries = commands.decide(&image(), Vec::new(), SharedReports::default(), &mut context);
     let entries = entries.unwrap().to_vec();
     commands.handle_outcome(outcome);
     entries

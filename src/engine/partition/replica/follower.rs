@@ -116,6 +116,15 @@ impl<D: Disk> Partition<D> {
         })
     }
 
+    /// Whether it leads, or follows and has no [comparison](super::divergence) with the leader's log ahead.
+    pub(super) fn is_reconciled(&self) -> bool {
+        match &self.replication.state.borrow().role {
+            Role::Leader(_) => true,
+            Role::Follower(following) => following.need != Need::Summary,
+            Role::None => false,
+        }
+    }
+
     /// For a leader whose protocol version has no summaries.
     pub(crate) fn skip_summary(&self) {
         self.with_following(|following| {

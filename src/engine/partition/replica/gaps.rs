@@ -1,64 +1,127 @@
-//! A replica with missing segments. It counts as damaged, so an intact one takes over and it is rebuilt. Only where none
-//! can take over do readers skip the gap: consumers go on behind the gap, and a follower gets the same gap.
+//! A replica with missing segments. It [copies their records](crate::partition::repair) from its peers. Only where all of them
+//! lack the records too do readers skip the gap: consumers go on behind it, and a follower gets the same gap.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::role::Role;
-use super::{CountedRead, Partition, ReadInfo};
+use super::{CountedRead, Partition, ReadInfo, bytes_of};
+use crate::partition::gap_copy::{
+    Compacted, Gap, GapRequest, GapResponse, PeerRecords, RESPONSE_BYTES_MAX, Refusal,
+};
 use crate::partition::state::{FetchRange, Isolation};
 use crate::partition::{PartitionError, ReplicaError, StorageError};
-use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::{MISSING_SEQUENCE, filler, gap_filler};
 use ringmain_storage::BatchView;
+use ringmain_storage::log::CopiedBatches;
 
-/// What a leader has concluded about its gaps.
+/// The offsets that every peer has said it lacks. No two ranges touch.
 #[derive(Debug, Clone, Default)]
-pub(in crate::partition) struct LostRecords {
-    /// The gaps that seem to be on all replicas, each with the time from which they have.
-    reviewed: Vec<(Range<Offset>, Duration)>,
-    /// Those that no other replica can serve.
-    gaps: Vec<Range<Offset>>,
-}
+pub(in crate::partition) struct LostRecords(Vec<Range<Offset>>);
 
 impl LostRecords {
-    /// The log start may have moved into a gap.
     fn covers(&self, gap: &Range<Offset>) -> bool {
-        (self.gaps.iter()).any(|it| it.start <= gap.start && gap.end <= it.end)
+        (self.0.iter()).any(|it| it.start <= gap.start && gap.end <= it.end)
+    }
+
+    fn insert(&mut self, lost: Range<Offset>) {
+        let touches = |it: &mut Range<Offset>| it.start <= lost.end && lost.start <= it.end;
+        let join = |a: Range<Offset>, b: Range<Offset>| a.start.min(b.start)..a.end.max(b.end);
+        let joined = self.0.extract_if(.., touches).fold(lost.clone(), join);
+        self.0.push(joined);
     }
 }
 
 impl<D: Disk> Partition<D> {
-    /// To be called a few times a second while the log has gaps. An in-sync follower that had the records would be
-    /// elected within `election_time`. One outside the ISR may have them, unless it has reported a shorter log.
-    pub(crate) fn review_gaps(&self, election_time: Duration, now: Duration) {
-        let replication = &mut *self.replication.state.borrow_mut();
-        let lost = &mut replication.lost_records;
+    /// The other replicas. Empty without a leader, since their logs are not reconciled then.
+    pub(in crate::partition) fn peers(&self, own: NodeId) -> Vec<NodeId> {
         let state = self.state.borrow();
-        let seems_lost = |gap: &Range<Offset>| match &replication.role {
-            Role::Leader(leadership) if !replication.is_cut_off => {
-                leadership.reported().all(|(node, flushed)| {
-                    state.assignment().in_sync.contains(&node)
-                        || flushed.is_some_and(|it| it < gap.end)
-                })
-            }
-            _ => false,
+        let assignment = state.assignment();
+        let replicas = assignment.replicas.iter().copied();
+        replicas
+            .filter(|it| *it != own && assignment.leader.is_some())
+            .collect()
+    }
+
+    /// Lets readers skip these offsets. False if they could already.
+    pub(in crate::partition) fn mark_lost(&self, offsets: Range<Offset>) -> bool {
+        let lost = &mut self.replication.state.borrow_mut().lost_records;
+        let is_new = !lost.covers(&offsets);
+        lost.insert(offsets);
+        is_new
+    }
+
+    /// Answers a peer that has a gap. `None` if this replica cannot tell now whether it has the records.
+    pub async fn serve_gap(&self, request: GapRequest) -> Option<GapResponse> {
+        let is_current = || request.leader_epoch == self.leader_epoch() && self.is_reconciled();
+        if !is_current() {
+            return None;
+        }
+        let (from, start, end) = (request.offset, self.log_start(), self.log_end());
+        let lacks_until = match from {
+            _ if from >= end => Some(Offset(i64::MAX)),
+            _ if from < start => Some(start),
+            _ => self.log.gap_at(from).map(|it| it.end),
         };
-        let (former, mut gaps) = (std::mem::take(&mut lost.reviewed), self.log.gaps());
-        gaps.retain(|gap| {
-            if lost.covers(gap) {
-                return true;
-            }
-            let since = former.iter().find(|it| it.0 == *gap).map_or(now, |it| it.1);
-            let seems_lost = seems_lost(gap);
-            lost.reviewed
-                .extend(seems_lost.then(|| (gap.clone(), since)));
-            seems_lost && now >= since + election_time
-        });
-        lost.gaps = gaps;
+        if let Some(until) = lacks_until {
+            return Some(GapResponse::Lacks { until });
+        }
+        // Compaction may go on during the read, so the batches are at least as clean as before, and lack no more than after.
+        let clean_below = self.log.clean_below();
+        let found = self.log.read(from, RESPONSE_BYTES_MAX as u64, end, true);
+        let found = found.await.ok()?;
+        let aborted =
+            (self.replayed.borrow().producers.transactions()).aborted_within(from, found.end);
+        let batches = bytes_of::<D>(found.extents).await.ok()?;
+        let records = PeerRecords {
+            batches: batches.into(),
+            gaps_below: self.log.gaps_below(),
+            compacted: Compacted {
+                clean_below,
+                dropped_below: self.dropped_below(),
+            },
+            aborted: (aborted.iter())
+                .map(|it| (it.producer_id, it.first_offset.max(from)))
+                .collect(),
+        };
+        (is_current() && !self.replication.has_moved.get()).then_some(GapResponse::Records(records))
+    }
+
+    /// Verifies what `peer` has sent for the missing `offsets`. Readers wait for them from now on, whatever the result.
+    pub(in crate::partition) fn accept_records(
+        &self,
+        offsets: Range<Offset>,
+        peer: NodeId,
+        records: &PeerRecords,
+    ) -> Result<CopiedBatches, Refusal> {
+        let mut replication = self.replication.state.borrow_mut();
+        (replication.lost_records.0).retain(|it| !it.contains(&offsets.start));
+        drop(replication);
+        let (mut replayed, state) = (self.replayed.borrow_mut(), self.state.borrow());
+        let gap = Gap {
+            offsets,
+            log_start: self.log.log_start_offset(),
+            epochs: &replayed.epochs,
+            transactions: replayed.producers.transactions(),
+            compacted: self.compacted(),
+            are_in_sync: state.is_in_sync() && state.assignment().in_sync.contains(&peer),
+        };
+        let accepted = gap.accept(records)?;
+        if !accepted.removed_markers.is_empty() {
+            // A consumer would wait for such a marker, and leave out the producer's later records.
+            replayed.producers.forget_aborted(&accepted.removed_markers);
+            self.log.renew_snapshot();
+        }
+        Ok(accepted.batches)
+    }
+
+    fn compacted(&self) -> Compacted {
+        Compacted {
+            clean_below: self.log.clean_below(),
+            dropped_below: self.log.dropped_below(),
+        }
     }
 
     /// The end of the gap that a read from `offset` skips; `None` outside of gaps.

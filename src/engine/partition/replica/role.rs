@@ -53,6 +53,8 @@ pub(in crate::partition) struct RoleState {
     pub role: Role,
     /// See [`Partition::leading_since`]. `None` stands for the current epoch.
     leading_since: Option<LeaderEpoch>,
+    /// See [`Partition::leading_from`].
+    leading_from: (Offset, Duration),
     pub(in crate::partition) image_version: i64,
     /// By the image the replica awaits its rebuild, so it may be emptied and must not report progress.
     pub is_suspended: bool,
@@ -187,10 +189,7 @@ impl<D: Disk> Partition<D> {
             .replica_states(key)
             .is_some_and(|it| it.awaits_rebuild(node))
             && !flaw!(ProgressBeforeRebuild);
-        replication.may_lose_committed = image.has_relaxed_flushing(topic)
-            || image
-                .replica_states(key)
-                .is_some_and(|it| it.had_unclean_election);
+        replication.may_lose_committed = image.may_lose_committed(topic, key);
         if partition.replicas.len() == 1 {
             // It gets no more ticks.
             replication.flush_due = None;
@@ -225,6 +224,9 @@ impl<D: Disk> Partition<D> {
                 && leader_epoch.0 == former_epoch.0.saturating_add(1);
             let since = replication.leading_since.unwrap_or(former_epoch);
             replication.leading_since = keeps_leading.then_some(since);
+            if !keeps_leading {
+                replication.leading_from = (self.log_end(), now);
+            }
             replication.role = match leader {
                 None => Role::None,
                 Some(leader) if leader == node => {
@@ -465,6 +467,12 @@ impl<D: Disk> Partition<D> {
     pub(crate) fn leading_since(&self) -> LeaderEpoch {
         let since = self.replication.state.borrow().leading_since;
         since.unwrap_or_else(|| self.leader_epoch())
+    }
+
+    /// For a leader: its log end when it began to lead in this process, and that time. An offset above it that anybody
+    /// has had from an earlier leader was lost.
+    pub(crate) fn leading_from(&self) -> (Offset, Duration) {
+        self.replication.state.borrow().leading_from
     }
 
     /// Whether the partition is known to have no other replica.

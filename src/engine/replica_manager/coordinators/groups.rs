@@ -10,12 +10,13 @@ use std::time::Duration;
 use super::topics::TopicHistory;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
 use crate::replica_manager::ReplicaManager;
+use ringmain_base::log::warn;
 use ringmain_base::{ProducerSession, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_config::{GroupsConfig, group_overrides};
 use ringmain_coordinator::consumer::Assignor;
-use ringmain_coordinator::machine::GroupConfigs;
 use ringmain_coordinator::machine::input::{Effects, Origin};
+use ringmain_coordinator::machine::{GroupConfigs, Takeover};
 use ringmain_coordinator::messages::{ListedGroup, Membership};
 use ringmain_coordinator::records::LinkedKey;
 use ringmain_coordinator::share::records::Encoded;
@@ -377,6 +378,36 @@ impl<R: Runtime> Coordinators<Groups, R> {
     pub fn linked_offsets(&self, key: PartitionKey, after: &LinkedKey) -> Option<Vec<LinkedKey>> {
         let hosted = self.hosted(key).filter(|it| it.is_active())?;
         Some(hosted.machine.borrow().linked_offsets(after))
+    }
+
+    /// See [`GroupCoordinator::rewind_offsets`]. False if the partition takes no records now.
+    pub(crate) fn rewind_offsets(
+        &self,
+        hosted: &Rc<Hosted<Groups>>,
+        topic: &Text,
+        takeovers: &[Takeover],
+    ) -> bool {
+        if !hosted.is_active() || self.refuses_appends(hosted.key()) {
+            return false;
+        }
+        self.forget_deleted_topics(hosted);
+        self.decide(hosted, |machine, _, _| {
+            let decision = machine.rewind_offsets(topic, takeovers);
+            if !decision.records.is_empty() {
+                warn!(
+                    topic = &**topic,
+                    offsets = decision.records.len(),
+                    "groups had read records that are lost; they go on with the first new one"
+                );
+            }
+            decided(decision)
+        });
+        true
+    }
+
+    /// The topics of which the partition's groups have offsets.
+    pub(crate) fn committed_topics(&self, hosted: &Hosted<Groups>) -> Vec<Text> {
+        hosted.machine.borrow().topics().cloned().collect()
     }
 
     /// Forgets the offsets of topics that were deleted unseen: under another coordinator, just before a crash, or while

@@ -17,8 +17,9 @@
 //! Reading order: [`Kind`] (what sets groups and transactions apart),
 //! [`outbox`] (what gathers), [`log`] (reads the log at the start, and
 //! keeps it short), [`groups`] with their `topics`, the [`ends`] of their transactions and `shares`, [`transactions`] with their `markers` and
-//! `verification`, `events` (for the event log).
+//! `verification`, `events` (for the event log), [`consumed`] (for salvage).
 
+pub mod consumed;
 mod ends;
 mod events;
 pub mod groups;
@@ -449,7 +450,7 @@ impl<K: Kind, R: Runtime> Coordinators<K, R> {
         active.cloned().collect()
     }
 
-    fn is_loading(&self) -> bool {
+    pub(crate) fn is_loading(&self) -> bool {
         let hosted = self.0.hosted.borrow();
         let is_loading = |it: &Rc<Hosted<K>>| it.condition.get() == Condition::Loading;
         hosted.values().any(is_loading)

@@ -316,7 +316,15 @@ impl Hosted {
                 None => C::Runtime::sleep(RETRY_PAUSE).await,
             }
         };
-        let log_end = self.replica(shard)?.log_end();
+        // What a former leader has stored above that offset is about lost records. Others may have their offsets by now.
+        let is_former = |it: Fence| {
+            it.leader_epoch < fence.leader_epoch || it.broker_epoch != fence.broker_epoch
+        };
+        let replica = self.replica(shard)?;
+        let log_end = match stored.fence.is_some_and(is_former) {
+            true => replica.leading_from().0,
+            false => replica.log_end(),
+        };
         *self.state.borrow_mut() = Some(Leased::new(
             fence,
             &stored,

@@ -1,8 +1,11 @@
 //! The messages between brokers; [`crate::net::peer`] frames them. Postcard encodes fields and variants by position, so
 //! any change here needs a new protocol version, except an optional field at the very end of a message.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::partition::gap_copy::{GapRequest, GapResponse};
 use crate::partition::replication::{
     FetchResponse, MarkerOutcome, Position, ReplicaId, StampedMarker,
 };
@@ -70,6 +73,9 @@ pub enum PeerRequest {
     DeadLetters(PartitionKey, Vec<u8>),
     /// The next copied offsets in a partition of the offsets topic.
     ListLinked(PartitionKey, LinkedKey),
+    Gap(GapRequest),
+    /// Each with its current leader epoch.
+    LeaderStarts(Vec<(PartitionKey, LeaderEpoch)>),
 }
 
 impl PeerRequest {
@@ -80,6 +86,7 @@ impl PeerRequest {
             Self::Watermarks(_) => 2,
             Self::LinkedOffsets(_) | Self::ListLinked(..) => 3,
             Self::ShareState(..) | Self::DeadLetters(..) => 3,
+            Self::Gap(_) | Self::LeaderStarts(_) => 6,
         }
     }
 }
@@ -97,6 +104,18 @@ pub enum PeerResponse {
     DeadLetters(Appended),
     /// `None` if the node has not loaded the partition.
     ListLinked(Option<Vec<LinkedKey>>),
+    /// `None` if the replica may have the records, but cannot tell now.
+    Gap(Option<GapResponse>),
+    /// `None` for a partition that the node does not lead in that epoch.
+    LeaderStarts(Vec<Option<LeaderStart>>),
+}
+
+/// How a replica's unbroken leadership began, and how long ago.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct LeaderStart {
+    pub leader_epoch: LeaderEpoch,
+    pub log_end: Offset,
+    pub age: Duration,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

@@ -8,6 +8,7 @@
 mod fetcher;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod gaps;
 mod handshake;
 mod key_queue;
 pub(super) mod messages;

@@ -10,10 +10,12 @@ use std::rc::Rc;
 use futures_lite::future::or;
 use ringmain_base::log::warn;
 
+use super::gaps::ServeGap;
 use super::messages::{MESSAGE_BYTES_MAX, PeerRequest, PeerResponse, Purpose};
 use super::{REQUEST_TIMEOUT, handshake, live_epoch};
 use crate::net::peer::{self, PeerError, PeerReader};
 use crate::net::transport::Transport;
+use crate::shard::coordinators::ReadLeaderStarts;
 use crate::shard::core::Shard;
 use crate::shard::markers::WriteMarkers;
 use crate::shard::mirrors::ListLinked;
@@ -25,6 +27,8 @@ use ringmain_io::local::{Gate, OneshotSender, Semaphore, oneshot};
 
 /// Requests of each kind that a connection may have in progress. Further ones fail at once, and are retried.
 const IN_PROGRESS_MAX: usize = 1024;
+/// The same for gaps, whose responses are large. A peer's core has one for each of its disks.
+const GAPS_IN_PROGRESS_MAX: usize = 4;
 
 /// A shard's connection to one run of another node.
 pub(super) struct Client {
@@ -103,7 +107,7 @@ impl Client {
         })
         .await;
         if !matches!(error, PeerError::Closed) && shard.peers().request_failures.allows() {
-            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions, share groups or lag; retrying");
+            warn!(node = node.0, address = handshake::address_of(&shard, node), %error, "cannot reach a broker for transactions, share groups, lag or repair; retrying");
         }
         self.close();
     }
@@ -126,7 +130,8 @@ impl Client {
     }
 
     async fn receive(&self, transport: &Transport) -> Result<Infallible, PeerError> {
-        let mut reader = PeerReader::new(transport, MESSAGE_BYTES_MAX);
+        // The records for a gap are at least one batch, however large the topic allows that to be.
+        let mut reader = PeerReader::new(transport, i32::MAX as usize);
         loop {
             let ((id, response), _) = reader.next::<(u64, PeerResponse)>().await?;
             if let Some(waiting) = self.waiting.borrow_mut().remove(&id) {
@@ -168,6 +173,7 @@ async fn receive_requests(
     let mut reader = PeerReader::new(transport, MESSAGE_BYTES_MAX);
     let [markers, verifications, watermarks, states, letters] =
         [(); 5].map(|()| Semaphore::new(IN_PROGRESS_MAX));
+    let gaps = Semaphore::new(GAPS_IN_PROGRESS_MAX);
     loop {
         executor::yield_if_needed().await;
         let ((id, request), _) = reader.next::<(u64, PeerRequest)>().await?;
@@ -175,10 +181,12 @@ async fn receive_requests(
             PeerRequest::Markers(_) => &markers,
             PeerRequest::Verify(_) => &verifications,
             PeerRequest::Watermarks(_)
+            | PeerRequest::LeaderStarts(_)
             | PeerRequest::LinkedOffsets(_)
             | PeerRequest::ListLinked(..) => &watermarks,
             PeerRequest::ShareState(..) => &states,
             PeerRequest::DeadLetters(..) => &letters,
+            PeerRequest::Gap(_) => &gaps,
         };
         let Some(permit) = permits.try_acquire(1) else {
             responses
@@ -211,6 +219,10 @@ async fn start(
             let ranges = shard.fan_out(ReadWatermarks, keys).await;
             Box::pin(async { PeerResponse::Watermarks(ranges.await) })
         }
+        PeerRequest::LeaderStarts(items) => {
+            let starts = shard.fan_out(ReadLeaderStarts, items).await;
+            Box::pin(async { PeerResponse::LeaderStarts(starts.await) })
+        }
         PeerRequest::LinkedOffsets(linked) => {
             let shard = Rc::clone(shard);
             Box::pin(async move { PeerResponse::LinkedOffsets(shard.commit_linked(linked).await) })
@@ -234,6 +246,10 @@ async fn start(
             Box::pin(async move {
                 PeerResponse::DeadLetters(shard.append_dead_letters(key, &batch).await)
             })
+        }
+        PeerRequest::Gap(request) => {
+            let shard = Rc::clone(shard);
+            Box::pin(async move { PeerResponse::Gap(shard.call_one(ServeGap, request).await) })
         }
         PeerRequest::Verify(request) => {
             let shard = Rc::clone(shard);

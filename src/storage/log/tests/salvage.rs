@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::missing::{Ending, PARTITIONS, entries, live, now, take, written};
 use super::node::{batch_of, folder, key, placement};
 use super::*;
-use crate::salvage::{ASIDE_PREFIX, Action, Replica, Salvage};
+use crate::salvage::{ASIDE_PREFIX, Action, Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
 use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
@@ -42,8 +42,9 @@ fn replicas() -> Vec<Replica> {
     let replica = |partition| Replica {
         key: key(partition),
         folder: folder(partition),
-        has_peers: false,
-        marks_uncertain_end: false,
+        peers: Peers::None,
+        skipped_offsets: SEGMENT_OFFSETS_MAX,
+        consumed_below: Offset::ZERO,
         uploaded_below: Offset::ZERO,
         copies: Vec::new(),
     };
@@ -80,20 +81,21 @@ fn salvage_all(disk: &SimDisk) -> [Shown; 3] {
     shown
 }
 
-/// All partitions open, have each record that was not shown as lost, use no known offset again, and take appends.
+/// All partitions open, have each record that was not shown as lost, use no offset again, and take appends.
 fn assert_salvaged(disk: &SimDisk, expected: &[Offset], shown: &[Shown; 3]) {
     let lived = live(disk, async |node| {
         assert_eq!(node.partitions.len(), PARTITIONS.len());
         for held in &node.partitions {
             let (log, shown) = (held.log(), &shown[held.partition]);
-            assert!(shown.is_end_uncertain || log.log_end_offset() >= expected[held.partition]);
+            assert!(log.log_end_offset() >= expected[held.partition]);
             assert_eq!(log.log_start_offset(), Offset::ZERO);
             log.wait_durable(held.append().unwrap()).await.unwrap();
             let checked = check_batches(&log, 60_000, |found| {
                 let offsets = [found.base_offset(), found.last_offset()];
                 let is_lost = |it: &Range<Offset>| offsets.iter().all(|at| it.contains(at));
                 let mut batch = batch_of(held.partition, found.base_offset());
-                if shown.lost.iter().any(is_lost) {
+                let is_skipped = shown.is_end_uncertain && found.records_count() == 0;
+                if is_skipped || shown.lost.iter().any(is_lost) {
                     assert_eq!(found.records_count(), 0);
                     batch.bytes = Bytes::copy_from_slice(found.bytes());
                 }
@@ -229,7 +231,9 @@ fn a_salvage_survives_a_power_loss_at_any_step_and_deletes_nothing() {
 fn a_replica_with_peers_is_left_to_its_rebuild_until_it_is_named_the_last_copy() {
     let (disk, expected, _) = with_damaged_segment();
     let (mut replicas, mut shown) = (replicas(), <[Shown; 3]>::default());
-    replicas.iter_mut().for_each(|it| it.has_peers = true);
+    replicas
+        .iter_mut()
+        .for_each(|it| it.peers = Peers::MayBeWhole);
     assert!(salvage(&disk, &replicas, &mut shown));
     let actions = shown.clone().map(|it| it.action);
     assert_eq!(actions, [Some(Action::Defer), None, Some(Action::Defer)]);

@@ -99,11 +99,14 @@ impl Verification {
                 Some(None) => continue,
                 None => topic_id.to_string(),
             };
-            let is_absent = !present.contains_key(&key) && !node.markers_of(key).is_empty();
+            let has_runs = !node.markers_of(key).is_empty();
+            let is_absent = !present.contains_key(&key) && has_runs;
+            let is_spilled = (spills.iter())
+                .any(|(it, folder)| *it == key && (has_runs || folder.join(KEPT_ENTRIES).exists()));
             let has_entries = present
                 .get(&key)
                 .is_some_and(|it| it.join(KEPT_ENTRIES).exists());
-            if is_absent || (!has_entries && spills.iter().any(|it| it.0 == key)) {
+            if is_absent || (!has_entries && is_spilled) {
                 let what = "it is or was missing, and has records outside its folder. Put it back or delete its topic, then start and stop the broker";
                 self.add(&dir.join(format!("{topic}-{partition}")), None, what, true);
             }

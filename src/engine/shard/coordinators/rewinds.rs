@@ -1,0 +1,164 @@
+//! Asks each new leader that may lack committed records where its log ended, and takes this shard's groups back there.
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use futures_lite::future::or;
+
+use crate::replica_manager::coordinators::Hosted;
+use crate::replica_manager::coordinators::groups::Groups;
+use crate::shard::calls::{Lane, PartitionCall, Replies, replies_now};
+use crate::shard::core::Shard;
+use crate::shard::replication::messages::{
+    ITEMS_PER_MESSAGE_MAX, LeaderStart, PeerRequest, PeerResponse,
+};
+use ringmain_base::{LeaderEpoch, NodeId, PartitionKey, TimestampMs};
+use ringmain_cluster::TopicImage;
+use ringmain_cluster::image::NO_LEADER;
+use ringmain_coordinator::Text;
+use ringmain_coordinator::machine::Takeover;
+use ringmain_io::executor;
+use ringmain_io::runtime::{RealRuntime, Runtime};
+
+/// After a round that had something to do.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// Otherwise it looks so often for coordinators that have been loaded again.
+const IDLE_PAUSE: Duration = Duration::from_secs(2);
+
+/// The reply is `None` unless this node leads the partition in that epoch.
+#[derive(Clone)]
+pub(in crate::shard) struct ReadLeaderStarts;
+
+impl PartitionCall for ReadLeaderStarts {
+    const LANE: Lane = Lane::Replication;
+    type Item = (PartitionKey, LeaderEpoch);
+    type Reply = Option<LeaderStart>;
+
+    fn key((key, _): &Self::Item) -> PartitionKey {
+        *key
+    }
+
+    fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
+        replies_now(items.into_iter().map(|(key, epoch)| {
+            let replica = shard.replicas().get(key).ok()?;
+            replica.check_leadership(epoch).ok()?;
+            let (log_end, began_at) = replica.leading_from();
+            Some(LeaderStart {
+                leader_epoch: replica.leading_since(),
+                log_end,
+                age: RealRuntime::now().saturating_sub(began_at),
+            })
+        }))
+    }
+
+    fn stopping() -> Self::Reply {
+        None
+    }
+}
+
+/// The leader epoch in which each partition was checked last, for all active coordinators.
+type Checked = HashMap<PartitionKey, LeaderEpoch>;
+
+/// Runs until the task is dropped.
+pub(in crate::shard) async fn keep_rewinding(shard: Rc<Shard>) {
+    let (mut checked, mut settled_version) = (Checked::new(), None);
+    let mut known: Vec<Weak<Hosted<Groups>>> = Vec::new();
+    loop {
+        let image_changed = shard.peers().image_changed.notified();
+        let (coordinators, version) = (shard.group_coordinators(), shard.image().version());
+        let (active, is_loading) = (coordinators.active(), coordinators.is_loading());
+        if !(active.iter()).all(|it| known.iter().any(|former| former.as_ptr() == Rc::as_ptr(it))) {
+            (checked, settled_version) = (Checked::new(), None);
+        }
+        known = active.iter().map(Rc::downgrade).collect();
+        if settled_version == Some(version) && !is_loading {
+            drop(active);
+            or(image_changed, executor::tick(IDLE_PAUSE)).await;
+            continue;
+        }
+        let is_settled = check_topics(&shard, active, &mut checked).await;
+        settled_version = is_settled.then_some(version);
+        executor::sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// False if a leader or a coordinator was not ready.
+async fn check_topics(
+    shard: &Rc<Shard>,
+    active: Vec<Rc<Hosted<Groups>>>,
+    checked: &mut Checked,
+) -> bool {
+    let (coordinators, image) = (shard.group_coordinators(), shard.image());
+    let mut by_topic = BTreeMap::<Text, Vec<_>>::new();
+    for hosted in &active {
+        for topic in coordinators.committed_topics(hosted) {
+            by_topic.entry(topic).or_default().push(hosted);
+        }
+        executor::yield_if_needed().await;
+    }
+    checked.retain(|key, _| image.partition(*key).is_some());
+    let mut is_settled = true;
+    for (name, all_hosted) in by_topic {
+        let Some(topic) = image.topic(&name) else {
+            continue;
+        };
+        let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
+        for (key, partition) in topic.keys().zip(&topic.partitions) {
+            if image.may_lose_committed(topic, key)
+                && partition.leader != NO_LEADER
+                && checked.get(&key) != Some(&partition.leader_epoch)
+            {
+                let items = by_leader.entry(partition.leader).or_default();
+                items.push((key, partition.leader_epoch));
+            }
+        }
+        for (leader, items) in by_leader {
+            for items in items.chunks(ITEMS_PER_MESSAGE_MAX) {
+                let is_done = match ask_leader(shard, leader, items).await {
+                    Some(takeovers) if is_current(shard, topic) => (all_hosted.iter())
+                        .all(|hosted| coordinators.rewind_offsets(hosted, &name, &takeovers)),
+                    _ => false,
+                };
+                checked.extend(items.iter().copied().filter(|_| is_done));
+                is_settled &= is_done;
+            }
+        }
+        executor::yield_if_needed().await;
+    }
+    is_settled
+}
+
+/// Whether no other topic has taken its name.
+fn is_current(shard: &Shard, topic: &TopicImage) -> bool {
+    shard.image().topic_by_id(topic.id).is_some()
+}
+
+/// `None` unless it leads them all.
+async fn ask_leader(
+    shard: &Rc<Shard>,
+    leader: NodeId,
+    items: &[(PartitionKey, LeaderEpoch)],
+) -> Option<Vec<Takeover>> {
+    let asked_at = RealRuntime::timestamp();
+    let starts = if leader == shard.replicas().config().node_id {
+        shard.fan_out(ReadLeaderStarts, items.to_vec()).await.await
+    } else {
+        let request = PeerRequest::LeaderStarts(items.to_vec());
+        match shard.request_peer(leader, request).await? {
+            PeerResponse::LeaderStarts(starts) => starts,
+            _ => return None,
+        }
+    };
+    let takeover = |((key, _), start): (&(PartitionKey, LeaderEpoch), Option<LeaderStart>)| {
+        let start = start?;
+        let age_ms = i64::try_from(start.age.as_millis()).ok()?;
+        Some(Takeover {
+            partition: key.partition,
+            leader_epoch: start.leader_epoch,
+            log_end: start.log_end,
+            at: TimestampMs(asked_at.0.saturating_sub(age_ms)),
+        })
+    };
+    items.iter().zip(starts).map(takeover).collect()
+}
