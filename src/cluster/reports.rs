@@ -49,7 +49,8 @@ pub struct ReplicaReport {
     /// Had records, but their folder was missing at startup, or the operator has given up their disk. In a heartbeat, it
     /// counts only for those that are `offline` too.
     pub lost: Vec<PartitionKey>,
-    /// Of the partitions without a leader, with the leader epoch in which they have none.
+    /// Of the partitions without a leader, with the leader epoch in which they have none. Before the node is
+    /// registered, of the logs with a higher epoch than its metadata, with the epoch -1.
     pub log_ends: Vec<(PartitionKey, LeaderEpoch, LogEnd)>,
     /// On a disk that is full or stalled, while another disk of the node is not. Earlier releases neither send nor read
     /// it, so only such fields may follow it in a frame.

@@ -10,7 +10,7 @@ use ringmain_cluster::store::files::{MetadataFiles, RealFiles, publish_file};
 
 const FILE_NAME: &str = "clean-stop";
 
-/// Reads the file and removes it durably. Must precede any write to a log.
+/// Reads the file and removes it durably. Must precede any append to a log.
 pub(super) fn take(data_dir: &Path) -> io::Result<Option<BrokerEpoch>> {
     let path = data_dir.join(FILE_NAME);
     let bytes = match RealFiles.read(&path) {

@@ -117,12 +117,6 @@ impl Lifecycle {
             let timeout = self.config.log_dir_failure_timeout();
             spawn(watch(dirs, self.state.clone(), locks, timeout));
         }
-        let previous_epoch = clean_stop::take(&data_dir).map_err(|error| {
-            NodeError::run(format!(
-                "cannot read the data directory {}: {error}",
-                data_dir.display()
-            ))
-        })?;
         let (link_calls, link_requests) = flume::bounded(QUEUED_CALLS_MAX);
         let shards = self.spawn_shards(&image, &log_dirs, open_files, link_calls)?;
         let handle = shards.handle();
@@ -145,7 +139,9 @@ impl Lifecycle {
             .map_err(NodeError::run)?;
         let moving = Arc::clone(&log_dirs.moves.turn);
         let mut epoch = None;
-        if is_open
+        // A startup that is refused leaves the file in place.
+        let previous_epoch = is_open.then(|| clean_stop::take(&data_dir));
+        if let Some(Ok(previous_epoch)) = previous_epoch
             && handle.start().await
             && let Some(status) = handle.replica_status().await
         {
@@ -201,8 +197,13 @@ impl Lifecycle {
         if let Err(error) = log_dirs.close() {
             warn!(%error, "cannot rewrite metadata/replica-dirs; before a rollback, start and stop this release once more");
         }
+        previous_epoch.transpose().map_err(|error| {
+            NodeError::run(format!(
+                "cannot read the data directory {}: {error}",
+                data_dir.display()
+            ))
+        })?;
         if ended.map_err(NodeError::Run)?
-            && self.cluster.is_clustered()
             && let Some(epoch) = epoch
             && let Err(error) = clean_stop::record(&data_dir, epoch)
         {

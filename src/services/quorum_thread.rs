@@ -224,6 +224,7 @@ impl QuorumThread {
                 event = inputs.events.recv() => match event { Some(event) => event, None => break },
             };
         }
+        self.plane.close();
         if progress.borrow().publish.is_some() {
             self.mark_late_deletions();
         }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use super::aborted::AbortedTransaction;
 use super::batch_view::BatchView;
-use ringmain_base::{Offset, ProducerId};
+use ringmain_base::{LeaderEpoch, Offset, ProducerId};
 
 /// State that follows from the batches of one log, in order.
 ///
@@ -50,6 +50,12 @@ pub trait DerivedState: 'static {
     /// markers for long.
     fn forget_aborted(&mut self, markers: &HashSet<Offset>) {
         let _ = markers;
+    }
+
+    /// The leader epoch of a record, where the history of epochs has one.
+    fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let _ = offset;
+        None
     }
 
     /// The contents that the leader epochs' file needs for a log with these offsets, unless it has them.

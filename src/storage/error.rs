@@ -12,6 +12,10 @@ use ringmain_io::error::errno_of;
 pub const SALVAGE_ADVICE: &str =
     "run `ringmain log salvage DATA_DIR` to give up what is lost and keep all other records";
 
+/// How messages about a discarded end of a file go on.
+pub const TORN_TAIL_CAUSES: &str =
+    "a crash interrupted the write, or it was the last one before a crash and is damaged";
+
 /// A log could not be opened: its partition is offline until a person acted.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {

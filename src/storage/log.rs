@@ -30,6 +30,7 @@ mod carried;
 mod compaction;
 mod compat;
 pub mod copy;
+mod damage;
 mod data_dir;
 mod decode;
 mod deferring;

@@ -263,7 +263,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    /// Starts the flushes that are due, and the write-back, and retries the writes that found no space.
+    /// Starts the flushes that are due, and the write-back, retries the writes that found no space, and seals an idle
+    /// commit log.
     pub fn tick(self: &Rc<Self>, now: TimestampMs) {
         if self.has_failed() {
             return;
@@ -278,6 +279,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.tick_awaited();
         if let Some(commit_log) = self.storage.commit_log() {
             commit_log.retry();
+            commit_log.seal();
         }
     }
 
@@ -324,6 +326,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             let closed = [self.inventory_entry()];
             inventory::remove(&self.storage.disk, &self.setup.data_dir, &closed).await?;
             self.storage.backlog.keep_up().await;
+        } else {
+            commit_log.close_with_entries().await;
         }
         Ok(unclosed)
     }

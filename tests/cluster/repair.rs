@@ -129,6 +129,32 @@ fn the_only_in_sync_replica_serves_on_until_another_has_caught_up() {
 
 #[test]
 #[ignore = "gate"]
+fn a_damaged_leader_epoch_in_the_only_copy_does_not_block_a_new_replica() {
+    let mut cluster = Cluster::start(&[NO_SCRUBBING]);
+    cluster.create("t", &[1], &[SMALL_SEGMENTS]);
+    let values = write_segments(&cluster, "t");
+    cluster[1].kill();
+    cluster.revive();
+    cluster.write("t", "later");
+    cluster[1].stop();
+    let segments = cluster[1].segments("t-0");
+    flip(&segments[0], 13);
+    // An epoch that the partition has had since.
+    let mut bytes = fs::read(&segments[1]).unwrap();
+    bytes[15] = 1;
+    fs::write(&segments[1], bytes).unwrap();
+    cluster.revive();
+    cluster.leader("t");
+    cluster.run("topic alter t --replication-factor 3");
+    wait_repaired(&cluster[1], 1);
+    assert_consumed(&cluster, "t", &values);
+    let epochs = cluster.batches("t").into_iter().map(|it| it.leader_epoch);
+    assert_eq!(epochs.take(3).collect::<Vec<_>>(), [0, 0, 0]);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate"]
 fn a_last_copy_that_cannot_be_opened_keeps_its_files() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2], &[("min.insync.replicas", "1")]);

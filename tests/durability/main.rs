@@ -11,6 +11,7 @@ mod power;
 mod advice;
 mod backlog;
 mod crash;
+mod damage;
 mod descriptors;
 mod dir_moves;
 mod disk_full;

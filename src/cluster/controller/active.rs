@@ -472,7 +472,7 @@ impl Controller {
                 } => "broker registered after an unclean stop",
                 _ => "broker registered",
             };
-            if !self.is_single_node() {
+            if !self.is_single_node() || (restart.has_crashed && request.replaces.is_some()) {
                 changes.brokers.push((node, change.to_owned()));
             }
             restarts.insert(node, restart);

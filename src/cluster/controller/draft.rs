@@ -129,6 +129,12 @@ impl PartitionDraft {
         self.election = Some(election);
     }
 
+    /// Keeps the leader.
+    pub fn begin_epoch_after(&mut self, epoch: LeaderEpoch) {
+        self.former_epoch = self.former_epoch.max(epoch);
+        self.set_leader(self.partition.leader);
+    }
+
     fn set_leader(&mut self, leader: NodeId) {
         self.partition.leader = leader;
         self.partition.leader_epoch = LeaderEpoch(self.former_epoch.0.saturating_add(1));

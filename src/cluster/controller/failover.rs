@@ -10,6 +10,7 @@ use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::registration::Restart;
 use super::sessions::{Session, Sessions};
 use crate::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
+use crate::links::PROMOTED_EPOCH;
 use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -60,11 +61,15 @@ impl Failover<'_> {
                 break;
             }
 
-            if self.is_healthy(key, partition) {
+            let used_epoch = self.epoch_to_leave(key, partition);
+            if used_epoch.is_none() && self.is_healthy(key, partition) {
                 continue;
             }
             let mut draft = PartitionDraft::new(image, key, topic, partition);
             let former = draft.replica_states.clone();
+            if let Some(epoch) = used_epoch {
+                draft.begin_epoch_after(epoch);
+            }
             self.remove_failed(key, partition, &mut draft);
             // A damaged replica cannot take over from an intact one, whatever space it has.
             let can_take_over =
@@ -100,6 +105,21 @@ impl Failover<'_> {
             }
         }
         drafts
+    }
+
+    /// The leader epoch in which a sole replica must not go on after its restart. A crash may have taken records from the
+    /// log, whose offsets are then used again. And after a restore of the metadata, the log may have a later epoch.
+    fn epoch_to_leave(&self, key: PartitionKey, partition: &PartitionImage) -> Option<LeaderEpoch> {
+        let [node] = partition.replicas[..] else {
+            return None;
+        };
+        let (restart, current) = (self.restarts.get(&node)?, partition.leader_epoch);
+        // No mirror is promoted by its log, and a damaged epoch does not use up the range.
+        let is_plausible = |epoch: &LeaderEpoch| {
+            (1..PROMOTED_EPOCH.0 / 2).contains(&epoch.0.saturating_sub(current.0))
+        };
+        let in_log = restart.log_epochs.get(&key).copied().filter(is_plausible);
+        in_log.or((restart.has_crashed && partition.leader == node).then_some(current))
     }
 
     fn is_healthy(&self, key: PartitionKey, partition: &PartitionImage) -> bool {
@@ -152,7 +172,7 @@ impl Failover<'_> {
         if partition.replicas.len() > 1 {
             return restart.is_none() && self.image.is_active(node);
         }
-        // No other log can differ from a single replica's, so it keeps its epochs through a restart.
+        // No other log can differ from a single replica's, so it stays in sync through a restart.
         match restart {
             Some(restart) => !restart.has_new_directory,
             None => self.image.is_active(node) || self.is_running(node),

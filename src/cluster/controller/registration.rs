@@ -8,9 +8,9 @@ use crate::entries::MetadataEntry;
 use crate::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::records::MetadataRecord;
 use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport, trailing};
-use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::versions::VersionRange;
+use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_config::Endpoint;
 use ringmain_config::cluster::InternalTopics;
 use ringmain_storage::log_manager::PartitionKey;
@@ -88,6 +88,8 @@ pub(super) struct Restart {
     pub has_crashed: bool,
     pub offline: BTreeSet<PartitionKey>,
     pub lost: BTreeSet<PartitionKey>,
+    /// The last leader epochs of the logs that are ahead of the node's metadata.
+    pub log_epochs: BTreeMap<PartitionKey, LeaderEpoch>,
 }
 
 impl RegistrationRequest {
@@ -115,6 +117,9 @@ impl RegistrationRequest {
             has_crashed: identity.previous_epoch != self.replaces,
             offline: self.report.offline.iter().copied().collect_compact(),
             lost: self.report.lost.iter().copied().collect_compact(),
+            log_epochs: (self.report.log_ends.iter())
+                .map(|(key, _, end)| (*key, end.epoch))
+                .collect_compact(),
         };
         let broker = BrokerImage {
             id: self.node,

@@ -93,6 +93,9 @@ fn describe_leader(outcome: &PartitionOutcome) -> (Option<&'static str>, &'stati
             "unclean",
             "unclean leader election: acknowledged records may be lost",
         ),
+        None if outcome.after.leader != NO_LEADER && outcome.after.isr == outcome.before.isr => {
+            return (None, "partition updated");
+        }
         None if outcome.after.leader != NO_LEADER => return (None, "ISR updated"),
         None if outcome.eligible.is_empty() => (
             "no_leader",

@@ -9,7 +9,8 @@
 //!
 //! While a node with a large map runs, new and deleted topics are appended instead. Each change is one line: the
 //! CRC-32C of its JSON in hexadecimal, a space, and the rows that it replaces. It is fsynced before the next, so only
-//! the last line can be torn. Startup and a clean stop leave no such lines, which earlier releases refuse to read.
+//! the last line can be torn. After that fsync a line without rows seals it, until the next change overwrites that one.
+//! Startup and a clean stop leave no such lines, which earlier releases refuse to read.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -81,6 +82,11 @@ fn decode(bytes: &[u8]) -> Result<StoredDirs, String> {
     Ok(stored)
 }
 
+fn encode_line(rows: &Rows) -> io::Result<String> {
+    let json = serde_json::to_string(rows)?;
+    Ok(format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes())))
+}
+
 fn decode_line(line: &[u8]) -> Option<Rows> {
     let (crc, json) = std::str::from_utf8(line).ok()?.split_once(' ')?;
     let is_intact = u32::from_str_radix(crc, 16) == Ok(crc32c::crc32c(json.as_bytes()));
@@ -123,8 +129,7 @@ impl Written {
             for dir in rows.values_mut().flatten() {
                 *dir = dir.and_then(position_of);
             }
-            let json = serde_json::to_string(&rows)?;
-            let text = format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes()));
+            let text = encode_line(&rows)?;
             let (whole_bytes, line_bytes) = (former.whole_bytes, former.line_bytes + text.len());
             if line_bytes <= whole_bytes {
                 let position = whole_bytes + former.line_bytes;
@@ -168,7 +173,11 @@ pub fn write(files: &impl MetadataFiles, metadata_dir: &Path, change: &MapWrite)
         MapWrite::Whole(text) => text.as_bytes(),
         MapWrite::Line { position, text } => {
             let mut file = files.open(&path)?;
-            return file.write_durably_at(text.as_bytes(), *position as u64);
+            file.write_durably_at(text.as_bytes(), *position as u64)?;
+            // The change holds without it.
+            let seal = encode_line(&Rows::default())?;
+            let _ = file.write_all_at(seal.as_bytes(), (position + text.len()) as u64);
+            return Ok(());
         }
     };
     let Err(error) = publish_file(files, &path, bytes) else {
@@ -232,6 +241,10 @@ mod tests {
         }
         assert!(bytes < 120 * TOPICS, "{bytes}");
         assert!(former.unwrap().has_lines());
+        let mut damaged = files.read(&path_in(home)).unwrap();
+        let last_change = damaged.iter().rposition(|byte| *byte == b'[').unwrap();
+        damaged[last_change] ^= 3;
+        assert!(decode(&damaged).is_err());
         files.power_cut();
         map.replicas.remap(|_, _| Some(DirIndex(1)));
         assert_eq!(read(&files, home).unwrap().replicas, map.replicas);

@@ -226,6 +226,15 @@ impl<F: MetadataFiles> ControlPlane<F> {
         }
     }
 
+    /// Due after the last event.
+    pub fn close(&mut self) {
+        if !self.has_failed
+            && let Err(error) = self.quorum.flush_seal()
+        {
+            ringmain_base::log::warn!(%error, "cannot seal the metadata");
+        }
+    }
+
     pub fn accepts_requests(&self) -> bool {
         self.commands.has_room() && self.quorum_calls.has_room()
     }

@@ -1,12 +1,17 @@
 //! `metadata/quorum.log`: a snapshot, the Raft entries and votes since, and zeros to write the next ones into.
 //!
 //! ```text
-//! file    "RMQUORUM" | version u16 | frame: Raft id, snapshot, update | frame: update | ... | zeros
+//! file    "RMQUORUM" | version u16 | frame: Raft id, snapshot, update | frame: update | ... | zeros | seal
 //! frame   FF 'R' 'M' 'F' | length u32 | CRC-32C u32 | postcard
 //! update  term, vote, commit index, entries (which replace those from their first index on)
+//! seal    FF 'R' 'M' 'S' | position u64 | CRC-32C u32
 //! ```
 //! A new snapshot replaces the whole file by a rename. Each update is flushed before the next is written, so a bad
-//! frame is a torn write only if no whole frame follows it.
+//! frame is a torn write only if no whole frame follows it, and no seal covers it.
+//!
+//! The seal says up to which position the frames are flushed. It is rewritten after each flush, and reaches the disk with
+//! the next one. It follows the zeros, so that a lost sector does not take it along with the last frames. Releases up
+//! to 0.4.0 write none, and erase it as the remains of a torn write.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,12 +28,15 @@ use crate::store::{
     Damage, MetadataFile, MetadataFiles, SnapshotPolicy, StoreError, io_error, is_disk_full,
 };
 use ringmain_base::versions::METADATA_LEVELS;
+use ringmain_storage::error::TORN_TAIL_CAUSES;
 
 const MAGIC: &[u8; 8] = b"RMQUORUM";
 const VERSION: u16 = 1;
 /// Its first byte occurs in no text, so a client cannot put a frame into an entry.
 const FRAME_MARK: &[u8; 4] = b"\xFFRMF";
 const FRAME_HEADER_BYTES: usize = 12;
+const SEAL_MARK: &[u8; 4] = b"\xFFRMS";
+const SEAL_BYTES: usize = 16;
 /// The zeros that are kept, so that a node on a full disk can still start, vote and delete topics.
 const RESERVE_BYTES_MAX: u64 = 256 << 10;
 const RESERVE_BYTES_MIN: u64 = 4 << 10;
@@ -124,8 +132,12 @@ impl Contents {
                 .map_err(|damage| damaged(contents.end, damage))?;
             contents.end += FRAME_HEADER_BYTES + payload.len();
         }
+        let shows_flush = |rest| {
+            payload_of(rest).is_some()
+                || sealed_end(rest).is_some_and(|it| it > contents.end as u64)
+        };
         if (contents.end..bytes.len())
-            .any(|at| bytes[at] == FRAME_MARK[0] && payload_of(&bytes[at..]).is_some())
+            .any(|at| bytes[at] == FRAME_MARK[0] && shows_flush(&bytes[at..]))
         {
             return Err(damaged(contents.end, Damage::WrongChecksum));
         }
@@ -153,8 +165,9 @@ pub(super) struct QuorumFile<F: MetadataFiles> {
     policy: SnapshotPolicy,
     snapshot_end: u64,
     end: u64,
-    /// The end of the zeros.
+    /// The end of the zeros, where the seal is.
     allocated: u64,
+    is_seal_flushed: bool,
 }
 
 impl<F: MetadataFiles> QuorumFile<F> {
@@ -173,7 +186,9 @@ impl<F: MetadataFiles> QuorumFile<F> {
         ));
         let mut bytes = [MAGIC, &VERSION.to_be_bytes()[..], &first].concat();
         let end = bytes.len() as u64;
-        bytes.resize((end + reserve_bytes(policy)) as usize, 0);
+        let allocated = end + reserve_bytes(policy);
+        bytes.resize(allocated as usize, 0);
+        bytes.extend(seal(end));
         match publish_file(files, &path, &bytes) {
             Ok(file) => Ok(Self {
                 path,
@@ -181,7 +196,8 @@ impl<F: MetadataFiles> QuorumFile<F> {
                 policy,
                 snapshot_end: end,
                 end,
-                allocated: bytes.len() as u64,
+                allocated,
+                is_seal_flushed: true,
             }),
             Err(error) if is_disk_full(&error) && was_not_replaced(files, &path, &bytes) => {
                 Err(StoreError::DiskFull { path })
@@ -199,14 +215,16 @@ impl<F: MetadataFiles> QuorumFile<F> {
         policy: SnapshotPolicy,
     ) -> Result<Self, StoreError> {
         let end = contents.end as u64;
+        let allocated = bytes.len().saturating_sub(SEAL_BYTES).max(contents.end);
         let open = || {
             let mut file = files.open(&path)?;
-            if let Some(last) = bytes[contents.end..].iter().rposition(|byte| *byte != 0) {
-                ringmain_base::log::warn!(path = %path.display(), position = end, bytes = last + 1, "dropping an incomplete last write of the metadata");
-                file.write_all_at(&vec![0; last + 1], end)?;
+            let torn_bytes = torn_len(&bytes[contents.end..]);
+            if torn_bytes > 0 {
+                ringmain_base::log::warn!(path = %path.display(), position = end, bytes = torn_bytes, "dropping an incomplete last write of the metadata: {TORN_TAIL_CAUSES}");
+                file.write_all_at(&vec![0; torn_bytes], end)?;
             }
             // After a copy of the directory, the zeros may share their blocks and so reserve nothing.
-            match file.write_all_at(&vec![0; bytes.len() - contents.end], end) {
+            match file.write_all_at(&vec![0; allocated - contents.end], end) {
                 Err(error) if !is_disk_full(&error) => return Err(error),
                 _ => {}
             }
@@ -216,14 +234,17 @@ impl<F: MetadataFiles> QuorumFile<F> {
             io::Result::Ok(file)
         };
         let file = open().map_err(|error| io_error("open", &path, error))?;
-        Ok(Self {
+        let mut opened = Self {
             path,
             file,
             policy,
             snapshot_end: contents.snapshot_end as u64,
             end,
-            allocated: bytes.len() as u64,
-        })
+            allocated: allocated as u64,
+            is_seal_flushed: true,
+        };
+        opened.write_seal()?;
+        Ok(opened)
     }
 
     /// Makes sure that entries of so many bytes can be written. Only essential ones get the second half of the reserve.
@@ -246,12 +267,14 @@ impl<F: MetadataFiles> QuorumFile<F> {
         if self.allocated >= needed + reserve / 2 {
             return Ok(());
         }
-        let zeros = vec![0; (needed + reserve - self.allocated) as usize];
-        match self.file.write_all_at(&zeros, self.allocated) {
-            Ok(()) => {
-                self.allocated = needed + reserve;
-                Ok(())
-            }
+        let zeros = vec![0; (needed + reserve - self.allocated) as usize + SEAL_BYTES];
+        let grown = self.file.write_all_at(&zeros, self.allocated);
+        if grown.is_ok() {
+            self.allocated = needed + reserve;
+        }
+        self.write_seal()?;
+        match grown {
+            Ok(()) => Ok(()),
             Err(error) if !is_disk_full(&error) => Err(io_error("write to", &self.path, error)),
             Err(_) if is_essential && self.allocated >= needed + reserve / 16 => Ok(()),
             Err(_) => Err(StoreError::DiskFull {
@@ -268,7 +291,28 @@ impl<F: MetadataFiles> QuorumFile<F> {
             .map_err(|error| io_error("write to", &self.path, error))?;
         self.end += frame.len() as u64;
         self.allocated = self.allocated.max(self.end);
+        self.write_seal()
+    }
+
+    /// All frames are flushed. A full disk leaves them unsealed.
+    fn write_seal(&mut self) -> Result<(), StoreError> {
+        match self.file.write_all_at(&seal(self.end), self.allocated) {
+            Ok(()) => self.is_seal_flushed = false,
+            Err(error) if is_disk_full(&error) => {}
+            Err(error) => return Err(io_error("write to", &self.path, error)),
+        }
         Ok(())
+    }
+
+    /// Makes the seal outlast a power cut. Does nothing if it already would.
+    pub fn flush_seal(&mut self) -> Result<(), StoreError> {
+        if std::mem::replace(&mut self.is_seal_flushed, true) {
+            return Ok(());
+        }
+        match self.file.sync_data() {
+            Err(error) if !is_disk_full(&error) => Err(io_error("flush", &self.path, error)),
+            _ => Ok(()),
+        }
     }
 
     pub fn is_snapshot_due(&self, applied_count: usize) -> bool {
@@ -304,6 +348,29 @@ fn frame(value: &impl Serialize) -> Vec<u8> {
         &payload,
     ]
     .concat()
+}
+
+fn seal(end: u64) -> Vec<u8> {
+    let end = end.to_be_bytes();
+    [&SEAL_MARK[..], &end, &crc32c::crc32c(&end).to_be_bytes()].concat()
+}
+
+/// The position in the seal at the start of `bytes`, if there is one.
+fn sealed_end(bytes: &[u8]) -> Option<u64> {
+    let end = u64::from_be_bytes(*bytes.strip_prefix(SEAL_MARK)?.first_chunk()?);
+    bytes.starts_with(&seal(end)).then_some(end)
+}
+
+/// How far the bytes after the frames have anything but zeros and seals.
+fn torn_len(mut rest: &[u8]) -> usize {
+    while let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
+        let mut starts = last.saturating_sub(SEAL_BYTES - 1)..last;
+        match starts.find(|at| sealed_end(&rest[*at..]).is_some()) {
+            Some(at) => rest = &rest[..at],
+            None => return last + 1,
+        }
+    }
+    0
 }
 
 /// Of the whole frame at the start of `bytes`, if there is one.

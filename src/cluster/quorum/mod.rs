@@ -68,6 +68,8 @@ const TICKS_PER_HEARTBEAT: usize = 2;
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// A snapshot that is not acknowledged within so many election timeouts is sent again.
 const SNAPSHOT_TIMEOUTS: u32 = 4;
+/// The file's seal gets an fsync of its own after so long without an update.
+const SEAL_FLUSH_DELAY: Duration = Duration::from_millis(200);
 /// Nodes that a quorum may have. Further ones are not let in.
 const MEMBERS_MAX: usize = 256;
 
@@ -159,6 +161,8 @@ pub struct Quorum<F: MetadataFiles> {
     rejoining: Option<Identity>,
     now: Duration,
     next_tick: Duration,
+    /// When the file got its last update.
+    saved_at: Duration,
     election_ticks: usize,
     early_election: Option<early_election::EarlyElection>,
     /// The last entries from the leader could not be stored.
@@ -211,6 +215,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             rejoining,
             now,
             next_tick: now,
+            saved_at: now,
             election_ticks: TICKS_PER_ELECTION,
             early_election: None,
             is_disk_full: false,
@@ -424,9 +429,17 @@ impl<F: MetadataFiles> Quorum<F> {
             self.change_membership();
             self.append_next_proposal()?;
             if !self.raft.has_ready() {
+                if self.now >= self.saved_at + SEAL_FLUSH_DELAY {
+                    self.flush_seal()?;
+                }
                 return Ok(std::mem::take(&mut self.outbox));
             }
         }
+    }
+
+    /// Due before the process ends.
+    pub fn flush_seal(&mut self) -> Result<(), StoreError> {
+        (self.stored.as_mut()).map_or(Ok(()), |it| it.file.flush_seal())
     }
 
     pub fn image(&self) -> &Arc<MetadataImage> {

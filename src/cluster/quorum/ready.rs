@@ -81,6 +81,7 @@ impl<F: MetadataFiles> Quorum<F> {
         // An empty node has only a term, and takes another Raft id if it starts again.
         if let Some(stored) = &mut self.stored {
             stored.file.append(&hard_state, entries)?;
+            self.saved_at = self.now;
         }
         log.hard_state = hard_state;
         log.append(entries);

@@ -416,23 +416,46 @@ fn damage_is_refused_unless_it_could_be_a_torn_last_write() {
         increment(&mut quorum);
         quorum.poll().unwrap();
     }
-    let bytes = files.read(&path).unwrap();
-    let last_frame = bytes.windows(4).rposition(|it| it == b"\xFFRMF").unwrap();
+    quorum.tick(Duration::from_secs(1));
+    quorum.poll().unwrap();
+    files.power_cut();
+    let sealed = files.read(&path).unwrap();
+    let (unsealed, seal) = sealed.split_at(sealed.len() - 16);
+    assert!(seal.starts_with(b"\xFFRMS"));
+    let last_frame = sealed.windows(4).rposition(|it| it == b"\xFFRMF").unwrap();
     let commit_of = |bytes: &[u8]| {
         file::Contents::decode(&path, bytes)
             .ok()
             .map(|it| it.log.hard_state.commit)
     };
-    let commit = commit_of(&bytes).unwrap();
-    for at in 0..=bytes.iter().rposition(|byte| *byte != 0).unwrap() {
-        let mut damaged = bytes.clone();
+    let commit = commit_of(&sealed).unwrap();
+    for at in 0..=unsealed.iter().rposition(|byte| *byte != 0).unwrap() {
+        let mut damaged = sealed.clone();
         damaged[at] ^= 4;
+        assert_eq!(commit_of(&damaged), None, "byte {at}");
         assert_eq!(
-            commit_of(&damaged),
+            commit_of(&damaged[..unsealed.len()]),
             (at >= last_frame).then_some(commit - 1),
-            "byte {at}"
+            "byte {at} without a seal"
         );
+        damaged[at..unsealed.len()].fill(0);
+        assert_eq!(commit_of(&damaged), None, "zeros from byte {at}");
     }
+    for at in unsealed.len()..sealed.len() {
+        let mut damaged = sealed.clone();
+        damaged[at] ^= 4;
+        assert_eq!(commit_of(&damaged), Some(commit), "byte {at} of the seal");
+    }
+}
+
+#[test]
+fn the_seal_of_a_stored_file_covers_its_last_frame() {
+    let mut bytes = include_bytes!("../../../tests/fixtures/quorum-log-sealed").to_vec();
+    let path = Path::new("quorum.log");
+    assert!(file::Contents::decode(path, &bytes).is_ok());
+    let last_frame = bytes.windows(4).rposition(|it| it == b"\xFFRMF").unwrap();
+    bytes[last_frame] = 0;
+    assert!(file::Contents::decode(path, &bytes).is_err());
 }
 
 #[test]

@@ -132,7 +132,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "SCRAM users that are stored once, at the cluster's first start. Entries are separated by `;` and \
        written as for `kafka-storage --add-scram`: `SCRAM-SHA-256=[name=admin,password=...]`."],
     ["ringmain.scrub.bytes.per.second", Long, "8388608", AtLeast(0), Low, ReadOnly, Effective,
-      "The rate at which a node of a cluster reads its replicated logs to find damage, for all cores \
+      "The rate at which a node reads its logs to find damage, for all cores \
        together; 0 disables scrubbing."],
     ["ringmain.scrub.interval.ms", Int, "21600000", AtLeast(100), Low, ReadOnly, Effective,
       "The pause between two scrubbing passes, in milliseconds. The first pass begins at startup."],

@@ -126,6 +126,10 @@ impl LeaderEpochs {
                 && (agrees(base_offset) || self.epoch_at(base_offset).is_none())))
         {
             self.truncate_from_end(base_offset);
+            // If this epoch was interrupted by higher ones, those were damaged. It keeps its start.
+            if let Some(own) = self.0.iter().rposition(|it| it.0 == epoch) {
+                self.0.truncate(own + 1);
+            }
             self.assign(epoch, base_offset);
         }
     }

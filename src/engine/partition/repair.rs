@@ -138,7 +138,7 @@ where
                 report.offline.push(key);
                 continue;
             };
-            if replica.leader().is_none() && replica.leader_epoch().0 >= 0 {
+            if replica.leader().is_none() {
                 report
                     .log_ends
                     .push((key, replica.leader_epoch(), replica.end()));
@@ -204,7 +204,7 @@ where
         }
     }
 
-    /// Verifies all records that the replicated logs have now. Nothing else looks at those that consumers get by splice.
+    /// Verifies all records that the logs have now. Nothing else looks at those that consumers get by splice.
     pub async fn scrub(&self, pace: impl AsyncFn(u64)) {
         for (_, replica) in self.logs.online() {
             replica
@@ -222,10 +222,7 @@ where
                 && let rest = replica.log().unscrubbed()
                 && !rest.is_empty()
             {
-                let next = match replica.is_sole_replica() {
-                    true => None,
-                    false => verify(&replica, rest.start.max(replica.log_start()), &pace).await,
-                };
+                let next = verify(&replica, rest.start.max(replica.log_start()), &pace).await;
                 replica
                     .log()
                     .set_unscrubbed(next.unwrap_or(rest.end)..rest.end);
@@ -386,10 +383,7 @@ async fn verify<D: Disk>(
     offset: Offset,
     pace: &impl AsyncFn(u64),
 ) -> Option<Offset> {
-    let epoch = match replica.is_sole_replica() {
-        // Its folder may have come from another cluster.
-        true => None,
-        false => Some(Some(replica.leader_epoch()).filter(|it| it.0 >= 0)?),
-    };
+    // A sole replica's folder may have come from another cluster.
+    let epoch = Some(replica.leader_epoch()).filter(|it| it.0 >= 0 && !replica.is_sole_replica());
     replica.log().verify_segment(offset, epoch, pace).await
 }

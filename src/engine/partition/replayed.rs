@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::epochs::LeaderEpochs;
 use super::producers::expiry::ReplayBound;
 use super::producers::{AppendedBatch, ProducerStates, last_sequence};
-use ringmain_base::{Offset, ProducerId, ProducerSession, TimestampMs};
+use ringmain_base::{LeaderEpoch, Offset, ProducerId, ProducerSession, TimestampMs};
 use ringmain_cluster::links::PROMOTED_EPOCH;
 use ringmain_protocol::batch::Attributes;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
@@ -173,6 +173,10 @@ impl DerivedState for Replayed {
             batch.base_offset(),
             batch.last_offset(),
         );
+    }
+
+    fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.epoch_at(offset)
     }
 
     fn unsaved_epochs(&self, from: Offset, until: Offset) -> Option<String> {

@@ -529,7 +529,9 @@ impl<D: Disk> Partition<D> {
         let found = found?.map(|found| ListedOffset {
             timestamp: found.timestamp,
             offset: found.offset,
-            leader_epoch: found.leader_epoch,
+            // No checksum covers the one in the batch.
+            leader_epoch: (self.replayed.borrow().epochs.epoch_at(found.offset))
+                .unwrap_or(found.leader_epoch),
         });
         let state = self.state.borrow();
         Ok(list_offsets::confine(found, below, isolation, &state)?)

@@ -105,8 +105,8 @@ impl<R: Runtime> ReplicaManager<R> {
             gaps: (partition.log().gaps().iter())
                 .map(|it| it.start.0..it.end.0)
                 .collect(),
-            damaged: (partition.log().damaged_segment())
-                .filter(|_| partition.is_sole_replica())
+            damaged: (partition.log().damaged_segments())
+                .filter(|_| partition.is_sole_replica() || partition.is_leader())
                 .map(|it| it.start.0..it.end.0),
         })
     }

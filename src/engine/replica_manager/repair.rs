@@ -11,6 +11,7 @@ use super::hooks::ReplicaEvent;
 use super::{ReplicaManager, Store};
 use ringmain_base::PartitionKey;
 use ringmain_base::limits::PARTITIONS_OPENED_AT_A_TIME;
+use ringmain_cluster::PartitionImage;
 use ringmain_cluster::log_dirs::LogDir;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::local_task;
@@ -56,6 +57,11 @@ impl<R: Runtime> ReplicaManager<R> {
                 report.unwritable.extend(store.repairs.unwritable());
             }
         }
+        let image = self.image();
+        report.log_ends.retain(|(key, epoch, end)| {
+            let is_ahead = |(_, it): (_, &PartitionImage)| it.leader_epoch < end.epoch;
+            epoch.0 >= 0 || image.partition(*key).is_some_and(is_ahead)
+        });
         (self.0.metrics).set_repair_state(unrepaired as u64, report.is_disk_full);
         // To the controller it means that the node has no room for any replica.
         let is_full = |dir: &LogDir| dir.space().is_some_and(|it| it.is_full);
@@ -82,14 +88,19 @@ impl<R: Runtime> ReplicaManager<R> {
         .await;
     }
 
-    /// For a single node, which can only name the damage that reads and writes have met. Runs until it is dropped.
+    /// For a single node, which can only find damage and keep it from readers. Runs until it is dropped.
     pub(crate) async fn keep_verifying(&self) {
-        self.keep_each_store(async |_, store: Rc<Store<R>>| {
-            loop {
-                let pace = paced::<R>(SUSPECT_BYTES_PER_SECOND);
-                store.repairs.verify_suspects(pace).await;
-                R::tick(SINGLE_NODE_INTERVAL).await;
-            }
+        self.keep_each_store(async |this: Self, store: Rc<Store<R>>| {
+            let verifying = async {
+                loop {
+                    let pace = paced::<R>(SUSPECT_BYTES_PER_SECOND);
+                    store.repairs.verify_suspects(pace).await;
+                    // It has no heartbeats to update the metrics.
+                    this.report();
+                    R::tick(SINGLE_NODE_INTERVAL).await;
+                }
+            };
+            zip(verifying, this.keep_scrubbing(&store)).await;
         })
         .await;
     }

@@ -12,6 +12,7 @@ pub const KIND: &str = "missing_records";
 pub const ACTION: &str = "The node copies them from any replica that has them; start any that is down. \
     Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
     Its `--from` takes records from a backup, or from replicas that are damaged elsewhere. \
+    If it finds nothing, `ringmain log verify DATA_DIR` names the damaged file. \
     Until then, compaction waits there and a new replica may; so do consumers, unless every replica lacks the segment. If the topic's cleanup.policy has delete, \
     retention or `ringmain topic delete-records` also ends this.";
 

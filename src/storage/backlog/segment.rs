@@ -112,6 +112,12 @@ impl SegmentBacklog {
         beyond.map_or(u64::MAX, |spans| spans[0].start.into())
     }
 
+    /// How much of a range is in the backlog.
+    pub(crate) fn bytes_in(&self, range: &Range<u64>) -> u64 {
+        let part = |it: &Span| range.end.min(it.end.into()) - range.start.max(it.start.into());
+        self.spans_in(range).iter().map(part).sum()
+    }
+
     pub(crate) fn spans_in(&self, range: &Range<u64>) -> Vec<Span> {
         let spans = self.spans.borrow();
         let first = spans.partition_point(|span| u64::from(span.end) <= range.start);
@@ -227,14 +233,13 @@ impl<F: DiskFile> OpenFile<F> {
         Ok(ReadBytes::Joined(joined))
     }
 
-    /// Where a range lies, and how many of its bytes are in the backlog. While responses hold as many files open as
-    /// they may, the bytes of further files are read into memory.
-    pub async fn extents(&self, range: Range<u64>) -> io::Result<(Vec<Extent<F::Shared>>, u64)> {
+    /// Where a range lies. While responses hold as many files open as they may, the bytes of further files are read
+    /// into memory.
+    pub async fn extents(&self, range: Range<u64>) -> io::Result<Vec<Extent<F::Shared>>> {
         let pieces = self.pieces(range.clone()).await?;
         let pieces = pieces.unwrap_or_else(|| Piece::in_segment(range).into_iter().collect());
-        let (mut extents, mut backlog_bytes) = (Vec::with_capacity(pieces.len()), 0);
+        let mut extents = Vec::with_capacity(pieces.len());
         for piece in pieces {
-            backlog_bytes += piece.backlog_file.as_ref().map_or(0, |_| piece.len);
             let Piece { position, len, .. } = piece;
             let file = piece.backlog_file.as_deref().unwrap_or(&self.own);
             extents.push(match file.share() {
@@ -252,6 +257,6 @@ impl<F: DiskFile> OpenFile<F> {
                 },
             });
         }
-        Ok((extents, backlog_bytes))
+        Ok(extents)
     }
 }

@@ -11,6 +11,7 @@ use tokio::sync::OnceCell;
 use super::table::{RunTable, Summary, Table};
 use super::{Backlog, BacklogFile};
 use crate::commit::ReplayError;
+use crate::error::TORN_TAIL_CAUSES;
 use crate::inventory::{self, RequiredFile};
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
@@ -148,6 +149,10 @@ impl BacklogReader {
             // A killed process may have left groups that are not fsynced, and they count from now on.
             handle.sync_data().await?;
             let (table, damage) = RunTable::scan(&handle, file.id).await?;
+            if damage.is_none() && table.is_torn(&handle).await? {
+                ringmain_base::log::warn!(file = %path.display(), position = table.groups_end,
+                    "discarding a torn tail of a backlog file: {TORN_TAIL_CAUSES}");
+            }
             let is_whole = size_bytes >= listed.size_bytes_min || table.was_sealed(&handle).await?;
             let (spans, table) = (table.spans(), Table::Memory(table));
             let summary = Summary { spans, table };

@@ -141,6 +141,13 @@ impl RunTable {
         Ok(bytes[..] == RUNS_MAGIC[..])
     }
 
+    /// Whether anything but a table or unused space follows the scanned groups.
+    pub(super) async fn is_torn<F: DiskFile>(&self, file: &F) -> io::Result<bool> {
+        let block = file.read_at(self.groups_end.into(), DISK_BLOCK_BYTES);
+        let block = block.await?;
+        Ok(!block.starts_with(RUNS_MAGIC) && block.iter().any(|byte| *byte != 0))
+    }
+
     /// The blocks that follow the groups in a sealed file, and where the table is then.
     pub(super) fn encode(&self, file_id: u64) -> (Vec<u8>, Table) {
         let mut body = Vec::new();

@@ -6,7 +6,7 @@
 //!          u64 generation  u64 log id  u16 shard  u16 shards
 //! group    "RMCG"  u32 CRC-32C of what follows, up to `length`
 //!          u64 log id  u64 sequence  u64 flushed sequence  u32 length  u32 entries
-//!          entries, then zeros up to the block's end
+//!          entries, then zeros up to the block's end; a seal has no entries
 //! entry    u8 kind  topic id (16)  i32 partition  u64 ownership  i32 leader epoch
 //!          i64 segment base  u32 position, and by kind:
 //!   1 inline     u32 length, batches v2 that lie there
@@ -178,6 +178,12 @@ impl GroupHeader {
         let stored = group.get(4..GROUP_BODY_START)?;
         let computed = crc::crc32c(&group[GROUP_BODY_START..]);
         (stored == computed.to_be_bytes()).then_some(header)
+    }
+
+    /// Whether `bytes` begin with what is left of a group that would have this log id and sequence.
+    pub(crate) fn resembles(bytes: &[u8], log_id: u64, sequence: u64) -> bool {
+        let has = |at: usize, value: u64| bytes.get(at..at + 8) == Some(&value.to_be_bytes()[..]);
+        has(8, log_id) || (bytes.starts_with(GROUP_MAGIC) && has(16, sequence))
     }
 
     /// Bytes of the group in its file.

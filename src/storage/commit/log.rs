@@ -20,7 +20,7 @@ use ringmain_base::Offset;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::disk::{Disk, DiskFile, Spawn};
 use ringmain_io::local::{Gate, Notify, OneshotSender, oneshot};
-use writing::LaneState;
+use writing::{LaneState, Seal};
 
 mod backlog_files;
 mod recycling;
@@ -215,6 +215,10 @@ impl<D: Disk> State<D> {
     }
 
     fn has_work(&self, lane: Lane) -> bool {
+        self.has_entries(lane) || self.lane(lane).seal == Seal::Due
+    }
+
+    fn has_entries(&self, lane: Lane) -> bool {
         !self.lane(lane).waiting.is_empty() || (lane == Lane::Commit && !self.controls.is_empty())
     }
 }
@@ -432,6 +436,13 @@ impl<D: Disk> CommitLog<D> {
         }
         // A group may wait for room.
         self.freed.notify_all();
+    }
+
+    /// Instead of [`close`](Self::close), if the next startup needs the entries. Resolves when they are sealed.
+    pub(crate) async fn close_with_entries(self: &Rc<Self>) {
+        self.idle.pass().await;
+        self.seal();
+        self.idle.pass().await;
     }
 
     /// Waits until nothing is written, and makes the files say that they hold nothing. To be called

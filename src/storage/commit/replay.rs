@@ -6,7 +6,7 @@
 //! a former run than the core's checkpoint: a run writes none before all partitions are open. All
 //! files of a log together must be without a gap; where a group is missing that a later one calls
 //! flushed, acknowledged appends are gone, and only other replicas or a backup can bring them back.
-//! No later group vouches for the last ones, so one with a flipped bit is corrected rather than taken for torn.
+//! A flipped bit is corrected in the last groups, which at most a seal calls flushed.
 
 use std::collections::HashMap;
 use std::io;
@@ -60,7 +60,7 @@ pub struct LoggedEntries {
     pub partitions: HashMap<(TopicId, PartitionIndex), Vec<Entry>>,
     /// The greatest generation of any file.
     pub generation: u64,
-    /// Groups behind the last whole one, which were never acknowledged.
+    /// Whole groups behind a missing one that no group calls flushed.
     pub torn_groups: usize,
 }
 
@@ -164,6 +164,8 @@ async fn headers<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(PathBuf, FileHead
 pub struct OneLog {
     pub entries: Vec<Entry>,
     pub torn_groups: usize,
+    /// The file and position where a torn tail begins.
+    pub torn_at: Option<(PathBuf, u64)>,
     /// The sequence after which a torn tail would begin; `None` for a log that does not count.
     pub(crate) last: Option<u64>,
     /// All files were made before the first group was written.
@@ -182,6 +184,10 @@ struct Chain {
     entries: Vec<Entry>,
     /// The greatest flushed sequence that the chain's groups know.
     flushed: u64,
+    /// The same without its seals.
+    flushed_by_entries: u64,
+    /// A part of a group follows the chain.
+    is_torn: bool,
     /// The sequences and flushed sequences of whole groups of this run behind the chain.
     beyond: Vec<(u64, u64)>,
     /// The sequences and positions of the chain's groups that had a flipped bit.
@@ -214,6 +220,10 @@ async fn read_log<D: Disk>(
         }
     }
     chains.sort_by_key(|chain| chain.first);
+    // A file that has only later groups lacks its first one.
+    let has_later = |chain: &&Chain| chain.beyond.iter().any(|it| it.0 > released);
+    let damaged_front = chains.iter().filter(|it| it.first == 0).find(has_later);
+    let damaged_front = damaged_front.map(|it| (it.file.clone(), BLOCK));
     let beyond: Vec<(u64, u64)> = chains
         .iter_mut()
         .flat_map(|chain| std::mem::take(&mut chain.beyond))
@@ -224,9 +234,13 @@ async fn read_log<D: Disk>(
     };
     let mut last = released;
     let mut end: Option<(PathBuf, u64)> = None;
-    let (mut flushed, mut flipped) = (0, Vec::new());
+    let (mut flushed, mut flushed_by_entries, mut flipped) = (0, 0, Vec::new());
     for chain in chains {
         flushed = flushed.max(chain.flushed);
+        flushed_by_entries = flushed_by_entries.max(chain.flushed_by_entries);
+        if chain.is_torn {
+            log.torn_at = Some((chain.file.clone(), chain.end));
+        }
         if chain.first == 0 {
             end = end.or(Some((chain.file, BLOCK)));
         } else if chain.first <= last.saturating_add(1) {
@@ -246,7 +260,8 @@ async fn read_log<D: Disk>(
             flushed = flushed.max(flushed_then);
         }
     }
-    if let Some((sequence, file, position)) = flipped.iter().find(|it| it.0 <= flushed) {
+    end = damaged_front.or(end);
+    if let Some((sequence, file, position)) = flipped.iter().find(|it| it.0 <= flushed_by_entries) {
         (last, end) = (sequence.saturating_sub(1), Some((file.clone(), *position)));
     }
     if flushed > last {
@@ -262,6 +277,9 @@ async fn read_log<D: Disk>(
     }
     for (_, file, position) in flipped {
         ringmain_base::log::warn!(file = %file.display(), position, "corrected a flipped bit in the commit log; check the disk");
+    }
+    if log.torn_groups > 0 {
+        log.torn_at = log.torn_at.take().or(end);
     }
     log.last = Some(last);
     Ok(log)
@@ -288,6 +306,9 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
         let (is_intact, start) = (whole.is_some(), position);
         let found = whole.or_else(|| corrected(&group.filter(|_| is_in_chain)?));
         let Some((header, bytes)) = found.filter(|it| it.0.log_id == log_id) else {
+            chain.is_torn |= is_in_chain
+                && !is_intact
+                && GroupHeader::resembles(window.from(start), log_id, chain.last.wrapping_add(1));
             is_in_chain = false;
             position += BLOCK;
             continue;
@@ -305,6 +326,9 @@ async fn read_file<D: Disk>(disk: &D, path: &Path, log_id: u64) -> Result<Chain,
         (chain.corrected).extend((!is_intact).then_some((header.sequence, start)));
         chain.end = position;
         chain.flushed = chain.flushed.max(header.flushed);
+        if header.entry_count > 0 {
+            chain.flushed_by_entries = chain.flushed;
+        }
         let entries = decode_entries(&bytes, &header).map_err(|fault| ReplayError::Unknown {
             file: path.to_owned(),
             reason: format!("group {} has {fault}", header.sequence),

@@ -239,7 +239,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// After a failed read. It does not wait for whoever changes the segments, since the reader tries again.
     pub(super) async fn explain_failed_read(&self, segment: &Segment<D::File>) {
-        if self.state.borrow().integrity.damaged == Some(segment.base) {
+        if !segment.damage.borrow().is_empty() {
             return;
         }
         if let Some(_turn) = self.maintenance.try_acquire(1) {

@@ -28,7 +28,7 @@ const UNINDEXED_BYTES_MAX: u64 = 64 << 10;
 pub(super) struct Located {
     pub start: u64,
     pub end: u64,
-    base_offset: Offset,
+    pub base_offset: Offset,
     pub last_offset: Offset,
 }
 
@@ -133,9 +133,10 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
             return Ok(Some(batch));
         }
         let search = self.search(Target::Offset(offset)).await?;
+        let from = self.segment.position_behind_damage(offset);
         let mut found = match search.hit {
-            Some(hit) => self.confirm(hit).await?,
-            None => self.batch_at(0).await?,
+            Some(hit) if hit.position >= from => self.confirm(hit).await?,
+            _ => self.batch_at(from).await?,
         };
         while let Some(batch) = found
             && batch.last_offset < offset

@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use super::carried::FORMER_FILES;
 use super::deferring::Deferring;
-use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Route};
+use super::{CommitState, Condition, LogIdentity, LogInner, LogState, Mark, Route};
 use crate::backlog::BacklogFile;
 use crate::commit::format::{Entry, EntryKind, EntryPlace, HeadersChecksum, Reference};
 use crate::commit::log::{Ack, Lane, LoggedRun};
@@ -91,6 +91,26 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if submits {
             commit_log.submit(self.clone());
         }
+    }
+
+    /// Has the next tick log an empty reference: the segments are flushed up to `mark`, with batches that no entry may
+    /// name. Without it, damage to those would pass for a torn tail until the next checkpoint.
+    pub(super) fn refer_to_flushed(self: &Rc<Self>, state: &mut LogState<D::File>, mark: Mark) {
+        if mark.position == 0 || !self.has_commit_log() {
+            return;
+        }
+        let (identity, epoch) = (self.logged_identity(), LeaderEpoch::UNKNOWN);
+        let reference = Reference {
+            from: mark.offset,
+            end: mark.offset,
+            len: 0,
+            headers_checksum: HeadersChecksum::default().value(),
+        };
+        let references = &mut state.commit.references;
+        references.pop_back_if(|(_, earlier)| earlier.len == 0);
+        let place = place(identity, epoch, mark.segment_base, mark.position);
+        references.push_back((place, reference));
+        self.stir(state);
     }
 
     /// Logs that the log is gone, whatever the commit log holds of it. Resolves when that is flushed.

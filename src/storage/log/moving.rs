@@ -153,6 +153,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let log = log.with(core, flushed);
         log.inner.state.borrow_mut().integrity = parts.integrity;
         log.inner.state.borrow_mut().announced = parts.announced;
+        // The former core may not have logged its last references.
+        (log.inner).refer_to_flushed(&mut log.inner.state.borrow_mut(), parts.mark);
         let has_markers = &log.inner.core.backlog.has_markers;
         has_markers.set(has_markers.get() || log.has_markers());
         log

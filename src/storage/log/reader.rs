@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::damage::{CHECKED_READ_BYTES_MAX, Fault};
 use super::indexes::IndexError;
 use super::locate::{Locator, Reach};
 use super::scan::Found;
@@ -90,6 +91,8 @@ struct ReadLimits {
     minimum_one_batch: bool,
     /// See [`Log::read_records`].
     skips_empty: bool,
+    /// A range of a file up to this size is read and [checked](super::damage).
+    checked_bytes_max: u64,
     prefers_file: bool,
     take: TakeBytes,
 }
@@ -121,6 +124,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             visible_end,
             minimum_one_batch,
             skips_empty: false,
+            checked_bytes_max: 0,
             prefers_file: false,
             take: Chunk::share,
         };
@@ -144,6 +148,10 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             minimum_one_batch: first != FirstBatch::WithinLimit,
             prefers_file: first == FirstBatch::FromFile,
             skips_empty: true,
+            checked_bytes_max: match first {
+                FirstBatch::FromFile => 0,
+                FirstBatch::WithinLimit | FirstBatch::AnySize => CHECKED_READ_BYTES_MAX,
+            },
             take: Chunk::bytes,
         };
         self.read_within(offset, limits).await
@@ -383,17 +391,39 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             visible_end,
             minimum_one_batch,
             skips_empty,
+            mut checked_bytes_max,
             ..
         } = limits;
+        let (mut position_max, mut visible_end) = (u64::MAX, visible_end);
+        match segment.damage_from(offset) {
+            None => {}
+            Some(damage) if offset < damage.offsets.start => {
+                position_max = damage.bytes.start;
+                visible_end = visible_end.min(damage.offsets.start);
+            }
+            Some(damage) => {
+                if let Fault::Unreadable(reason) = damage.fault {
+                    return Err(IndexError::Read(ReadError::Corrupt {
+                        file: self.segment_path(segment),
+                        position: damage.bytes.start,
+                        reason,
+                    }));
+                }
+                position_max = damage.bytes.end;
+                visible_end = visible_end.min(damage.offsets.end);
+                checked_bytes_max = u64::MAX;
+            }
+        }
         let open = self.open_for_reading(segment).await?;
         let (limit, limit_offset) = (segment.written_bytes.get(), self.written_end(segment));
         let mut locator = Locator::new(self, segment, &open);
-        let mut found = locator.find(offset).await?;
+        let (mut found, mut due) = (locator.find(offset).await?, offset);
         while skips_empty
             && let Some(batch) = found
             && batch.end - batch.start == BATCH_HEADER_BYTES as u64
             && batch.last_offset.next() < visible_end
         {
+            due = due.max(batch.last_offset.next());
             found = locator.batch_at(batch.end).await?;
             if found.is_none() {
                 return Ok(Continue(batch.last_offset.max(offset).next()));
@@ -411,13 +441,21 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(Break(ReadOutcome::default()));
         };
         let start = first.start;
+        // The CRC covers neither the base offset nor the length.
+        if first.base_offset > due.max(self.possible_gaps_below())
+            || first.last_offset >= limit_offset
+            || first.end > limit.min(position_max)
+        {
+            let reason = format!("the batch for offset {due} is missing, or its header is damaged");
+            return Err(self.corrupt(segment, start, reason).into());
+        }
         if first.last_offset >= visible_end {
             return Ok(Break(ReadOutcome::default()));
         }
         if first.end - start > max_bytes && !minimum_one_batch {
             return Ok(Break(ReadOutcome::cut_short()));
         }
-        let end_max = start.saturating_add(max_bytes).min(limit);
+        let end_max = start.saturating_add(max_bytes).min(limit).min(position_max);
         let end_max = end_max.min(segment.backlog.fetch_end_max(start));
         let (end, end_offset) = if end_max == limit && visible_end >= limit_offset {
             (limit, limit_offset)
@@ -431,13 +469,21 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             let end = locator.end_of_range(first, reach).await?;
             (end.position, end.offset)
         };
-        let (extents, backlog_bytes) = self.looked_at(segment, open.extents(start..end).await)?;
+        let backlog_bytes = segment.backlog.bytes_in(&(start..end));
+        let (extents, end_offset) = if end - start <= checked_bytes_max {
+            let checked = self.read_checked(segment, &open, start..end, end_offset);
+            let (bytes, end_offset) = checked.await?;
+            (vec![Extent::Memory(bytes)], end_offset)
+        } else {
+            let extents = open.extents(start..end).await;
+            (self.looked_at(segment, extents)?, end_offset)
+        };
         (self.core.backlog.fetched_bytes).update(|bytes| bytes + backlog_bytes);
         Ok(Break(ReadOutcome {
             end: end_offset,
-            has_more: end_offset < visible_end,
+            has_more: end_offset < limits.visible_end,
+            len: extents.iter().map(Extent::len).sum(),
             extents,
-            len: end - start,
         }))
     }
 

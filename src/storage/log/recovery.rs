@@ -52,7 +52,7 @@ use crate::batch_view::{BatchFault, BatchView};
 use crate::checkpoint::PartitionCheckpoint;
 use crate::commit::format::{Entry, HeadersChecksum, Reference};
 use crate::derived::DerivedState;
-use crate::error::OpenError;
+use crate::error::{OpenError, TORN_TAIL_CAUSES};
 use crate::index::paged::{Counts, PagedIndex};
 use crate::index::{IndexedBatch, SegmentIndex};
 use crate::names::{FileKind, file_name};
@@ -671,7 +671,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
                 ringmain_base::log::warn!(
                     file = %self.path(segment.base, FileKind::Log).display(),
                     position, %fault, offset = %expected,
-                    "cut a torn tail of {} bytes, which was never acknowledged", size_bytes - position
+                    "cut a torn tail of {} bytes: {TORN_TAIL_CAUSES}", size_bytes - position
                 );
                 self.report.cut = Some((expected, FilePosition(position), fault));
             }

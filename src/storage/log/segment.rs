@@ -8,6 +8,7 @@ use std::rc::Rc;
 use futures_lite::future::yield_now;
 
 use super::CoreStorage;
+use super::damage::Damage;
 use super::keys::NotedKeys;
 use super::locate::Bookmarks;
 use crate::backlog::Span;
@@ -66,6 +67,8 @@ pub struct Segment<F: DiskFile> {
     pub(super) bookmarks: Bookmarks,
     /// Where and why a rebuild of the index has failed, so that no other is tried.
     pub bad_batch: OnceCell<(u64, String)>,
+    /// What the last scan has found, in the order of position.
+    pub(super) damage: RefCell<Vec<Damage>>,
     /// Bytes of batches that the index files durably cover.
     pub index_saved_bytes: Cell<u64>,
     /// Of the records of a rolled segment, once it was asked for.
@@ -105,6 +108,7 @@ pub struct SegmentParts {
     snapshot: Option<Vec<u8>>,
     marker: Marker,
     spans: Vec<Span>,
+    damage: Vec<Damage>,
 }
 
 impl<F: DiskFile> Segment<F> {
@@ -127,6 +131,7 @@ impl<F: DiskFile> Segment<F> {
             snapshot: self.snapshot.borrow_mut().take(),
             marker: self.backlog.marker.get(),
             spans: self.backlog.spans.take(),
+            damage: self.damage.borrow().clone(),
         }
     }
 
@@ -144,6 +149,7 @@ impl<F: DiskFile> Segment<F> {
         *segment.snapshot.borrow_mut() = parts.snapshot;
         segment.backlog.marker.set(parts.marker);
         segment.backlog.spans.replace(parts.spans);
+        segment.damage.replace(parts.damage);
         segment
     }
 
@@ -166,6 +172,7 @@ impl<F: DiskFile> Segment<F> {
             searched_entry: Cell::new(0),
             bookmarks: Bookmarks::default(),
             bad_batch: OnceCell::new(),
+            damage: RefCell::default(),
             index_saved_bytes: Cell::new(0),
             greatest_timestamp: Cell::new(None),
             noted_keys: RefCell::new(None),

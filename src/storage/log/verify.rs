@@ -1,20 +1,28 @@
 //! Finds damage in an open log. A failed read only makes a segment suspect, because reads also fail when files are
-//! replaced or descriptors run out. A scan of the segment decides.
+//! replaced or descriptors run out. A scan of the segment decides, and notes the [damage](super::damage).
 
 use std::io;
 use std::ops::Range;
+use std::rc::Rc;
 
+use super::damage::{Damage, Fault};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
 use crate::error::is_unreadable;
+use crate::index::search::Target;
+use crate::partition_files::LEADER_EPOCH_CHECKPOINT;
 use crate::{DerivedState, ReadError};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{LeaderEpoch, Offset};
-use ringmain_io::disk::Disk;
+use ringmain_io::disk::{Disk, OpenMode};
 use ringmain_io::scheduler::IoClass;
 
 /// A scan pauses after so many bytes, and a smaller segment counts as this large.
 const STEP_BYTES: u64 = 128 << 10;
+
+/// A segment with so many damaged places counts as unreadable from the next one on.
+const DAMAGES_MAX: usize = 1024;
 
 /// Kept in memory only. It moves with the log between cores.
 #[derive(Debug, Clone, Default)]
@@ -22,8 +30,8 @@ pub(super) struct Integrity {
     suspect: Option<Offset>,
     /// See [`Log::suspect_files`].
     pub(super) are_files_suspect: bool,
-    /// The base of the last damaged segment.
-    pub(super) damaged: Option<Offset>,
+    /// Some segment may have damage.
+    has_had_damage: bool,
     /// See [`Log::check_segment_ends`].
     pub(super) ends_checked_below: Offset,
     is_broken: bool,
@@ -67,26 +75,36 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().integrity.suspect.is_some()
     }
 
+    /// `None` also if the segment is known to be unreadable in part, since whatever meets that suspects it again.
     #[doc(hidden)]
     pub fn take_suspect(&self) -> Option<Offset> {
-        self.inner.state.borrow_mut().integrity.suspect.take()
+        let mut state = self.inner.state.borrow_mut();
+        let offset = state.integrity.suspect.take()?;
+        let segment = state.segments.iter().rfind(|it| it.base <= offset);
+        let is_unreadable = |it: &Damage| it.fault != Fault::WrongEpoch;
+        let is_known = segment.is_some_and(|it| it.damage.borrow().iter().any(is_unreadable));
+        (!is_known).then_some(offset)
     }
 
     /// Whether a scan has found damage in a segment that the log still has, or one is missing.
     #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
-        self.has_gaps() || self.damaged_segment().is_some()
+        self.has_gaps() || self.damaged_segments().is_some()
     }
 
-    /// The offsets of the segment in which a scan has found damage, while the log has it.
+    /// The offsets from the first to the last segment in which a scan has found damage above the log start.
     #[doc(hidden)]
-    pub fn damaged_segment(&self) -> Option<Range<Offset>> {
+    pub fn damaged_segments(&self) -> Option<Range<Offset>> {
         let state = self.inner.state.borrow();
-        let base = state.integrity.damaged?;
-        let next = state.segments.partition_point(|it| it.base <= base);
-        let segment = &state.segments[next.checked_sub(1)?];
-        let end = state.segments.get(next).map_or(state.log_end, |it| it.base);
-        (!segment.is_missing.get()).then_some(base..end)
+        if !state.integrity.has_had_damage {
+            return None;
+        }
+        let is_damaged = |it: &Rc<Segment<D::File>>| {
+            !it.is_missing.get() && it.damage_from(state.log_start).is_some()
+        };
+        let first = state.segments.iter().find(|it| is_damaged(it))?;
+        let next = state.segments.iter().rposition(is_damaged)? + 1;
+        Some(first.base..state.segments.get(next).map_or(state.log_end, |it| it.base))
     }
 
     /// Whether the log is closed because it could not be recovered after a truncation.
@@ -95,8 +113,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         self.inner.state.borrow().integrity.is_broken
     }
 
-    /// Scans the segment with this offset, and returns the base of the next one unless the log is damaged or closed. No
-    /// batch has an epoch above `epoch_max` at the time of the call; `None` leaves epochs unchecked. `pace` is awaited with the bytes that were read.
+    /// Scans the segment with this offset, and returns the base of the next one unless the log is closed. No batch
+    /// has an epoch above `epoch_max` at the time of the call; `None` is for a log that may come from another cluster.
+    /// `pace` is awaited with the bytes that were read.
     #[doc(hidden)]
     pub async fn verify_segment(
         &self,
@@ -107,7 +126,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let inner = &self.inner;
         let (segment, next) = {
             let state = inner.state.borrow();
-            if state.is_closed() || self.damaged_segment().is_some() {
+            if state.is_closed() {
                 return None;
             }
             let next = state
@@ -123,22 +142,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             return next;
         }
         let scanned = inner.scan(&segment, epoch_max, pace).await;
-        if scanned.is_err() {
+        if !scanned.as_ref().is_ok_and(Vec::is_empty) {
             inner.explain_failed_read(&segment).await;
         }
         match scanned {
-            Ok(()) => {}
-            Err(_) if inner.has_given_up(&segment) || segment.is_missing.get() => {}
-            Err(ReadError::Io { file, source })
-                if source.kind() != io::ErrorKind::NotFound && !is_unreadable(&source) =>
-            {
-                ringmain_base::log::warn!(file = %file.display(), error = %source, "cannot verify a segment");
-            }
-            Err(error) => {
-                ringmain_base::log::error!(%error, "a replica is damaged; it serves what it can. If another in-sync replica can lead, it is rebuilt; otherwise `ringmain cluster status` says what to do");
-                inner.state.borrow_mut().integrity.damaged = Some(segment.base);
-                inner.core.changed.mark(inner.identity.key());
-            }
+            _ if inner.has_given_up(&segment) || segment.is_missing.get() => {}
+            Ok(found) => inner.note_damage(&segment, found),
+            Err(error) => ringmain_base::log::warn!(%error, "cannot verify a segment"),
         }
         next
     }
@@ -182,63 +192,221 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment.is_doomed.get() || self.state.borrow().is_closed()
     }
 
-    /// The CRC covers neither a batch's base offset nor its epoch.
+    fn note_damage(&self, segment: &Segment<D::File>, found: Vec<Damage>) {
+        let known_count = segment.damage.borrow().len();
+        if let Some(first) = found.first().filter(|_| found.len() > known_count) {
+            let error = ReadError::Corrupt {
+                file: self.segment_path(segment),
+                position: first.bytes.start,
+                reason: match &first.fault {
+                    Fault::Unreadable(reason) => reason.clone(),
+                    Fault::WrongEpoch => {
+                        format!("the leader epoch differs from that in {LEADER_EPOCH_CHECKPOINT}")
+                    }
+                },
+            };
+            ringmain_base::log::error!(%error, offset = %first.offsets.start, places = found.len(), "a replica is damaged; it serves what it can. If another in-sync replica can lead, it is rebuilt; otherwise `ringmain cluster status` says what to do");
+        }
+        if known_count > 0 || !found.is_empty() {
+            self.state.borrow_mut().integrity.has_had_damage = true;
+            self.core.changed.mark(self.identity.key());
+        }
+        segment.damage.replace(found);
+    }
+
+    /// All damage in what is written of the segment.
+    ///
+    /// # Errors
+    /// A read failed for a reason that is not in the file.
     async fn scan(
         &self,
         segment: &Segment<D::File>,
         epoch_max: Option<LeaderEpoch>,
         pace: &impl AsyncFn(u64),
-    ) -> Result<(), ReadError> {
-        let (size_bytes, end) = (segment.written_bytes.get(), self.written_end(segment));
-        if !segment.exists.get() || end <= segment.base {
-            return Ok(());
+    ) -> Result<Vec<Damage>, ReadError> {
+        let end = Place {
+            position: segment.written_bytes.get(),
+            offset: self.written_end(segment),
+        };
+        if !segment.exists.get() || end.offset <= segment.base {
+            return Ok(Vec::new());
         }
-        let gaps_below = self.state.borrow().compaction.gaps_below;
-        let follows =
-            |next: Offset, base: Offset| base == next || (next..=gaps_below).contains(&base);
-        let open = self.open_for_reading(segment).await?;
-        let is_urgent = || self.is_awaited();
-        let account = (self.core.disk.scheduler()).account(IoClass::Scrubbing, &is_urgent);
-        let mut scanner = open.walk(size_bytes).scheduled(account);
-        let (mut position, mut paced, mut next, mut epoch) =
-            (0, 0, segment.base, LeaderEpoch::UNKNOWN);
-        while !self.has_given_up(segment) {
-            let batch = match self.looked_at(segment, scanner.batch_at(position, None).await)? {
-                Found::Batch(batch) if follows(next, batch.base_offset()) => batch,
-                Found::End if follows(next, end) => break,
-                Found::Bad(fault) => return Err(self.corrupt(segment, position, fault)),
-                found => {
-                    if matches!(found, Found::End) {
-                        self.note_short_segment(segment, next).await;
-                        if self.written_end(segment) == next {
-                            break;
-                        }
-                    }
-                    return Err(self.corrupt(
-                        segment,
-                        position,
-                        format!("offset {next} is missing"),
-                    ));
+        let mut scan = Scan {
+            at: Place {
+                position: 0,
+                offset: segment.base,
+            },
+            end,
+            epoch_max,
+            found: Vec::new(),
+        };
+        while scan.at.offset < end.offset {
+            let reason = match self.scan_intact(segment, &mut scan, pace).await {
+                Ok(None) => break,
+                Ok(Some(reason)) => reason,
+                Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
+                    error.to_string()
+                }
+                Err(source) => {
+                    let file = self.segment_path(segment);
+                    return Err(ReadError::Io { file, source });
                 }
             };
-            if let Some(epoch_max) = epoch_max.filter(|_| batch.records_count() > 0) {
-                if !(epoch..=epoch_max).contains(&batch.leader_epoch()) {
-                    return Err(self.corrupt(
-                        segment,
-                        position,
-                        "the leader epoch is out of order",
-                    ));
-                }
-                epoch = batch.leader_epoch();
-            }
-            next = batch.last_offset().next();
-            position += batch.len() as u64;
-            if position - paced >= STEP_BYTES {
-                pace(position - paced).await;
-                paced = position;
-            }
+            let next = match scan.found.len() < DAMAGES_MAX {
+                true => self.next_intact(segment, scan.at, end, pace).await,
+                false => None,
+            };
+            scan.pass(next.unwrap_or(end), Fault::Unreadable(reason));
         }
         pace(STEP_BYTES).await;
-        Ok(())
+        Ok(scan.found)
+    }
+
+    /// Goes on to the end, or to a batch that cannot be served, and then returns the reason. The CRC covers neither a
+    /// batch's base offset nor its epoch.
+    async fn scan_intact(
+        &self,
+        segment: &Segment<D::File>,
+        scan: &mut Scan,
+        pace: &impl AsyncFn(u64),
+    ) -> io::Result<Option<String>> {
+        // Followers accept gaps only where the leader knows of a compaction.
+        let gaps_below = match scan.epoch_max {
+            Some(_) => self.state.borrow().compaction.gaps_below,
+            None => self.possible_gaps_below(),
+        };
+        let follows =
+            |next: Offset, base: Offset| base == next || (next..=gaps_below).contains(&base);
+        let open = segment
+            .open(&self.core, &self.dir, OpenMode::Existing)
+            .await?;
+        let is_urgent = || self.is_awaited();
+        let account = (self.core.disk.scheduler()).account(IoClass::Scrubbing, &is_urgent);
+        let mut scanner = open.walk(scan.end.position).scheduled(account);
+        let (mut paced, mut epoch) = (scan.at.position, LeaderEpoch::UNKNOWN);
+        // Where the last batch begins, if only a gap explains its base offset.
+        let mut unconfirmed = None;
+        while !self.has_given_up(segment) {
+            let next = scan.at.offset;
+            let batch = match scanner.batch_at(scan.at.position, None).await? {
+                Found::Batch(batch)
+                    if follows(next, batch.base_offset())
+                        && batch.last_offset() < scan.end.offset =>
+                {
+                    batch
+                }
+                Found::End if follows(next, scan.end.offset) => break,
+                Found::Bad(fault) => return Ok(Some(fault.to_string())),
+                Found::Batch(batch) => {
+                    if let Some(before) = unconfirmed.filter(|_| batch.base_offset() < next) {
+                        scan.at = before;
+                    }
+                    return Ok(Some(format!("offset {next} is missing")));
+                }
+                Found::End => {
+                    self.note_short_segment(segment, next).await;
+                    let is_gap = self.written_end(segment) == next;
+                    return Ok((!is_gap).then(|| format!("offset {next} is missing")));
+                }
+            };
+            let behind = Place {
+                position: scan.at.position + batch.len() as u64,
+                offset: batch.last_offset().next(),
+            };
+            if self.corrected_epoch(&batch).is_some() {
+                scan.pass(behind, Fault::WrongEpoch);
+                unconfirmed = None;
+            } else {
+                if let Some(epoch_max) = scan.epoch_max.filter(|_| batch.records_count() > 0) {
+                    if !(epoch..=epoch_max).contains(&batch.leader_epoch()) {
+                        return Ok(Some("the leader epoch is out of order".to_owned()));
+                    }
+                    epoch = batch.leader_epoch();
+                }
+                unconfirmed = (batch.base_offset() > next).then_some(scan.at);
+                scan.at = behind;
+            }
+            if behind.position - paced >= STEP_BYTES {
+                pace(behind.position - paced).await;
+                paced = behind.position;
+            }
+        }
+        Ok(None)
+    }
+
+    /// An intact batch after the damaged one: the next by its length, or else one that the index knows. Records can look
+    /// like batches, so the bytes in between are not searched.
+    async fn next_intact(
+        &self,
+        segment: &Segment<D::File>,
+        damaged: Place,
+        end: Place,
+        pace: &impl AsyncFn(u64),
+    ) -> Option<Place> {
+        let opened = segment.open(&self.core, &self.dir, OpenMode::Existing);
+        let open = opened.await.ok()?;
+        let (mut tried, mut reach) = (damaged.position, damaged.position);
+        let mut candidate = match open.look(end.position).header_at(tried).await {
+            Ok(Found::Batch(header)) => Some(tried + header.len() as u64),
+            _ => None,
+        };
+        while !self.has_given_up(segment) {
+            if let Some(position) = candidate {
+                pace(STEP_BYTES).await;
+                if let Ok(Found::Batch(batch)) =
+                    open.look(end.position).batch_at(position, None).await
+                    && damaged.offset < batch.base_offset()
+                    && batch.last_offset() < end.offset
+                {
+                    let offset = batch.base_offset();
+                    return Some(Place { position, offset });
+                }
+            }
+            if reach >= end.position {
+                break;
+            }
+            reach += ((reach - damaged.position) / 8).max(DISK_BLOCK_BYTES as u64);
+            let search = self.search_index(segment, Target::Position(reach)).await;
+            candidate = search
+                .ok()?
+                .hit
+                .map(|it| it.position)
+                .filter(|it| *it > tried);
+            tried = candidate.unwrap_or(tried);
+        }
+        None
+    }
+}
+
+/// Between two batches of a segment.
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    position: u64,
+    offset: Offset,
+}
+
+/// A scan in progress.
+struct Scan {
+    at: Place,
+    end: Place,
+    epoch_max: Option<LeaderEpoch>,
+    found: Vec<Damage>,
+}
+
+impl Scan {
+    /// Notes that the batches up to `until` are damaged, and goes on there.
+    fn pass(&mut self, until: Place, fault: Fault) {
+        let from = std::mem::replace(&mut self.at, until);
+        let is_full = self.found.len() >= DAMAGES_MAX;
+        match self.found.last_mut() {
+            Some(last) if last.fault == fault && (last.bytes.end == from.position || is_full) => {
+                (last.bytes.end, last.offsets.end) = (until.position, until.offset);
+            }
+            _ => self.found.push(Damage {
+                bytes: from.position..until.position,
+                offsets: from.offset..until.offset,
+                fault,
+            }),
+        }
     }
 }

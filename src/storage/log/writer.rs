@@ -524,9 +524,12 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// What is below the mark is durable, whatever the commit log has of it: that hears of direct
     /// writes later ([`CoreStorage::tick`](super::CoreStorage::tick)), and nobody waits for it.
-    fn note_flushed(&self, mark: Mark, reference: Option<(EntryPlace, Reference)>) {
+    fn note_flushed(self: &Rc<Self>, mark: Mark, reference: Option<(EntryPlace, Reference)>) {
         let moves = {
             let state = &mut *self.state.borrow_mut();
+            if reference.is_none() && state.commit.has_unlogged_writes {
+                self.refer_to_flushed(state, mark);
+            }
             if state.written.offset == mark.offset {
                 state.records_since_flush = 0;
                 state.commit.has_unlogged_writes = false;

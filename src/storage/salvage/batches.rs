@@ -200,6 +200,8 @@ pub(super) struct Expected {
     pub gaps_below: Offset,
     /// A position where a batch should end, and its offset.
     pub mark: Option<(u64, Offset)>,
+    /// Where the listed leader epochs begin, ascending. No piece spans one, whatever its batches say.
+    pub epoch_starts: Vec<Offset>,
 }
 
 #[derive(Debug, Default)]
@@ -259,8 +261,11 @@ pub(super) async fn scan<F: DiskFile>(
         let is_compacted = is_adjacent && header.base <= expected.gaps_below;
         let from = if is_compacted { next } else { header.base };
         let end = position + header.len;
+        let begins_epoch = expected.epoch_starts.binary_search(&header.base).is_ok();
         match found.pieces.last_mut() {
-            Some(last) if is_adjacent && from == next && last.epoch == header.epoch => {
+            Some(last)
+                if is_adjacent && from == next && last.epoch == header.epoch && !begins_epoch =>
+            {
                 (last.offsets.end, last.bytes.end) = (header.end(), end);
             }
             _ => found.pieces.push(Piece {

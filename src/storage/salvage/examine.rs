@@ -208,7 +208,8 @@ impl Survey {
         let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
         let in_segments = (self.pieces).partition_point(|it| it.source < self.segments.len());
         let pieces = &mut self.pieces[..in_segments];
-        for nth in 0..in_segments {
+        // A piece may be decided only once its neighbour is corrected.
+        for nth in (0..in_segments).chain((0..in_segments).rev()) {
             let (piece, end) = (&pieces[nth], pieces[nth].offsets.end);
             let before = nth.checked_sub(1).map(|it| pieces[it].epoch);
             let saved = high_watermark.filter(|it| it.offset >= end);

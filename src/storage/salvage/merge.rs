@@ -69,7 +69,8 @@ impl Epochs {
 
     /// The right epoch of a piece in a segment, if its own is damaged. `before` and `after` are those of the records around it.
     ///
-    /// Neither that field nor the entries' file has a checksum, so the piece must contradict both the entries and a neighbour.
+    /// Neither that field nor the entries' file has a checksum, so the piece must contradict the entries, and a neighbour
+    /// must contradict the piece or confirm the entries.
     pub fn correction(
         &self,
         piece: &Piece,
@@ -80,9 +81,11 @@ impl Epochs {
             *epoch >= before.unwrap_or(LeaderEpoch(0)) && after.is_none_or(|it| *epoch <= it)
         };
         let listed = self.at(piece.offsets.end.plus(-1));
-        if piece.epoch == LeaderEpoch::UNKNOWN || fits(&piece.epoch) || listed == Some(piece.epoch)
-        {
+        if listed.map_or(piece.epoch == LeaderEpoch::UNKNOWN, |it| it == piece.epoch) {
             return None;
+        }
+        if fits(&piece.epoch) {
+            return listed.filter(|_| before == listed || after == listed);
         }
         before.filter(|_| before == after).or(listed).filter(fits)
     }
@@ -138,21 +141,23 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_is_corrected_only_if_it_contradicts_the_entries_and_a_neighbour() {
+    fn an_epoch_is_corrected_only_if_the_entries_and_a_neighbour_are_against_it() {
         let entries = [(2, 10), (5, 20)].map(|(epoch, at)| (LeaderEpoch(epoch), Offset(at)));
         for (offsets, before, epoch, after, expected) in [
             (10..20, None, 9, Some(5), Some(2)),
             (10..20, None, -7, None, Some(2)),
             (20..30, Some(2), 1, None, Some(5)),
             (0..10, Some(1), 9, Some(1), Some(1)),
+            (10..20, Some(2), 3, Some(5), Some(2)),
+            (20..30, Some(2), 4, Some(5), Some(5)),
+            (10..20, Some(2), -1, Some(2), Some(2)),
             // The entries may be the damaged side.
             (10..20, None, 0, Some(0), None),
-            (10..20, Some(2), 3, Some(5), None),
             (10..20, Some(3), 9, Some(4), None),
             (20..30, Some(2), 6, None, None),
             // Or the neighbour.
             (10..20, Some(1), 2, Some(1), None),
-            (10..20, Some(2), -1, Some(2), None),
+            (0..10, Some(2), -1, Some(2), None),
         ] {
             let piece = piece(0, epoch, offsets);
             let (before, after) = (before.map(LeaderEpoch), after.map(LeaderEpoch));

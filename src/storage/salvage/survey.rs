@@ -340,6 +340,7 @@ impl<D: Disk> Salvage<D> {
                 gaps_below: survey.compaction.gaps_below,
                 mark: (mark.as_ref().filter(|it| it.segment_base == base))
                     .map(|it| (it.position.0, it.flushed_offset)),
+                epoch_starts: survey.epochs.0.iter().map(|it| it.1).collect(),
             };
             let source = Source::File {
                 path: survey.dir.join(name),
@@ -495,6 +496,7 @@ fn within(segment_base: Offset, bytes: Range<u64>) -> Expected {
         next_base: None,
         gaps_below: Offset::ZERO,
         mark: None,
+        epoch_starts: Vec::new(),
     }
 }
 

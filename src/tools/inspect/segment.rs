@@ -5,12 +5,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::backlog::SegmentView;
-use ringmain_base::{Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_storage::index::{
     OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry, decode_offsets, decode_times,
 };
 use ringmain_storage::log::scan::Found;
+use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 use ringmain_storage::{BatchFault, BatchView};
+
+const WRONG_EPOCH_ADVICE: &str = "`ringmain log salvage DATA_DIR` corrects that, and loses no record. \
+    If it finds nothing, remove leader-epoch-checkpoint, which the next start makes again";
 
 /// Something that a person should know of a file.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -67,6 +71,51 @@ pub(super) struct Expected<'a> {
     pub flushed: Option<(u64, Offset)>,
     /// How far the commit logs have the records from an offset on.
     pub covered: &'a dyn Fn(Offset) -> Offset,
+    pub epochs: &'a mut Epochs,
+}
+
+/// Checks the leader epochs of a log's batches, which no CRC covers.
+#[derive(Default)]
+pub(super) struct Epochs {
+    /// From `leader-epoch-checkpoint`.
+    listed: Vec<(LeaderEpoch, Offset)>,
+    /// From this offset on, that file may lack epochs.
+    listed_below: Offset,
+    /// Of the last batch that was right.
+    previous: Option<LeaderEpoch>,
+}
+
+impl Epochs {
+    pub fn new(listed: Vec<(LeaderEpoch, Offset)>, listed_below: Offset) -> Self {
+        Self {
+            listed,
+            listed_below,
+            previous: None,
+        }
+    }
+
+    /// What is wrong with the epoch of the next batch.
+    fn check(&mut self, batch: &BatchView<'_>) -> Option<String> {
+        if batch.records_count() == 0 {
+            return None;
+        }
+        let (found, last) = (batch.leader_epoch(), batch.last_offset());
+        let later = self.listed.partition_point(|it| it.1 <= last);
+        let lowest = self.previous.unwrap_or(LeaderEpoch::UNKNOWN);
+        let what = match later.checked_sub(1).map(|it| self.listed[it].0) {
+            Some(listed) if listed == found => None,
+            Some(listed) if last < self.listed_below => {
+                Some(format!("and {LEADER_EPOCH_CHECKPOINT} has {listed}"))
+            }
+            _ if found < lowest => Some(format!("which is less than the {lowest} before it")),
+            _ => None,
+        };
+        if what.is_none() {
+            self.previous = Some(found);
+        }
+        let offset = batch.base_offset();
+        what.map(|it| format!("the batch at offset {offset} has the leader epoch {found}, {it}; {WRONG_EPOCH_ADVICE}"))
+    }
 }
 
 /// Reads every batch of a segment, its checksum included, and compares both indexes with what is there.
@@ -92,7 +141,7 @@ pub(super) async fn walk_segment(
         gaps: 0,
         first_gap: None,
     };
-    let mut position = 0;
+    let (mut position, mut has_wrong_epoch) = (0, false);
     loop {
         let fault = match scanner.batch_at(position, None).await? {
             Found::End => break,
@@ -111,6 +160,11 @@ pub(super) async fn walk_segment(
                         from: walked.end,
                         until: batch.base_offset(),
                     }));
+                }
+                if let Some(what) = expected.epochs.check(&batch)
+                    && !std::mem::replace(&mut has_wrong_epoch, true)
+                {
+                    findings.push(damage(path, Some(position), what));
                 }
                 if flushed == Some((position, batch.base_offset())) {
                     flushed = None;

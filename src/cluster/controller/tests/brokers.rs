@@ -49,13 +49,37 @@ fn a_broker_is_unfenced_only_when_it_has_caught_up() {
 }
 
 #[test]
-fn a_restart_leaves_the_isr_but_a_single_replica_keeps_its_epochs() {
+fn a_clean_restart_leaves_the_isr_but_a_single_replica_keeps_its_epochs() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
     cluster.image.apply(&topic(2, "single", 1, &[1])).unwrap();
     let single = cluster.image.topic("single").cloned();
-    cluster.start(1, |_| {});
+    cluster.start(1, |it| it.identity.previous_epoch = it.replaces);
     cluster.expect(2, &[2, 3], &[]);
     assert_eq!(cluster.image.topic("single").cloned(), single);
+}
+
+#[test]
+fn a_single_replica_begins_an_epoch_after_a_crash_and_above_that_of_its_log() {
+    use crate::reports::LogEnd;
+    use ringmain_base::{LeaderEpoch, Offset};
+    for (has_crashed, in_log, expected) in [
+        (true, 0, 1),
+        (true, 7, 8),
+        (false, 7, 8),
+        (false, 0, 0),
+        (false, i32::MAX, 0),
+        (false, crate::links::PROMOTED_EPOCH.0 - 1, 0),
+    ] {
+        let mut cluster = Cluster::new(&[1]);
+        cluster.start(1, |it| {
+            it.identity.previous_epoch = it.replaces.filter(|_| !has_crashed);
+            let (epoch, offset) = (LeaderEpoch(in_log), Offset(5));
+            it.report.log_ends = vec![(KEY, LeaderEpoch::UNKNOWN, LogEnd { epoch, offset })];
+        });
+        cluster.expect(1, &[1], &[]);
+        let epoch = cluster.image.partition(KEY).unwrap().1.leader_epoch;
+        assert_eq!(epoch.0, expected, "{has_crashed} {in_log}");
+    }
 }
 
 #[test]

@@ -56,9 +56,10 @@ fn a_single_node_needs_no_timer_and_never_fences_itself() {
     network.confirm_publication(1);
     assert!(network.node(1).is_ready);
     assert!(is_created(network.call(1, create("t"))));
-    let topic = network.image(1).topic("t").cloned();
     network.start(1);
     network.confirm_publication(1);
+    let topic = network.image(1).topic("t").cloned();
+    assert_eq!(topic.as_ref().unwrap().partitions[0].leader_epoch.0, 1);
     network.node(1).is_stuck = true;
     assert!(network.node(1).is_ready);
     network.pass_ms(10_000);

@@ -23,8 +23,19 @@ pub struct CopySource {
     pub dropped_below: Offset,
     /// Offsets may be missing below this one.
     pub gaps_below: Offset,
-    /// The epochs that begin in the compacted part of the range that was read, ascending.
+    /// The epochs that begin in the compacted part of the range that was read, ascending. If batches come from a file,
+    /// the epochs of all the rest follow, from `gaps_below` or later on. Releases up to 0.4.0 neither send nor use those.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
+}
+
+impl CopySource {
+    /// Whether the batch has another epoch than the leader's history. No checksum covers that field.
+    fn contradicts(&self, batch: &BatchView<'_>) -> bool {
+        let entry = self.epochs.iter().rfind(|it| it.1 <= batch.last_offset());
+        entry.is_some_and(|(epoch, start)| {
+            *start >= self.gaps_below && *epoch != batch.leader_epoch() && batch.records_count() > 0
+        })
+    }
 }
 
 impl<D: Disk> Partition<D> {
@@ -52,12 +63,15 @@ impl<D: Disk> Partition<D> {
                 continue; // the batches may be from before or after that compaction
             }
             let gaps_below = self.log.gaps_below();
-            let epochs = self
-                .replayed
-                .borrow()
-                .epochs
+            let history = &self.replayed.borrow().epochs;
+            let mut epochs = history
                 .beginning_in(from, found.end.min(gaps_below))
                 .to_vec();
+            if matches!(found.extents.first(), Some(Extent::File { .. })) {
+                let start = from.max(gaps_below);
+                epochs.extend(history.epoch_at(start).map(|epoch| (epoch, start)));
+                epochs.extend(history.beginning_in(start.next(), found.end));
+            }
             return Ok((
                 found.extents,
                 CopySource {
@@ -83,7 +97,7 @@ impl<D: Disk> Partition<D> {
             && first.records_count() > 0
             && self.is_empty()
         {
-            let len = self.check_copied(&batches, leader_epoch)?.len();
+            let len = self.check_copied(&batches, source, leader_epoch)?.len();
             let start = self.log_start();
             Box::pin(self.reset_with(self.end_at(start), Some(batches.split_to(len)), None, now))
                 .await
@@ -97,7 +111,7 @@ impl<D: Disk> Partition<D> {
             return Box::pin(self.copy_gap(batch, leader_epoch, now)).await;
         }
         while !batches.is_empty() {
-            let batch = self.check_copied(&batches, leader_epoch)?;
+            let batch = self.check_copied(&batches, source, leader_epoch)?;
             let (base, end) = (batch.base_offset(), self.log_end());
             if base > end {
                 self.fill_gap(&batch, source, now)?;
@@ -161,6 +175,7 @@ impl<D: Disk> Partition<D> {
     fn check_copied<'a>(
         &self,
         batches: &'a [u8],
+        source: &CopySource,
         leader_epoch: LeaderEpoch,
     ) -> Result<BatchView<'a>, ReplicaError> {
         let end = self.log_end();
@@ -182,6 +197,9 @@ impl<D: Disk> Partition<D> {
             return Err(refused(format!(
                 "its leader epoch {epoch} is not between {lowest} and {leader_epoch}"
             )));
+        }
+        if source.contradicts(&batch) {
+            return Err(refused(format!("its leader epoch {epoch} is damaged")));
         }
         Ok(batch)
     }

@@ -97,7 +97,11 @@ impl<D: Disk> Partition<D> {
             let bytes = bytes_of::<D>(found.extents).await?;
             let mut rest = &bytes[..];
             while let Ok(batch) = BatchView::header(rest) {
-                epochs.assign(batch.leader_epoch(), batch.base_offset());
+                epochs.observe(
+                    batch.leader_epoch(),
+                    batch.base_offset(),
+                    batch.last_offset(),
+                );
                 next = batch.last_offset().next();
                 rest = rest.get(batch.len()..).unwrap_or_default();
             }

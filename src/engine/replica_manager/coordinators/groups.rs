@@ -246,7 +246,6 @@ impl<R: Runtime> Coordinators<Groups, R> {
             return;
         };
         let gone = self.kind().history.follow(&former, image);
-        self.replace_image(image);
         // Under another leader, groups may commit offsets for a new topic of the same name.
         let epoch_in =
             |image: &MetadataImage, key| image.partition(key).map(|(_, it)| it.leader_epoch);
@@ -254,6 +253,8 @@ impl<R: Runtime> Coordinators<Groups, R> {
             .deleted_topics
             .borrow_mut()
             .retain(|key, _| epoch_in(&former, *key) == epoch_in(image, *key));
+        // This may load a partition at once, which then notes its deleted topics anew.
+        self.replace_image(image);
         if self.0.hosted.borrow().is_empty() {
             return;
         }

@@ -17,7 +17,7 @@ use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::memory::{Charge, MemoryBudget};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_io::runtime::Runtime;
-use ringmain_storage::AbortedTransaction;
+use ringmain_storage::{AbortedTransaction, BatchView};
 
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -158,10 +158,17 @@ impl Hosted {
                 .read_replica(&partition, &item, bytes_max, at_least_one.into(), false)
                 .await?
                 .read;
-            let is_cold = read
+            let is_unchecked = read
                 .extents
                 .iter()
                 .any(|it| matches!(it, Extent::File { .. }));
+            let is_cold = is_unchecked
+                || (read.bytes > 0
+                    && !partition.is_remote(offset)
+                    && partition
+                        .log()
+                        .cached_bytes(offset..offset.next())
+                        .is_none());
             let mut parts = Vec::with_capacity(read.extents.len());
             for extent in read.extents {
                 let bytes = extent
@@ -169,12 +176,20 @@ impl Hosted {
                     .await;
                 parts.push(bytes.map_err(|error| StorageError::Read(error.to_string()))?);
             }
+            let bytes = match parts.len() {
+                1 => parts.remove(0),
+                _ => parts.concat().into(),
+            };
+            let mut rest = if is_unchecked { &bytes[..] } else { &[] };
+            while !rest.is_empty() {
+                let batch = BatchView::whole(rest).map_err(|fault| {
+                    partition.log().suspect(offset);
+                    StorageError::Corrupt(fault.to_string())
+                })?;
+                rest = &rest[batch.len()..];
+            }
             Ok(ReadBatches {
-                bytes: if parts.len() == 1 {
-                    parts.remove(0)
-                } else {
-                    parts.concat().into()
-                },
+                bytes,
                 has_more: read.has_more,
                 aborted: read.aborted.unwrap_or_default(),
                 is_cold,

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::writing::Seal;
 use super::{CommitLog, CommitMember, Lane, LoggedRun};
 use crate::backlog::table::Table;
 use crate::backlog::{BacklogFile, CoreBacklog};
@@ -126,6 +127,8 @@ impl<D: Disk> CommitLog<D> {
         let mut state = self.state.borrow_mut();
         let lane = state.lane_mut(Lane::Backlog);
         (lane.position, lane.last_sequence, lane.flushed_sequence) = (0, 0, 0);
+        // The run table seals the file.
+        lane.seal = Seal::Done;
         let files = &mut state.backlog;
         files.runs = 0;
         let finished = std::mem::replace(&mut files.current, files.next.take());
@@ -163,9 +166,6 @@ impl<D: Disk> CommitLog<D> {
 
     /// Enters the runs of a flushed group, which ends at `end`, in the file's table, and tells their members.
     pub(super) fn commit_runs(&self, runs: Vec<(Rc<dyn CommitMember>, LoggedRun)>, end: u64) {
-        if runs.is_empty() {
-            return;
-        }
         let Some((file, _)) = self.state.borrow().backlog.current.clone() else {
             return;
         };

@@ -410,6 +410,36 @@ fn four_groups_are_in_flight_and_are_acknowledged_in_order() {
 }
 
 #[test]
+fn only_an_idle_log_is_sealed_once_and_the_next_group_does_not_wait() {
+    let world = World::of_size(1, 1, 32 * GROUP_BYTES_MAX as u64);
+    world.disk.hold_flushes();
+    let new_writes = || {
+        world.settle();
+        world.disk.take_held_flushes()
+    };
+    let seal = || {
+        world.log.seal();
+        new_writes()
+    };
+    assert_eq!(seal().len(), 0, "it has no group");
+    world.members[0].append(1, 100);
+    let group = new_writes();
+    assert_eq!((group.len(), seal().len()), (1, 0), "it is busy");
+    drop(group);
+    world.settle();
+    let held = seal();
+    world.members[0].append(1, 100);
+    assert_eq!((held.len(), new_writes().len()), (1, 1));
+    drop(held);
+    world.settle();
+    assert_eq!(world.members[0].acknowledged(), 2);
+    assert_eq!(seal().len(), 1);
+    world.settle();
+    assert_eq!(seal().len(), 0, "it is sealed");
+    world.check_promises(&world.disk.crash(1)).unwrap();
+}
+
+#[test]
 #[ignore = "gate"]
 fn groups_behind_a_gap_are_a_torn_tail() {
     let mut torn_groups = 0;

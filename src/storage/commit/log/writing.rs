@@ -9,6 +9,9 @@
 //! Each group in flight has a task. Groups are acknowledged in order, and a header counts as flushed only the groups
 //! without a gap below them, so replay takes what follows a gap for a torn tail. A lane changes its file only with nothing
 //! in flight, so no gap spans files.
+//!
+//! No header counts the last group as flushed, so damage to it would pass for a torn write. An idle lane therefore writes
+//! one **seal**: a group without entries. The next group does not wait for it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -54,6 +57,17 @@ pub(super) struct LaneState {
     acknowledged: u64,
     /// One task at a time gathers the next group.
     is_forming: bool,
+    pub seal: Seal,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Seal {
+    /// The lane's last group is a seal, or it has none.
+    #[default]
+    Done,
+    Missing,
+    /// It is the next group, unless there are entries to write.
+    Due,
 }
 
 impl LaneState {
@@ -94,6 +108,19 @@ struct Blocks<D: Disk> {
 }
 
 impl<D: Disk> CommitLog<D> {
+    /// Seals each lane that is idle and ends in a group with entries.
+    pub(crate) fn seal(self: &Rc<Self>) {
+        for lane in [Lane::Commit, Lane::Backlog] {
+            let mut state = self.state.borrow_mut();
+            let own = state.lane_mut(lane);
+            if own.is_idle() && own.seal != Seal::Done {
+                own.seal = Seal::Due;
+                drop(state);
+                self.wake(lane);
+            }
+        }
+    }
+
     /// Starts a task for the next group of the lane, if that is due.
     pub(super) fn wake(self: &Rc<Self>, lane: Lane) {
         {
@@ -114,10 +141,12 @@ impl<D: Disk> CommitLog<D> {
     /// Makes the caller the task that forms the next group, unless there is one or that group has to wait.
     fn begin_forming(&self, state: &mut State<D>, lane: Lane) -> bool {
         let own = state.lane(lane);
+        let follows_seal = own.seal == Seal::Done && own.in_flight.len() == 1;
         let is_due = !own.is_forming
             && (own.in_flight.is_empty()
                 || (own.in_flight.len() < IN_FLIGHT_MAX
-                    && own.arrived_bytes >= self.group_bytes_max / FURTHER_GROUP_PART
+                    && (follows_seal
+                        || own.arrived_bytes >= self.group_bytes_max / FURTHER_GROUP_PART)
                     && self.has_room(state, lane)));
         state.lane_mut(lane).is_forming |= is_due;
         is_due
@@ -202,7 +231,9 @@ impl<D: Disk> CommitLog<D> {
             own.acknowledged += 1;
             own.flushed_sequence = group.sequence;
             drop(state);
-            self.commit_runs(group.answers.runs, group.end);
+            if lane == Lane::Backlog {
+                self.commit_runs(group.answers.runs, group.end);
+            }
             for (member, ack) in group.answers.acks {
                 member.committed(ack);
             }
@@ -219,13 +250,16 @@ impl<D: Disk> CommitLog<D> {
     /// The next group, as soon as a file has room for it; nothing where there is none.
     async fn next_group(self: &Rc<Self>, lane: Lane) -> Option<FormedGroup<D>> {
         loop {
-            {
+            let is_seal_in_place = {
                 let state = self.state.borrow();
                 if state.has_failed || !state.has_work(lane) {
                     return None;
                 }
-            }
+                !state.has_entries(lane) && self.has_room_for(&state, lane, BLOCK)
+            };
             match lane {
+                // It needs no free file.
+                _ if is_seal_in_place => {}
                 Lane::Commit if !self.make_room().await => return None,
                 Lane::Commit => {}
                 Lane::Backlog => self.change_full_backlog_file(),
@@ -295,7 +329,14 @@ impl<D: Disk> CommitLog<D> {
             true => 0,
             false => self.group_bytes_max,
         };
-        let blocks = match target.filter(|_| entry_count > 0) {
+        let is_seal_due = own.seal == Seal::Due;
+        if is_seal_due || entry_count > 0 {
+            own.seal = match entry_count {
+                0 => Seal::Done,
+                _ => Seal::Missing,
+            };
+        }
+        let blocks = match target.filter(|_| entry_count > 0 || is_seal_due) {
             Some((file, log_id)) => {
                 own.last_sequence += 1;
                 let len = entries.finish(log_id, own.last_sequence, own.flushed_sequence);
@@ -389,7 +430,11 @@ impl<D: Disk> CommitLog<D> {
     }
 
     pub(super) fn has_room(&self, state: &State<D>, lane: Lane) -> bool {
-        let end = state.lane(lane).position + self.group_bytes_max as u64;
+        self.has_room_for(state, lane, self.group_bytes_max as u64)
+    }
+
+    fn has_room_for(&self, state: &State<D>, lane: Lane, bytes: u64) -> bool {
+        let end = state.lane(lane).position + bytes;
         match lane {
             Lane::Commit => end <= self.file_bytes,
             Lane::Backlog => end <= state.backlog.file_bytes && state.backlog.runs < RUNS_MAX,
@@ -460,6 +505,10 @@ impl<D: Disk> CommitLog<D> {
         let (buffer, len) = (Rc::clone(&blocks.buffer), blocks.len);
         let took = blocks.file.write_durably_at(buffer, len, blocks.position);
         let took = took.await?;
+        // A seal is no sign of load.
+        if blocks.entry_count == 0 {
+            return Ok(());
+        }
         if blocks.has_batches {
             self.disk.scheduler().note_commit(len, took);
         }

@@ -5,13 +5,14 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringmain_base::log::info;
+use ringmain_base::log::warn;
 use tokio::sync::OnceCell;
 
 use super::survey::{FormerLog, Survey};
 use super::{LoggedEntries, ReplayError};
 use crate::checkpoint::MergedCheckpoint;
 use crate::commit::format::Entry;
+use crate::error::TORN_TAIL_CAUSES;
 use ringmain_base::{PartitionIndex, ShardId, TopicId};
 use ringmain_io::disk::Disk;
 
@@ -60,11 +61,13 @@ impl SharedLogs {
         let read_once = async |(log, cell): &'a (FormerLog, OnceCell<Replayed>)| {
             let read = cell.get_or_init(async || {
                 let contents = log.read(disk).await?;
-                if contents.torn_groups > 0 {
-                    info!(
+                if let Some((file, position)) = &contents.torn_at {
+                    warn!(
                         target: LOGGER,
-                        groups = contents.torn_groups,
-                        "the commit log ends in groups that were never acknowledged"
+                        file = %file.display(),
+                        position,
+                        later_groups = contents.torn_groups,
+                        "discarding a torn tail of the commit log: {TORN_TAIL_CAUSES}"
                     );
                 }
                 Ok((by_shard(contents.entries, shard_of), contents.torn_groups))

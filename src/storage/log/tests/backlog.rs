@@ -5,6 +5,7 @@ use futures_lite::future::yield_now;
 use super::node::{BACKLOG_FILE_BYTES, Held, Node, batch_of};
 use super::*;
 use crate::backlog::{BacklogSetup, BacklogUsage};
+use crate::commit::format::GroupHeader;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
 
@@ -498,6 +499,36 @@ fn a_lost_group_that_was_flushed_is_not_taken_for_a_torn_tail() {
     let name = path.display().to_string();
     assert!(
         error.contains(&name) && error.contains("is damaged at byte 0"),
+        "{error}"
+    );
+}
+
+#[test]
+fn the_last_group_of_an_idle_backlog_file_is_not_taken_for_a_torn_tail() {
+    let disk = SimDisk::new(1);
+    let (path, position) = live(&disk, 2, async |node| {
+        load(node, 12).await;
+        let deferred = || node.storage(0).backlog.deferred_bytes.get();
+        let before = deferred();
+        while deferred() == before {
+            load(node, 1).await;
+        }
+        pass_seconds(node, 2).await;
+        let mut last = None;
+        for (path, _) in files(&disk, BACKLOG, "").await {
+            let bytes = disk.read_file(&path).await.unwrap();
+            let has_runs = |it| GroupHeader::decode(it).is_some_and(|it| it.entry_count > 0);
+            let block = bytes.chunks(DISK_BLOCK_BYTES).rposition(has_runs);
+            last = block.map(|it| (path, it * DISK_BLOCK_BYTES)).or(last);
+        }
+        last.unwrap()
+    });
+    let disk = disk.crash(1);
+    disk.damage(&path, position, &[0; DISK_BLOCK_BYTES])
+        .unwrap();
+    let error = start_error(&disk);
+    assert!(
+        error.contains(&format!("{} is damaged at byte {position}", path.display())),
         "{error}"
     );
 }

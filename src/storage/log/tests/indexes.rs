@@ -76,11 +76,11 @@ async fn blocks_read(life: &Life, work: impl Future) -> u64 {
 
 /// Locates 100 batches, without reading them.
 async fn locate(log: &TestLog, offset: i64) {
-    let found = log.read_records(
+    let found = log.read(
         Offset(offset),
         100 * BATCH_BYTES,
         log.log_end_offset(),
-        true.into(),
+        true,
     );
     let found = found.await.unwrap();
     assert_eq!(

@@ -9,7 +9,7 @@ use futures_lite::future::block_on;
 use super::Verification;
 use super::promise::Promise;
 use crate::inspect::backlog::SegmentView;
-use crate::inspect::segment::{Expected, Gap, Tail, Walked, walk_segment};
+use crate::inspect::segment::{Epochs, Expected, Gap, Tail, Walked, walk_segment};
 use ringmain_base::Offset;
 use ringmain_base::text::{counted, printable};
 use ringmain_engine::partition::producers::read_snapshot;
@@ -46,7 +46,7 @@ impl Verification {
         let mut segments: BTreeMap<Offset, PathBuf> = BTreeMap::new();
         let (mut offset_indexes, mut time_indexes) = (BTreeSet::new(), BTreeSet::new());
         let mut replacements = Vec::new();
-        let mut gaps_below = Offset::ZERO;
+        let (mut gaps_below, mut listed_epochs) = (Offset::ZERO, Vec::new());
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
             let name = path
@@ -72,7 +72,8 @@ impl Verification {
                 }
                 None if name == LEADER_EPOCH_CHECKPOINT => self.derived_file(&path, |bytes| {
                     let read = decode_leader_epochs(&String::from_utf8_lossy(bytes));
-                    read.map(drop).map_err(|error| error.to_string())
+                    listed_epochs = read.map_err(|error| error.to_string())?;
+                    Ok(())
                 })?,
                 None if name == COMPACTION_CHECKPOINT => {
                     let text = std::fs::read(&path)?;
@@ -140,7 +141,12 @@ impl Verification {
             time_indexes: &time_indexes,
             gaps_below,
         };
-        self.segments(folder, &files, promise.as_ref())
+        // The file is written before each checkpoint. An epoch that it lists has ended where the next one begins.
+        let checkpoint = promise.as_ref().and_then(|it| it.checkpoint.as_ref());
+        let last_start = listed_epochs.last().map_or(Offset::ZERO, |it| it.1);
+        let listed_below = checkpoint.map_or(last_start, |it| it.flushed_offset);
+        let epochs = Epochs::new(listed_epochs, listed_below);
+        self.segments(folder, &files, promise.as_ref(), epochs)
     }
 
     fn truncation(&mut self, path: &Path) -> io::Result<Option<Truncation>> {
@@ -159,6 +165,7 @@ impl Verification {
         folder: &Path,
         files: &SegmentFiles<'_, PathBuf>,
         promise: Option<&Promise>,
+        mut epochs: Epochs,
     ) -> io::Result<()> {
         let (segments, gaps_below) = (files.logs, files.gaps_below);
         let checkpoint = promise.and_then(|promise| promise.checkpoint.as_ref());
@@ -215,6 +222,7 @@ impl Verification {
                 is_last,
                 flushed: flushed.map(|mark| (mark.position.0, mark.flushed_offset)),
                 covered: &|end| promise.map_or(end, |promise| promise.covered(end)),
+                epochs: &mut epochs,
             };
             let (segment, known) = (block_on(view.open(path))?, self.findings.len());
             if let Some(what) = segment.missing_backlog() {

@@ -158,6 +158,9 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
             {
                 return Err(damaged(format!("it begins at {}", batch.base_offset())));
             }
+            if log.has_wrong_epoch(&batch) {
+                return Err(damaged("its leader epoch is wrong".to_owned()));
+            }
             scan.next = batch.last_offset().next();
             scan.producers.replay(&batch);
             scan.epochs

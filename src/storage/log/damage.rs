@@ -1,0 +1,130 @@
+//! What a [scan](super::verify) has found wrong in a segment, and how reads keep it from their readers.
+//!
+//! | Damage | A read of those offsets |
+//! |---|---|
+//! | CRC, length or base offset; a read error | fails; reads before it end there, and later offsets are served |
+//! | only the leader epoch | gets the batch from memory, with the epoch that the log's history has for it |
+//!
+//! A consumer's small read from a file is checked in the same way, whether or not a scan has been there.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::segment::Segment;
+use super::{Log, LogInner};
+use crate::backlog::segment::OpenFile;
+use crate::{BatchFault, BatchView, DerivedState, ReadError};
+use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_io::disk::{Disk, DiskFile};
+use ringmain_protocol::batch::assign;
+
+/// The owner reads and checks a consumer's range up to this size. Larger ones may be spliced, and are read at the pace of
+/// their socket.
+pub(super) const CHECKED_READ_BYTES_MAX: u64 = 64 << 10;
+
+/// Consecutive batches of a segment.
+#[derive(Debug, Clone)]
+pub(super) struct Damage {
+    pub bytes: Range<u64>,
+    pub offsets: Range<Offset>,
+    pub fault: Fault,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Fault {
+    Unreadable(String),
+    WrongEpoch,
+}
+
+impl<F: DiskFile> Segment<F> {
+    /// The damage at `offset`, or the first one after it.
+    pub(super) fn damage_from(&self, offset: Offset) -> Option<Damage> {
+        let all = self.damage.borrow();
+        all.iter().find(|it| offset < it.offsets.end).cloned()
+    }
+
+    /// From this position on, no damaged header is in the way to `offset`.
+    pub(super) fn position_behind_damage(&self, offset: Offset) -> u64 {
+        let all = self.damage.borrow();
+        let before = all.iter().rfind(|it| it.offsets.end <= offset);
+        before.map_or(0, |it| it.bytes.end)
+    }
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// Whether a stored batch contradicts the log's history of leader epochs.
+    pub fn has_wrong_epoch(&self, batch: &BatchView<'_>) -> bool {
+        self.inner.corrected_epoch(batch).is_some()
+    }
+}
+
+impl<D: Disk, S: DerivedState> LogInner<D, S> {
+    /// `None` unless the batch has another epoch than the history.
+    pub(super) fn corrected_epoch(&self, batch: &BatchView<'_>) -> Option<LeaderEpoch> {
+        let listed = self.derived.borrow().epoch_at(batch.last_offset());
+        listed.filter(|it| *it != batch.leader_epoch() && batch.records_count() > 0)
+    }
+
+    /// Below this offset, a batch need not begin where the one before it ends. A compacted log may have lost the file that
+    /// says so.
+    pub(super) fn possible_gaps_below(&self) -> Offset {
+        let state = self.state.borrow();
+        match state.compaction.gaps_below {
+            Offset::ZERO if state.config.is_compacted => state.active().base,
+            known => known,
+        }
+    }
+
+    /// Reads the batches in `range`, which end at `end` or below, and corrects their epochs. Returns those before the
+    /// first damaged one, and the offset behind them.
+    ///
+    /// # Errors
+    /// The first one is damaged.
+    pub(super) async fn read_checked(
+        &self,
+        segment: &Segment<D::File>,
+        open: &OpenFile<D::File>,
+        range: Range<u64>,
+        end: Offset,
+    ) -> Result<(Bytes, Offset), ReadError> {
+        let len = (range.end - range.start) as usize;
+        let read = open.read_at(range.start, len).await;
+        let mut bytes = self.looked_at(segment, read)?.to_vec();
+        let gaps_below = self.possible_gaps_below();
+        let (mut at, mut next) = (0, None::<Offset>);
+        while at < len {
+            let checked = BatchView::whole(&bytes[at..]).and_then(|batch| {
+                let (found, expected) = (batch.base_offset(), next.unwrap_or(batch.base_offset()));
+                match (expected..=expected.max(gaps_below)).contains(&found)
+                    && batch.last_offset() < end
+                {
+                    true => Ok(batch),
+                    false => Err(BatchFault::BaseOffset { expected, found }),
+                }
+            });
+            let batch = match (checked, next) {
+                (Ok(batch), _) => batch,
+                (Err(fault), None) => return Err(self.corrupt(segment, range.start, fault)),
+                (Err(_), Some(next)) => {
+                    self.suspect(segment.base);
+                    bytes.truncate(at);
+                    return Ok((bytes.into(), next));
+                }
+            };
+            let (base, batch_len) = (batch.base_offset(), batch.len());
+            next = Some(batch.last_offset().next());
+            if let Some(epoch) = self.corrected_epoch(&batch) {
+                assign(&mut bytes[at..], base, epoch);
+                if segment
+                    .damage_from(base)
+                    .is_none_or(|it| base < it.offsets.start)
+                {
+                    self.suspect(segment.base);
+                }
+            }
+            at += batch_len;
+        }
+        Ok((bytes.into(), end))
+    }
+}
