@@ -133,7 +133,11 @@ fn plain_group_values(settings: &[(String, String)]) -> Result<Vec<(String, Stri
 }
 
 /// The live brokers, or the one with this id. With `--bootstrap-controller`, the same of the voters.
-fn select_brokers(cluster: &mut Cluster, id: Option<i32>) -> Result<Vec<BrokerInfo>, Failure> {
+/// Also returns those that were asked for and are down.
+fn select_brokers(
+    cluster: &mut Cluster,
+    id: Option<i32>,
+) -> Result<(Vec<BrokerInfo>, Vec<i32>), Failure> {
     let mut brokers = cluster.live_brokers()?;
     if let Some(id) = id {
         let live: Vec<i32> = brokers.iter().map(|it| it.id).collect();
@@ -152,20 +156,31 @@ fn select_brokers(cluster: &mut Cluster, id: Option<i32>) -> Result<Vec<BrokerIn
     }
     // Controllers also list the voters that are down.
     if cluster.uses_controllers() {
-        let mut live = Vec::new();
+        let (mut live, mut down) = (Vec::new(), Vec::new());
         for voter in brokers {
             match cluster.broker(&voter.address) {
                 Ok(_) => live.push(voter),
                 Err(error) if id.is_some() => return Err(error.into()),
-                Err(_) => tell(&format!(
-                    "voter {} at {} is unreachable, and is left out",
-                    voter.id, voter.address
-                )),
+                Err(_) => down.push(voter.id),
             }
         }
-        return Ok(live);
+        return Ok((live, down));
     }
-    Ok(brokers)
+    match id {
+        Some(_) => Ok((brokers, Vec::new())),
+        None => Ok((brokers, cluster.fenced_brokers()?)),
+    }
+}
+
+/// Ends a command that has done its work on the other nodes.
+fn require_none_down(down: &[i32]) -> Result<(), Failure> {
+    match down {
+        [] => Ok(()),
+        _ => Err(Failure::run(format!(
+            "the nodes that are down were left out: {}; --broker selects a single node",
+            joined(down)
+        ))),
+    }
 }
 
 fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<(), Failure> {
@@ -173,7 +188,7 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
     // The active controller takes changes for any node, whether or not it runs.
     let brokers = match cluster.uses_controllers() {
         true => Vec::new(),
-        false => select_brokers(&mut cluster, args.broker)?,
+        false => select_brokers(&mut cluster, args.broker)?.0,
     };
     let own = args.broker.map(|id| {
         brokers.first().cloned().unwrap_or_else(|| BrokerInfo {

@@ -72,8 +72,12 @@ impl Disk {
     }
 
     /// `name` is an id or a path. A relative path starts at the current directory.
+    fn has_id(&self, id: &str) -> bool {
+        self.dir.details.as_ref().is_some_and(|it| it.id == id)
+    }
+
     fn is_named(&self, name: &str) -> bool {
-        self.dir.details.as_ref().is_some_and(|it| it.id == name)
+        self.has_id(name)
             || std::path::absolute(name).is_ok_and(|it| it == Path::new(&self.dir.path))
     }
 }
@@ -101,7 +105,7 @@ impl Node {
     }
 }
 
-/// The live brokers, or the one with the id `only`, and whether all have answered. Tells of those that have not.
+/// The brokers, or the one with the id `only`, and whether all have answered. Tells of those that have not.
 fn describe_nodes(cluster: &mut Cluster, only: Option<i32>) -> Result<(Vec<Node>, bool), Failure> {
     let mut brokers = cluster.with_failover(Cluster::live_brokers)?;
     brokers.retain(|it| only.is_none_or(|id| it.id == id));
@@ -120,7 +124,14 @@ fn describe_nodes(cluster: &mut Cluster, only: Option<i32>) -> Result<(Vec<Node>
             Err(error) => tell(&format!("node {id}: {error}")),
         }
     }
-    let is_complete = nodes.len() == count;
+    let down = match only {
+        Some(_) => Vec::new(),
+        None => cluster.patiently(Cluster::fenced_brokers)?,
+    };
+    for id in &down {
+        tell(&format!("node {id} is down"));
+    }
+    let is_complete = nodes.len() == count && down.is_empty();
     Ok((nodes, is_complete))
 }
 
@@ -149,7 +160,7 @@ impl DiskSelection {
                 "{} has no disk `{name}`; `ringmain disk list` shows the paths and IDs",
                 (self.node).map_or("the cluster".to_owned(), |id| format!("node {id}"))
             ))),
-            (Some(only), None) if is_complete => Ok(only),
+            (Some(only), None) if is_complete || only.0.disks[only.1].has_id(name) => Ok(only),
             (Some(_), None) => Err(Failure::usage(
                 "not all nodes have answered; name the disk's node with --node",
             )),

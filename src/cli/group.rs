@@ -56,12 +56,13 @@ Examples:
   ringmain group reset-offsets billing --shift-by -100         # read 100 offsets again
   ringmain group reset-offsets billing --topic orders --partition 3 --to 1200 --yes
 
-WHERE is start, end, an offset, -10 (10 records before the end), or a time such as -1h or
+WHERE is start, end, an offset, -10 (the last ten committed records), or a time such as -1h or
 2026-12-01T10:00, as for `ringmain consume --from`. On a terminal, asks for confirmation unless
 --yes is set.
 
 --shift-by counts from each committed offset, or from a share group's start offset, and stops at the
-partition's start and end. It skips partitions that have no such offset.")]
+partition's start and end. It skips partitions that have no such offset, and fails if
+--partition names one.")]
 #[command(group = ArgGroup::new("target").required(true).args(["to", "shift_by"]))]
 struct ResetArgs {
     /// Consumer group ID
@@ -160,7 +161,7 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
         let topic = cluster.topic(name)?;
         let mut partitions = select_partitions(&topic, args.partition.as_ref())?;
         if args.shift_by.is_some() {
-            partitions = shiftable(name, partitions, &offsets);
+            partitions = shiftable(args, name, partitions, &offsets)?;
         }
         let planned = offset_reset::plan(&mut cluster, &topic, &partitions, &offsets, &to);
         resets.extend(planned.map_err(|error| match error {
@@ -169,11 +170,6 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
             )),
             PlanError::Place(error) => error.into(),
         })?);
-    }
-    if args.shift_by.is_some() && resets.is_empty() {
-        return Err(Failure::run(format!(
-            "group `{group}` has no offset to shift in these partitions; set one with --to"
-        )));
     }
     let printed = print_result(args.json, &resets, || resets_text(&resets));
     if args.dry_run {
@@ -190,6 +186,12 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
     args.connect
         .target(&mut cluster)
         .confirm(args.yes, question, "no offset was changed")?;
+    let now = cluster.ask_coordinator(group, |it| it.group_positions(group))?;
+    if offset_reset::is_outdated(&resets, &now.offsets) {
+        return Err(Failure::run(format!(
+            "the offsets of group `{group}` have changed meanwhile, so none was set; run the command again"
+        )));
+    }
     let count = offset_reset::apply(&mut cluster, group, &resets)?;
     match args.json {
         true => printed,
@@ -201,16 +203,27 @@ fn reset(args: &ResetArgs) -> Result<(), Failure> {
 }
 
 /// Those that have an offset. Where the group would begin in the others depends on its consumers' settings.
-fn shiftable(topic: &str, partitions: Vec<i32>, offsets: &GroupOffsets) -> Vec<i32> {
+fn shiftable(
+    args: &ResetArgs,
+    topic: &str,
+    partitions: Vec<i32>,
+    offsets: &GroupOffsets,
+) -> Result<Vec<i32>, Failure> {
     let has_offset = |it: &i32| offsets.contains_key(&(topic.to_owned(), *it));
     let (shiftable, skipped): (Vec<i32>, Vec<i32>) = partitions.into_iter().partition(has_offset);
-    if !skipped.is_empty() {
+    if let Some(partition) = skipped.first() {
+        if args.partition.is_some() || shiftable.is_empty() {
+            return Err(Failure::run(format!(
+                "group `{}` has no offset to shift in partition {partition} of `{topic}`; set one with --to",
+                args.group
+            )));
+        }
         tell(&format!(
             "skipping {} of `{topic}` without a committed offset",
             counted(skipped.len() as u64, "partition")
         ));
     }
-    shiftable
+    Ok(shiftable)
 }
 
 fn parse_shift(text: &str) -> Result<i64, &'static str> {

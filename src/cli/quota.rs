@@ -10,7 +10,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_base::text::counted;
 use ringmain_base::units::{parse_bytes, show_bytes};
 use ringmain_client::Cluster;
-use ringmain_client::quotas::{Entity, Limits};
+use ringmain_client::quotas::{Entity, Limits, check_new_entity};
 use ringmain_security::quota::{QuotaEntity, QuotaKey};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{print_json, print_lines, print_result};
@@ -164,16 +164,7 @@ fn list(args: &CommonArgs) -> Result<(), Failure> {
 
 fn set(args: &SetArgs) -> Result<(), Failure> {
     let entity = args.common.required_entity()?;
-    if let Some(bare) = args
-        .common
-        .user
-        .as_ref()
-        .and_then(|it| it.strip_prefix("User:"))
-    {
-        return Err(Failure::usage(format!(
-            "--user takes a name, not a principal; give `{bare}`"
-        )));
-    }
+    check_new_entity(&entity).map_err(Failure::usage)?;
     let given = [
         (QuotaKey::ProducerByteRate, args.producer_byte_rate),
         (QuotaKey::ConsumerByteRate, args.consumer_byte_rate),

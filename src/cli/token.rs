@@ -11,7 +11,7 @@ use ringmain_base::TimestampMs;
 use ringmain_base::compact::SortCompact;
 use ringmain_client::Cluster;
 use ringmain_client::tokens::Token;
-use ringmain_security::acl::validation::parse_principal;
+use ringmain_security::acl::validation::{parse_new_principal, parse_principal};
 use ringmain_tools::command::options::parse_timeout;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
 use ringmain_tools::output::{print_json, print_line, print_result};
@@ -59,10 +59,10 @@ Examples:
   ringmain token create --owner User:etl --renewer User:scheduler --max-lifetime 12h")]
 struct CreateArgs {
     /// Whose ACLs and quotas the token has, such as User:etl [default: the logged-in user]
-    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_new_principal)]
     owner: Option<String>,
     /// Who else may renew and expire it; can be repeated
-    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_new_principal)]
     renewer: Vec<String>,
     /// How long it can be renewed [default and limit: delegation.token.max.lifetime.ms]
     #[arg(long, value_name = "SECONDS", value_parser = parse_period_ms)]

@@ -15,6 +15,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_client::configs::{ConfigChange, ConfigEntry};
+use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::topic_description::{self, DescribedPartition, describe_partitions};
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
@@ -495,10 +496,9 @@ fn question(cluster: &mut Cluster, topics: &[TopicInfo]) -> String {
         let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.index).collect();
         let records = match ranges(cluster, topic, &indexes, false).and_then(all_of) {
             Ok(ranges) => {
-                let records = ranges
-                    .values()
-                    .map(|(start, end)| end.saturating_sub(*start).max(0) as u64);
-                counted(records.fold(0, u64::saturating_add), "record")
+                let offsets = ranges.into_iter().map(|(index, it)| (index, it.0..it.1));
+                let counts = count_records(cluster, topic, &offsets.collect_compact());
+                counts.into_values().sum::<RecordCount>().to_string()
             }
             Err(_) => "all its records".to_owned(),
         };

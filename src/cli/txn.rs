@@ -6,7 +6,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use ringmain_base::TimestampMs;
-use ringmain_base::text::printable;
+use ringmain_base::text::{counted, printable};
+use ringmain_client::groups::KeyType;
+use ringmain_client::hanging::HangingTransaction;
 use ringmain_client::transactions::TransactionInfo;
 use ringmain_client::{Cluster, hanging};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
@@ -158,10 +160,9 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     });
     let states = args.state.iter().filter_map(ValueEnum::to_possible_value);
     let states: Vec<String> = states.map(|state| state.get_name().to_owned()).collect();
-    let transactions = args
-        .connect
-        .connect()?
-        .transactions(&states, longer_than_ms)?;
+    let list = |it: &mut Cluster| it.transactions(&states, longer_than_ms);
+    let mut cluster = args.connect.connect()?;
+    let (transactions, missing) = cluster.with_all_coordinators(KeyType::Transaction, list)?;
     let transactions: Vec<ListedTransaction> = transactions
         .into_iter()
         .map(|transaction| ListedTransaction {
@@ -170,12 +171,21 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
             producer_id: transaction.producer_id,
         })
         .collect();
-    if args.json {
-        return print_json(&transactions);
+    match args.json {
+        true => print_json(&transactions)?,
+        false if !transactions.is_empty() => print_transactions(transactions)?,
+        false if missing.is_none() => print_line("there are no such transactions")?,
+        false => {}
     }
-    if transactions.is_empty() {
-        return print_line("there are no such transactions");
+    match missing {
+        Some(missing) => Err(Failure::run(format!(
+            "transactions may be missing: {missing}"
+        ))),
+        None => Ok(()),
     }
+}
+
+fn print_transactions(transactions: Vec<ListedTransaction>) -> Result<(), Failure> {
     let mut listing = Listing::new(&[
         Column::Text("TRANSACTIONAL ID"),
         Column::Text("STATE"),
@@ -256,13 +266,29 @@ fn find_hanging(args: &HangingArgs) -> Result<(), Failure> {
             topics.collect::<Result<_, _>>()?
         }
     };
-    let hanging = hanging::find(&mut cluster, &topics, args.before, &mut |it| tell(&it))?;
-    if args.json {
-        return print_json(&hanging);
+    let mut unchecked = 0;
+    let mut warn = |reason: String| {
+        unchecked += 1;
+        tell(&reason);
+    };
+    let hanging =
+        hanging::find(&mut cluster, &topics, args.before, &mut warn).map_err(Failure::run)?;
+    match args.json {
+        true => print_json(&hanging)?,
+        false if !hanging.is_empty() => print_hanging(hanging)?,
+        false if unchecked == 0 => print_line("no transaction hangs")?,
+        false => {}
     }
-    if hanging.is_empty() {
-        return print_line("no transaction hangs");
+    match unchecked {
+        0 => Ok(()),
+        count => Err(Failure::run(format!(
+            "{} could not be checked",
+            counted(count, "partition")
+        ))),
     }
+}
+
+fn print_hanging(hanging: Vec<HangingTransaction>) -> Result<(), Failure> {
     let mut listing = Listing::new(&[
         Column::Text("TOPIC"),
         Column::Number("PARTITION"),

@@ -5,11 +5,11 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use password::PasswordArgs;
-use ringmain_base::compact::CollectCompact;
 use ringmain_client::Cluster;
 use ringmain_client::users::Credentials;
+use ringmain_security::acl::validation::check_edges;
 use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
-use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
+use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{print_json, print_line, print_lines};
 
 pub(crate) mod password;
@@ -48,7 +48,8 @@ Examples:
   ringmain user update alice                       # asks for the password
   ringmain user update app --password-file app.txt --iterations 8192
 
-Open connections stay logged in until they have to re-authenticate.")]
+The password changes for all of the user's mechanisms. Open connections stay logged in until they
+have to re-authenticate.")]
     Update(SetArgs),
     Delete(DeleteArgs),
 }
@@ -67,7 +68,7 @@ struct SetArgs {
     /// The user's name, without `User:`
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: both for a new user, else those that the user has]
+    /// Add SCRAM-SHA-256 or SCRAM-SHA-512 [default: both for a new user, else none]
     #[arg(long, value_parser = parse_mechanism)]
     mechanism: Option<ScramMechanism>,
     /// Iterations of the password hash, 4096 to 16384 [default: as before, or 4096]
@@ -167,63 +168,41 @@ fn create(args: &SetArgs) -> Result<(), Failure> {
             "`{name}` is a principal; the user's name is `{bare}`"
         )));
     }
+    check_edges("the name", name).map_err(Failure::usage)?;
     let mut cluster = args.common.connect.connect()?;
     if find(&mut cluster, name)?.is_some() {
         return Err(Failure::run(format!(
             "user `{name}` exists already; change its password with `ringmain user update`"
         )));
     }
-    let wanted = ScramMechanism::ALL
-        .into_iter()
-        .filter(|it| args.mechanism.is_none_or(|only| only == *it))
-        .map(|it| (it, args.iterations.unwrap_or(*ITERATIONS.start())))
-        .collect_compact();
-    set_password(&mut cluster, args, &wanted)?;
-    report(&args.common, "created", name, &wanted)
+    let credentials = set_password(&mut cluster, args, &Credentials::new())?;
+    report(&args.common, "created", name, &credentials)
 }
 
 fn update(args: &SetArgs) -> Result<(), Failure> {
     let name = &args.name;
     let mut cluster = args.common.connect.connect()?;
-    let mut stored = require(&mut cluster, name)?;
-    let mechanisms = match args.mechanism {
-        Some(only) => vec![only],
-        None => stored.keys().copied().collect(),
-    };
-    let mut wanted = Credentials::new();
-    for mechanism in mechanisms {
-        let before = stored.remove(&mechanism).unwrap_or(*ITERATIONS.start());
-        wanted.insert(mechanism, args.iterations.unwrap_or(before));
-    }
+    let stored = require(&mut cluster, name)?;
     args.common.connect.target(&mut cluster).announce();
-    set_password(&mut cluster, args, &wanted)?;
-    if !stored.is_empty() {
-        tell(&format!("the password for {} is unchanged", names(&stored)));
-    }
-    report(&args.common, "updated", name, &wanted)
+    let credentials = set_password(&mut cluster, args, &stored)?;
+    report(&args.common, "updated", name, &credentials)
 }
 
 fn set_password(
     cluster: &mut Cluster,
     args: &SetArgs,
-    wanted: &Credentials,
-) -> Result<(), Failure> {
-    let (name, password) = (&args.name, args.password.read()?);
-    let mut done = Credentials::new();
-    for (&mechanism, &iterations) in wanted {
-        cluster
-            .with_failover(|it| {
-                it.home()
-                    .set_credential(name, mechanism, &password, iterations)
-            })
-            .map_err(|error| partly(error, "set", &done))?;
-        done.insert(mechanism, iterations);
-    }
-    cluster.await_brokers(|client| {
-        let shown = client.users(Some(name))?.remove(name).unwrap_or_default();
-        Ok(wanted.iter().all(|(key, it)| shown.get(key) == Some(it)))
-    });
-    Ok(())
+    stored: &Credentials,
+) -> Result<Credentials, Failure> {
+    let password = args.password.read()?;
+    cluster
+        .set_password(
+            &args.name,
+            &password,
+            stored,
+            args.mechanism,
+            args.iterations,
+        )
+        .map_err(|error| Failure::run(format!("{}{}", error.source, error.consequence())))
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
@@ -246,7 +225,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     for (&mechanism, &iterations) in &doomed {
         cluster
             .with_failover(|it| it.home().delete_credential(name, mechanism))
-            .map_err(|error| partly(error, "deleted", &done))?;
+            .map_err(|error| partly_deleted(error, &done))?;
         done.insert(mechanism, iterations);
     }
     cluster.await_brokers(|client| {
@@ -274,10 +253,10 @@ fn require(cluster: &mut Cluster, name: &str) -> Result<Credentials, Failure> {
 }
 
 /// Each mechanism takes a request of its own, so a failure may follow a success.
-fn partly(error: impl std::fmt::Display, verb: &str, done: &Credentials) -> Failure {
+fn partly_deleted(error: impl std::fmt::Display, done: &Credentials) -> Failure {
     match done.is_empty() {
         true => Failure::run(error),
-        false => Failure::run(format!("{error}; that for {} was {verb}", names(done))),
+        false => Failure::run(format!("{error}; that for {} was deleted", names(done))),
     }
 }
 

@@ -206,6 +206,16 @@ impl Cluster {
         Ok(self.metadata(Some(&[]))?.brokers)
     }
 
+    /// The registered brokers that the cluster takes to be down. Kafka before 4.0 names none.
+    pub fn fenced_brokers(&mut self) -> Result<Vec<i32>, ClientError> {
+        let registered = match self.home.registered_brokers() {
+            Err(ClientError::Version { .. }) => Vec::new(),
+            registered => registered?,
+        };
+        let fenced = registered.iter().filter(|it| it.is_fenced);
+        Ok(fenced.map(|it| it.id).collect())
+    }
+
     /// A setting of any one broker; `None` if it knows no such setting.
     #[doc(hidden)]
     pub fn broker_setting(&mut self, name: &str) -> Result<Option<ConfigEntry>, ClientError> {
@@ -461,8 +471,7 @@ impl Cluster {
         }
     }
 
-    /// What [`Client::list_offsets`] gives for each partition, asked of their leaders. Partitions without a
-    /// leader are left out.
+    /// What [`Client::list_offsets`] gives for each partition, asked of their leaders. One without a leader has an error.
     pub fn offsets(
         &mut self,
         topic: &TopicInfo,
@@ -486,6 +495,10 @@ impl Cluster {
                         found => offsets.insert(index, found),
                     };
                 }
+            }
+            for index in partitions {
+                let no_leader = || Err(ClientError::no_leader(&topic.name, *index));
+                offsets.entry(*index).or_insert_with(no_leader);
             }
             Ok(offsets)
         })
@@ -524,6 +537,16 @@ pub(super) fn is_leader_change(code: i16) -> bool {
             LeaderNotAvailable | NotLeaderOrFollower | OffsetNotAvailable | UnknownTopicOrPartition
         )
     )
+}
+
+/// Fails for the first of `partitions` that [`by_leader`] would leave out.
+pub(super) fn require_leaders(topic: &TopicInfo, partitions: &[i32]) -> Result<(), ClientError> {
+    let led = topic.partitions.iter().filter(|it| it.leader.is_some());
+    let led: BTreeSet<i32> = led.map(|it| it.index).collect_compact();
+    match partitions.iter().find(|it| !led.contains(it)) {
+        Some(partition) => Err(ClientError::no_leader(&topic.name, *partition)),
+        None => Ok(()),
+    }
 }
 
 /// The partitions of each leader that there is.

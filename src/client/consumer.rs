@@ -16,7 +16,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, FetchRequest};
 
 use self::target::Target;
-use super::cluster::{Cluster, by_leader};
+use super::cluster::{Cluster, by_leader, require_leaders};
 use super::connection::Client;
 use super::connector::Connector;
 use super::error::ClientError;
@@ -135,7 +135,7 @@ pub struct ConsumerOptions {
 }
 
 impl Consumer {
-    /// Starts to read. Each topic has a leader for each partition of its stretches.
+    /// Starts to read. Fails if a partition that has something to read has no leader.
     #[doc(hidden)]
     pub fn start_topics(
         cluster: &mut Cluster,
@@ -161,6 +161,7 @@ impl Consumer {
                 .filter(|stretch| !stretch.is_read())
                 .copied()
                 .collect();
+            require_leaders(topic, &Vec::from_iter(open.iter().map(|it| it.partition)))?;
             let events = Events {
                 topic_index,
                 sender: sender.clone(),

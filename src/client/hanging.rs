@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
+use super::coordinators::MissingCoordinators;
+use super::groups::KeyType;
 use super::transactions::OpenWriter;
 use super::{ClientError, Cluster, TopicInfo};
 use ringmain_base::TimestampMs;
@@ -19,20 +21,31 @@ pub struct HangingTransaction {
     pub last_written_ms: i64,
 }
 
-/// Those with no write since `before`. `warn` is told of partitions that are left out.
+#[derive(Debug, thiserror::Error)]
+pub enum FindError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("cannot tell which of the open transactions hang: {0}")]
+    Coordinators(MissingCoordinators),
+}
+
+/// Those with no write since `before`. `warn` is told of each partition that is left out.
 pub fn find(
     cluster: &mut Cluster,
     topics: &[TopicInfo],
     before: TimestampMs,
     warn: &mut dyn FnMut(String),
-) -> Result<Vec<HangingTransaction>, ClientError> {
+) -> Result<Vec<HangingTransaction>, FindError> {
     let mut open = Vec::new();
     for topic in topics {
         let writers = open_writers(cluster, topic, warn)?;
         open.extend(writers.into_iter().map(|it| (topic.name.clone(), it)));
     }
     open.retain(|(_, writer)| writer.last_timestamp_ms < before.0);
-    select(cluster, open)
+    match cluster.with_all_coordinators(KeyType::Transaction, |it| select(it, open))? {
+        (hanging, Some(missing)) if !hanging.is_empty() => Err(FindError::Coordinators(missing)),
+        (hanging, _) => Ok(hanging),
+    }
 }
 
 /// Those of the open transactions, each with its topic, that hang. Fails unless every broker responds.
@@ -106,7 +119,7 @@ fn open_writers(
     for partition in partitions {
         match cluster.open_writers(topic, &[partition]) {
             Ok(more) => writers.extend(more),
-            Err(error @ ClientError::Refused { .. }) => {
+            Err(error @ (ClientError::Refused { .. } | ClientError::NoLeader { .. })) => {
                 warn(format!("{}-{partition} is left out: {error}", topic.name));
             }
             Err(error) => return Err(error),

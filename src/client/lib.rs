@@ -27,6 +27,7 @@ pub mod configs;
 pub mod connection;
 pub mod connector;
 pub mod consumer;
+pub mod coordinators;
 mod deletions;
 pub mod disks;
 pub mod error;

@@ -53,7 +53,7 @@ pub fn plan(
     let old = |partition| committed.get(&(topic.name.clone(), partition)).copied();
     let mut new = BTreeMap::new();
     match to {
-        Target::Place(when) => new = offsets_at(cluster, topic, &ranges, *when)?,
+        Target::Place(when) => new = offsets_at(cluster, topic, &ranges, *when, true)?,
         Target::Shift(by) => new.extend(ranges.iter().map(|(partition, (start, end))| {
             let shifted = old(*partition).unwrap_or(*start).saturating_add(*by);
             (*partition, shifted.min(*end).max(*start))
@@ -62,7 +62,13 @@ pub fn plan(
             for (partition, range) in ranges {
                 if let Some(offset) = offsets.get(&partition) {
                     let one = BTreeMap::from([(partition, range)]);
-                    new.extend(offsets_at(cluster, topic, &one, When::Offset(*offset))?);
+                    new.extend(offsets_at(
+                        cluster,
+                        topic,
+                        &one,
+                        When::Offset(*offset),
+                        true,
+                    )?);
                 }
             }
         }
@@ -74,6 +80,12 @@ pub fn plan(
         new_offset,
     });
     Ok(resets.collect())
+}
+
+/// Whether the group has committed another offset in one of the partitions since they were planned.
+pub fn is_outdated(resets: &[Reset], committed: &GroupOffsets) -> bool {
+    let now = |it: &Reset| committed.get(&(it.topic.clone(), it.partition)).copied();
+    resets.iter().any(|it| it.old_offset != now(it))
 }
 
 /// A group can be reset only while this is 0.

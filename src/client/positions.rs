@@ -1,4 +1,6 @@
-//! Finds the offsets of positions in partitions: start, end, a time, or a distance from the end.
+//! Finds the offsets of positions in partitions: start, end, a time, or the last records.
+
+mod last;
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,7 @@ pub enum When {
     Start,
     End,
     Offset(i64),
-    /// So many records before the end of each partition.
+    /// The first of so many last records of each partition.
     Last(i64),
     /// The first record that is not older.
     Time(TimestampMs),
@@ -39,7 +41,8 @@ pub fn ranges(
     Ok(both.collect_compact())
 }
 
-/// The offset of a place in each of the partitions that `ranges` has.
+/// The offset of a place in each of the partitions that `ranges` has. With `read_committed`, [`When::Last`] counts no
+/// records of aborted and open transactions.
 ///
 /// # Errors
 /// The cluster fails, or a partition has no such offset: then the error says which it has.
@@ -48,18 +51,21 @@ pub fn offsets_at(
     topic: &TopicInfo,
     ranges: &Ranges,
     when: When,
+    read_committed: bool,
 ) -> Result<BTreeMap<i32, i64>, PlaceError> {
-    let mut times = BTreeMap::new();
-    if let When::Time(TimestampMs(time)) = when {
-        let partitions: Vec<i32> = ranges.keys().copied().collect();
-        times = all_of(cluster.offsets(topic, &partitions, time, false)?)?;
-    }
+    let found = match when {
+        When::Time(TimestampMs(time)) => {
+            let partitions: Vec<i32> = ranges.keys().copied().collect();
+            all_of(cluster.offsets(topic, &partitions, time, false)?)?
+        }
+        When::Last(count) => last::offsets_of_last(cluster, topic, ranges, count, read_committed)?,
+        When::Start | When::End | When::Offset(_) => BTreeMap::new(),
+    };
     let place = |(partition, (first, end)): (&i32, &(i64, i64))| {
         let (partition, first, end) = (*partition, *first, *end);
         let offset = match when {
             When::Start => first,
             When::End => end,
-            When::Last(count) => end.saturating_sub(count).max(first),
             When::Offset(offset) if (first..=end).contains(&offset) => offset,
             When::Offset(offset) => {
                 return Err(PlaceError::Outside {
@@ -71,7 +77,7 @@ pub fn offsets_at(
                 });
             }
             // -1 where no record is as new.
-            When::Time(_) => match times.get(&partition) {
+            When::Time(_) | When::Last(_) => match found.get(&partition) {
                 Some(offset) if *offset >= 0 => (*offset).min(end),
                 _ => end,
             },

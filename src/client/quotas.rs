@@ -10,12 +10,26 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
 use ringmain_base::compact::CollectCompact;
+use ringmain_security::acl::validation::check_edges;
+use ringmain_security::quota::QuotaEntity;
 
 /// Names by entity type, such as `user`; `None` is the default of the type.
 pub type Entity = BTreeMap<String, Option<String>>;
 
 /// Limits by key, such as `producer_byte_rate`.
 pub type Limits = BTreeMap<String, f64>;
+
+/// Refuses an entity whose quota would not apply to the clients that were meant. The error is for the user.
+pub fn check_new_entity(entity: &Entity) -> Result<(), String> {
+    for (kind, name) in entity {
+        let name = name.as_deref().unwrap_or_default();
+        check_edges(&format!("the {kind}"), name)?;
+        if kind == QuotaEntity::USER && name.starts_with("User:") {
+            return Err("give the user's name without `User:`, not a principal".to_owned());
+        }
+    }
+    Ok(())
+}
 
 impl Cluster {
     /// As [`Client::alter_quotas`], and gives the brokers a moment to show the change.

@@ -3,8 +3,9 @@
 //! A scan fetches from all partitions in rounds and offers the matching records to a [`Page`], which keeps those that
 //! come first. It leaves a partition as soon as that has nothing more to offer. `forward` reads on from a [`Cursor`],
 //! and `latest` reads backwards from the end. `decoding` adds the text of keys and values that have a schema.
-//! `export` reads chosen records whole, without a page.
+//! `export` reads chosen records whole, and `count` counts records, both without a page.
 
+mod count;
 mod decoding;
 mod export;
 mod forward;
@@ -28,9 +29,10 @@ use page::{Page, Rank};
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
+pub use count::{RecordCount, count_records};
 pub use decoding::{Decode, Decoded};
 pub use export::ExportError;
-pub use forward::Cursor;
+pub use forward::{Cursor, Origin};
 pub use page::{Field, ScannedRecord};
 
 const SCAN_TIME_MAX: Duration = Duration::from_secs(3);
@@ -47,7 +49,7 @@ const EMPTY_FETCHES_MAX: u32 = 3;
 
 #[derive(Debug)]
 pub struct Scanned {
-    /// Oldest first.
+    /// Each partition's in the order of their offsets, merged by timestamp.
     pub records: Vec<ScannedRecord>,
     /// Records that were compared with the filter.
     pub scanned: u64,
@@ -55,6 +57,8 @@ pub struct Scanned {
     pub at_end: bool,
     /// Whether a limit on time or bytes ended the scan.
     pub is_limited: bool,
+    /// Partitions that may have matches, but for which a page of the newest records has no room.
+    pub unlisted_partitions: usize,
     /// By partition, why it was not read, or not all of it.
     pub errors: BTreeMap<i32, String>,
 }
@@ -195,25 +199,21 @@ impl<'a> Scan<'a> {
         self.budget.is_spent() || self.budget.rounds >= ROUNDS_MAX || self.survey.is_throttled()
     }
 
-    /// Counts a record, and tells whether the filter matches it. The page then gets it, if it admits `rank`.
-    fn offer(&mut self, rank: Rank, partition: i32, record: &RecordContents<'_>) -> bool {
+    /// Counts a record, and returns its decodings if the filter matches it. It is decoded only if the page admits `rank`.
+    fn examine(&mut self, rank: Rank, record: &RecordContents<'_>) -> Option<Decodings> {
         self.scanned += 1;
-        let is_admitted = self.page.admits(rank);
         let is_raw_match = self.filter.is_none()
             || self.has_filter(record.key)
             || self.has_filter(record.value)
             || (record.headers.iter())
                 .any(|(name, value)| self.has_filter(Some(name)) || self.has_filter(value));
-        let decodings = match is_admitted {
+        let decodings = match self.page.admits(rank) {
             true => self.decode(record),
             false => Decodings::default(),
         };
         let mut texts = decodings.iter().flatten().flatten();
         let is_match = is_raw_match || texts.any(|it| self.has_filter(Some(it.text.as_bytes())));
-        if is_match && is_admitted {
-            self.page.insert(rank, partition, record, decodings);
-        }
-        is_match
+        is_match.then_some(decodings)
     }
 
     fn has_filter(&self, field: Option<&[u8]>) -> bool {
@@ -364,6 +364,7 @@ impl<'a> Scan<'a> {
             scanned: self.scanned,
             at_end,
             is_limited,
+            unlisted_partitions: 0,
             errors: self.errors,
         }
     }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::cluster::{Cluster, by_leader};
+use super::cluster::{Cluster, by_leader, require_leaders};
 use super::error::ClientError;
 use super::groups::KeyType;
 use super::metadata::TopicInfo;
@@ -140,12 +140,13 @@ impl Cluster {
         })
     }
 
-    /// The transactions that are open in partitions of a topic. Partitions without a leader are left out.
+    /// The transactions that are open in partitions of a topic. Fails if one has no leader.
     pub fn open_writers(
         &mut self,
         topic: &TopicInfo,
         partitions: &[i32],
     ) -> Result<Vec<OpenWriter>, ClientError> {
+        require_leaders(topic, partitions)?;
         self.ask_leaders(topic, |cluster, topic| {
             cluster.describe_producers(topic, partitions)
         })

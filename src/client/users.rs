@@ -11,16 +11,67 @@ use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, ApiKey, DescribeUserScramCredentialsRequest,
 };
 
+use super::cluster::Cluster;
 use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{Status, read_structs, text};
 use ringmain_base::compact::CollectCompact;
-use ringmain_security::sasl::credential::ScramMechanism;
+use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
 
 const SALT_BYTES: usize = 32;
 
 /// The iterations of each of a user's credentials.
 pub type Credentials = BTreeMap<ScramMechanism, u32>;
+
+/// Each mechanism takes a request of its own, so a failure may follow a success.
+#[derive(Debug)]
+pub struct PasswordError {
+    pub source: ClientError,
+    /// The mechanism that has the new password nevertheless.
+    pub changed: Option<ScramMechanism>,
+}
+
+impl PasswordError {
+    /// What to append to the message of `source`.
+    pub fn consequence(&self) -> String {
+        self.changed.map_or_else(String::new, |it| {
+            format!("; only {} has the new password, so set it again", it.name())
+        })
+    }
+}
+
+impl Cluster {
+    /// Sets the password for `mechanism` and for all that the user has in `stored`, so that the old one stops working.
+    /// A new user without `mechanism` gets all. Returns the user's credentials.
+    pub fn set_password(
+        &mut self,
+        user: &str,
+        password: &str,
+        stored: &Credentials,
+        mechanism: Option<ScramMechanism>,
+        iterations: Option<u32>,
+    ) -> Result<Credentials, PasswordError> {
+        let mut credentials = Credentials::new();
+        for next in ScramMechanism::ALL {
+            let before = stored.get(&next).copied();
+            let is_chosen =
+                mechanism.map_or(stored.is_empty() || before.is_some(), |it| it == next);
+            if !is_chosen && before.is_none() {
+                continue;
+            }
+            let count = iterations.filter(|_| is_chosen).or(before);
+            let count = count.unwrap_or(*ITERATIONS.start());
+            self.with_failover(|it| it.home().set_credential(user, next, password, count))
+                .map_err(|source| PasswordError {
+                    source,
+                    changed: credentials.keys().next().copied(),
+                })?;
+            credentials.insert(next, count);
+        }
+        self.await_brokers(|it| Ok(it.users(Some(user))?.get(user) == Some(&credentials)));
+        Ok(credentials)
+    }
+}
 
 impl Client {
     /// All users, or the one with this name if it exists.
@@ -58,8 +109,7 @@ impl Client {
     }
 
     /// Sends the salted password, never the password.
-    #[doc(hidden)]
-    pub fn set_credential(
+    fn set_credential(
         &mut self,
         user: &str,
         mechanism: ScramMechanism,

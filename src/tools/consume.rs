@@ -12,7 +12,7 @@ use clap::Args;
 use self::decoding::Decoding;
 use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
-use self::pattern::{ReadError, TopicWatch};
+use self::pattern::{ReadError, TopicWatch, Watched};
 use self::printing::Printing;
 use super::when::{When, offsets_at, parse_when, ranges};
 use crate::command::options::{
@@ -45,15 +45,15 @@ Examples:
   ringmain consume orders --group billing          # resume from the group's committed offsets
   ringmain consume jobs --share-group workers -f   # one of many workers of a queue
 
-WHERE is start, end, an offset, -10 (10 records before the end), or a time: -1h, -90s, 10:30,
+WHERE is start, end, an offset, -10 (the last ten records), or a time: -1h, -90s, 10:30,
 2026-12-01, 2026-12-01T10:00 (local time), 2026-12-01T10:00:00Z, or @ followed by Unix time in
 milliseconds.
 
 TEMPLATE can contain {topic} {partition} {offset} {timestamp} (milliseconds) {time} {key} {value}
 {headers} {size} and the escapes \\n, \\t and \\0. A newline follows each record.
 
-With --regex and --follow, topics that are created later are read from their start, and deleted
-ones are dropped. A share group keeps the topics that match at first.
+With --follow, partitions that are added later are read too. With --regex, so are new topics, from
+their start, and deleted ones are dropped. A share group keeps the topics that match at first.
 
 With --group, offsets of printed records are committed at least every five seconds and on exit.
 --from applies only to partitions without a committed offset.
@@ -143,7 +143,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         .client(&args.connect, args.messages.is_given())?;
     let selection = args.patterns.selection(&args.topics)?;
     let mut cluster = args.connect.connect()?;
-    let (names, watch) = select(&args, selection, &mut cluster)?;
+    let (names, mut watch) = select(&args, selection, &mut cluster)?;
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let wanted = args.partition.as_ref().map(|list| list.0.as_slice());
     // A member of a share group works on the partitions that have a leader.
@@ -155,6 +155,15 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         ClientError::NoLeader { .. } => unreadable_partition(&args, &error),
         _ => Failure::from(error),
     })?;
+    if watch.is_none() && args.follows() && wanted.is_none() {
+        let mut named = topics.clone();
+        named.sort_by(|a, b| a.name.cmp(&b.name));
+        watch = Some(TopicWatch::start(
+            &args,
+            Watched::Named(named.clone()),
+            named,
+        )?);
+    }
     let format = args.format();
     let decoding = registry.map(|it| Decoding::new(it, &format, args.messages.clone()));
     let mut printing = Printing::new(&format, decoding, args.count, args.read_committed)?;
@@ -201,7 +210,11 @@ fn select(
             }
             Ok((
                 names(&topics),
-                Some(TopicWatch::start(args, patterns, topics)?),
+                Some(TopicWatch::start(
+                    args,
+                    Watched::Matching(patterns),
+                    topics,
+                )?),
             ))
         }
         selection => Ok((names(&selection.require(cluster)?), None)),
@@ -243,7 +256,7 @@ fn stretches_of(
         failure: unreadable_partition(args, &error),
         suggests_deletion: pattern::suggests_deletion(&error),
     })?;
-    let mut at = |when| offsets_at(cluster, topic, &ranges, when);
+    let mut at = |when| offsets_at(cluster, topic, &ranges, when, args.read_committed);
     let from = at(from.unwrap_or(When::Start))?;
     let until = at(args.until.unwrap_or(When::End))?;
     let stretches = from.into_iter().map(|(partition, next)| Stretch {

@@ -103,6 +103,7 @@ fn a_shift_stops_at_the_ends_and_skips_partitions_without_an_offset() {
     }
     for (options, code, expected) in [
         ("--shift-by 1 -p 2", 1, "set one with --to"),
+        ("--shift-by -1 -p 1,2", 1, "in partition 2 of `t`"),
         ("--shift-by -1h", 2, "`--to -1h`"),
         ("--shift-by 1 --to end", 2, "cannot be used with"),
         ("--yes", 2, "--shift-by"),

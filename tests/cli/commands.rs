@@ -858,7 +858,7 @@ fn a_damaged_partition_keeps_nobody_from_the_others() {
     assert_eq!(described("topic", &topic), [json!(1), Value::Null]);
     assert_eq!(described("group", &group), [json!(1), Value::Null]);
     let lag = run(&at, &["group", "describe", &group], b"").ok();
-    assert!(lag.text().contains("at least 0 records"), "{}", lag.text());
+    assert!(lag.text().contains("at least 0 offsets"), "{}", lag.text());
     let listed = run(&at, &["group", "list"], b"").ok();
     assert!(listed.text().ends_with(" 0+\n"), "{}", listed.text());
     let refused = run(&at, &["consume", &topic], b"");

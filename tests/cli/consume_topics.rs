@@ -1,6 +1,8 @@
 //! `consume` with several topics, and as the source of a copy.
 
-use crate::runner::run;
+use std::io::{BufRead, BufReader};
+
+use crate::runner::{command, read_to_end, run, wait};
 use crate::support::batch::Batch;
 use crate::support::calls::{create_topic, produce_ok, produce_request};
 use crate::support::groups::committed;
@@ -54,6 +56,30 @@ fn several_topics_are_read_alone_and_in_a_group() {
         let ended = run(&at, &[&["consume", &a], words].concat(), b"");
         assert_eq!((ended.code, ended.text()), (Some(1), ""), "{words:?}");
         assert!(ended.stderr.contains(&reason), "{}", ended.stderr);
+    }
+}
+
+#[test]
+fn following_a_topic_includes_the_partitions_that_are_added() {
+    let broker = Broker::start_without_join_delay();
+    let at = broker.bootstrap();
+    for in_group in [false, true] {
+        let topic = unique_topic("growing");
+        create_topic(&mut broker.wire(), &topic, 1);
+        run(&at, &["produce", &topic], b"old\n").ok();
+        let mut follow = command(&at, &["consume", &topic, "--follow", "-n", "2"]);
+        if in_group {
+            follow.args(["--group", &topic]);
+        }
+        let mut child = follow.spawn().unwrap();
+        let (mut stdout, mut first) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+        stdout.read_line(&mut first).unwrap();
+        assert_eq!(first, "old\n");
+        let rest = read_to_end(stdout);
+        run(&at, &["topic", "alter", &topic, "-p", "2"], b"").ok();
+        run(&at, &["produce", &topic, "-p", "1"], b"new\n").ok();
+        assert_eq!(wait(&mut child, "consume"), Some(0));
+        assert_eq!(rest.join().unwrap(), b"new\n");
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::runner::run;
 use crate::support::calls::create_topic;
 use crate::support::groups::{Consumer, commit, committed, find_coordinator};
-use crate::support::{Broker, unique_topic};
+use crate::support::{Broker, Settings, unique_topic, wait_until};
 
 #[test]
 #[ignore = "gate"]
@@ -30,8 +30,8 @@ fn lag_includes_partitions_without_a_committed_offset() {
     assert_eq!(described["lag"], 7);
     let text = run(&at, &["group", "describe", &group], b"").ok();
     for part in [
-        "7 records behind",
-        "no committed offset in 2 partitions: 5 records",
+        "7 offsets behind",
+        "no committed offset in 2 partitions: 5 offsets",
     ] {
         assert!(text.text().contains(part), "{}", text.text());
     }
@@ -48,6 +48,39 @@ fn lag_includes_partitions_without_a_committed_offset() {
     let listed = run(&at, &["group", "list"], b"").ok();
     let row = listed.text().lines().find(|it| it.starts_with(&group));
     assert!(row.unwrap().ends_with(" 7"), "{}", listed.text());
+}
+
+#[test]
+fn the_list_says_that_the_groups_of_a_damaged_coordinator_are_missing() {
+    let mut broker = Settings::default()
+        .config("offsets.topic.num.partitions = 2\n")
+        .start();
+    let mut wire = broker.wire();
+    create_topic(&mut wire, "t", 1);
+    // One for each partition.
+    for group in ["a", "b"] {
+        find_coordinator(&mut wire, group);
+        assert_eq!(commit(&mut wire, group, (-1, ""), "t", (0, 0)), 0);
+    }
+    broker.stop();
+    let segment = "__consumer_offsets-0/00000000000000000000.log";
+    std::fs::write(broker.data_dir().join(segment), b"no batch").unwrap();
+    broker.start_again();
+
+    let listed = run(&broker.bootstrap(), &["group", "list", "--json"], b"");
+    assert_eq!(listed.code, Some(1), "{}", listed.text());
+    assert_eq!(listed.json().as_array().unwrap().len(), 1);
+    assert!(
+        listed.stderr.contains("1 partition offline"),
+        "{}",
+        listed.stderr
+    );
+    wait_until("the console's notice", || {
+        broker
+            .admin_get("/v1/groups")
+            .1
+            .contains("groups without a coordinator are missing")
+    });
 }
 
 #[test]
@@ -78,6 +111,9 @@ fn offsets_are_deleted_unless_a_member_is_subscribed() {
 
     delete(&["--topic", &idle, "--dry-run"]).ok();
     assert_eq!(offsets(&idle), [5, 5]);
+    let refused = delete(&["--topic", &idle, "-p", "1,2"]);
+    assert_eq!((refused.code, offsets(&idle)), (Some(1), [5, 5]));
+    assert!(refused.stderr.contains("partition 2"), "{}", refused.stderr);
     let deleted = delete(&["--topic", &idle, "-p", "1", "--json"]).ok().json();
     assert_eq!(
         deleted,

@@ -135,6 +135,56 @@ fn a_token_logs_in_until_it_is_expired_and_its_hmac_is_printed_only_on_request()
 }
 
 #[test]
+fn a_changed_password_replaces_the_old_one_for_every_mechanism() {
+    let secured = Secured::start("");
+    let logs_in = |password: &str| {
+        ["SCRAM-SHA-256", "SCRAM-SHA-512"].map(|mechanism| {
+            let login = secured.login("alice", password, &format!("sasl.mechanism={mechanism}"));
+            secured.run(&login, "topic list", "").code == Some(0)
+        })
+    };
+    let set = |verb: &str, bits: &str, password: &str| {
+        let line = format!("user {verb} alice --password-stdin --mechanism SCRAM-SHA-{bits}");
+        secured.as_admin(&line, password);
+    };
+    set("create", "256", "first-secret");
+    assert_eq!(logs_in("first-secret"), [true, false]);
+    set("update", "512", "second-secret");
+    assert_eq!(logs_in("first-secret"), [false, false]);
+    set("update", "256", "third-secret");
+    assert_eq!(logs_in("second-secret"), [false, false]);
+    assert_eq!(logs_in("third-secret"), [true, true]);
+}
+
+#[test]
+fn names_with_a_space_at_either_end_are_refused() {
+    let deny = "acl|add|--operation|read|--deny";
+    for line in [
+        &*format!("{deny}| User:a|--topic|t"),
+        &format!("{deny}|User :a|--topic|t"),
+        &format!("{deny}|User: a|--topic|t"),
+        &format!("{deny}|User:a\u{a0}|--topic|t"),
+        &format!("{deny}|User:a|--topic|t "),
+        &format!("{deny}|User:a|--topic|* "),
+        &format!("{deny}|User:a|--group|\u{200b}g|--prefix"),
+        &format!("{deny}|User:a|--group|g\r"),
+        &format!("{deny}|User:a|--topic|t|--host| 192.0.2.7"),
+        "acl|add|--operation|create-tokens|--deny|User:a|--user|User: b",
+        "quota|set|--producer-byte-rate|1MiB|--user|a ",
+        "quota|set|--producer-byte-rate|1MiB|--client-id| c",
+        "user|create|a |--password-stdin",
+        "token|create|--owner|User: a",
+    ] {
+        let words: Vec<&str> = line.split('|').collect();
+        assert_fails(
+            runner::run("", &words, b""),
+            2,
+            "begins or ends with a space",
+        );
+    }
+}
+
+#[test]
 fn the_schema_registry_takes_the_clusters_tls_and_password() {
     let (_port, address) = reserve_port();
     let secured = Secured::start(&format!("ringmain.schema.registry.listen = \"{address}\""));

@@ -123,7 +123,10 @@ fn commands_reach_the_controllers_while_the_broker_and_a_voter_are_down() {
     let ask = |line: &str| cluster.json(&format!("{line} --bootstrap-controller {address}"));
     ask(&format!("config unset {BYTES_MAX} --broker 1"));
     ask(&format!("config set {BYTES_MAX}=2MiB"));
-    let row = &ask(&format!("config get {BYTES_MAX}"))[0];
+    let get = format!("config get {BYTES_MAX} --json --bootstrap-controller {address}");
+    let partial = cluster.command(&get).output().unwrap();
+    assert_eq!(partial.status.code(), Some(1), "a voter is down");
+    let row = &serde_json::from_slice::<serde_json::Value>(&partial.stdout).unwrap()[0];
     let live = [active.min(followers[1]), active.max(followers[1])];
     assert_eq!(
         (&row["value"], &row["brokers"]),

@@ -41,6 +41,7 @@ mod last_epochs;
 mod links;
 mod lockouts;
 mod log_secrets;
+mod omissions;
 mod outages;
 mod packing;
 mod pools;

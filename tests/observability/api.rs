@@ -3,8 +3,10 @@
 mod administration;
 mod group_list;
 mod groups;
+mod newest;
 mod partial;
 mod records;
+mod refusals;
 mod schemas;
 mod topics;
 mod transactions;

@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use ringmain_security::acl::validation::{
-    check_name, check_new_host, check_operations, java_form, parse_principal,
+    check_name, check_new_host, check_operations, java_form, parse_new_principal, parse_principal,
 };
 use ringmain_security::acl::{
     Acl, AclFilter, CLUSTER, Operation, PatternFilter, PatternType, Permission, ResourceType,
@@ -70,6 +70,9 @@ impl Selection {
         if self.operation.is_empty() && !self.has_role() {
             return Err("give --operation, --producer or --consumer".to_owned());
         }
+        for (_, principal) in &principals {
+            parse_new_principal(principal)?;
+        }
         let mut hosts: Vec<String> = self.host.iter().map(|it| java_form(it)).collect();
         hosts.iter().try_for_each(|host| check_new_host(host))?;
         if hosts.is_empty() {
@@ -86,7 +89,7 @@ impl Selection {
             }
             check_operations(resource, &operations)?;
             let pattern = self.pattern(resource);
-            check_name(name, pattern)?;
+            check_name(resource, name, pattern)?;
             for &(permission, principal) in &principals {
                 for host in &hosts {
                     acls.extend(operations.iter().map(|&operation| Acl {
@@ -232,6 +235,7 @@ mod tests {
     fn acls_that_would_never_apply_are_refused() {
         for (rest, expected) in [
             ("--operation write --group g", "no operation Write"),
+            ("--operation read --topic a,b", "no topic can match"),
             ("--operation read --topic t*", "no wildcard"),
             ("--operation read --topic * --prefix", "no wildcard"),
             (

@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
 
-use super::select_brokers;
+use super::{require_none_down, select_brokers};
 use crate::controllers::ControllerArgs;
 use crate::topic::joined;
 use ringmain_base::compact::CollectCompact;
@@ -40,7 +40,7 @@ pub(super) struct GetArgs {
     /// Show all settings, including defaults
     #[arg(long, conflicts_with = "names")]
     all: bool,
-    /// Only this broker [default: all live brokers]
+    /// Only this broker [default: all brokers]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
     /// Show the stored cluster defaults instead of the values in effect
@@ -74,14 +74,18 @@ struct Row<'a> {
 type Settings = BTreeMap<DescribedConfig, Vec<i32>>;
 
 pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
-    let settings = describe(args)?;
+    let (settings, down) = describe(args)?;
+    print(args, &settings).and(require_none_down(&down))
+}
+
+fn print(args: &GetArgs, settings: &Settings) -> Result<(), Failure> {
     let is_known = |name: &&String| {
         settings
             .keys()
             .any(|it| identity(&it.name) == identity(name))
     };
     if let Some(name) = args.names.iter().find(|it| !is_known(it)) {
-        return Err(Failure::run(not_found(args, name, &settings)));
+        return Err(Failure::run(not_found(args, name, settings)));
     }
     let rows: Vec<Row<'_>> = settings
         .iter()
@@ -134,23 +138,23 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
     print_lines(&listing.text())
 }
 
-fn describe(args: &GetArgs) -> Result<Settings, Failure> {
+/// Also returns the nodes that are down.
+fn describe(args: &GetArgs) -> Result<(Settings, Vec<i32>), Failure> {
     let mut cluster = args.controllers.connect(&args.connect)?;
     let group = args.group.as_deref().map(Scope::Group);
     if let Some(scope) = group.or(args.cluster_default.then_some(Scope::ClusterDefault)) {
         let configs = cluster.broker_configs(scope)?;
-        return Ok(configs
-            .into_iter()
-            .map(|it| (it, Vec::new()))
-            .collect_compact());
+        let settings = configs.into_iter().map(|it| (it, Vec::new()));
+        return Ok((settings.collect_compact(), Vec::new()));
     }
     let mut settings = Settings::new();
-    for broker in select_brokers(&mut cluster, args.broker)? {
+    let (brokers, down) = select_brokers(&mut cluster, args.broker)?;
+    for broker in brokers {
         for config in cluster.broker_configs(Scope::Broker(&broker))? {
             settings.entry(config).or_default().push(broker.id);
         }
     }
-    Ok(settings)
+    Ok((settings, down))
 }
 
 fn not_found(args: &GetArgs, name: &str, settings: &Settings) -> String {

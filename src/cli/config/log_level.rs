@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
-use super::select_brokers;
+use super::{require_none_down, select_brokers};
 use crate::controllers::ControllerArgs;
 use crate::topic::joined;
 use ringmain_client::broker_configs::Scope;
@@ -30,7 +30,7 @@ pub(super) struct LogLevelArgs {
     /// Let a logger inherit its level again; may be repeated
     #[arg(long, value_name = "LOGGER")]
     unset: Vec<String>,
-    /// Only this broker [default: all live brokers]
+    /// Only this broker [default: all brokers]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
     /// Print JSON
@@ -57,7 +57,8 @@ pub(super) fn run(args: &LogLevelArgs) -> Result<(), Failure> {
 
     let mut cluster = args.controllers.connect(&args.connect)?;
     let mut levels = BTreeMap::<_, Vec<i32>>::new();
-    for broker in select_brokers(&mut cluster, args.broker)? {
+    let (brokers, down) = select_brokers(&mut cluster, args.broker)?;
+    for broker in brokers {
         if !changes.is_empty() {
             cluster.alter_broker_configs(Scope::Loggers(&broker), &changes)?;
         }
@@ -72,11 +73,11 @@ pub(super) fn run(args: &LogLevelArgs) -> Result<(), Failure> {
         brokers,
     });
     if args.json {
-        return print_json(&rows.collect::<Vec<_>>());
+        return print_json(&rows.collect::<Vec<_>>()).and(require_none_down(&down));
     }
     let mut listing = Listing::new(&["LOGGER", "BROKERS", "LEVEL"].map(Column::Text));
     for row in rows {
         listing.row([row.logger, joined(&row.brokers), row.level]);
     }
-    print_lines(&listing.text())
+    print_lines(&listing.text()).and(require_none_down(&down))
 }

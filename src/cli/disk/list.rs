@@ -9,7 +9,7 @@ use ringmain_protocol::dir_details::FailedMove;
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_tools::output::{print_json, print_line, print_lines};
 
-/// List the data directories of all live brokers, and the moves between them.
+/// List the data directories of all brokers, and the moves between them.
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
     /// Only this broker

@@ -113,12 +113,10 @@ fn select<'a>(
                 });
             }
         }
-        if rows.len() == count {
-            let part = if args.partition.is_some() {
-                "those partitions of "
-            } else {
-                ""
-            };
+        let mut named = args.partition.iter().flat_map(|it| &it.0);
+        let absent = named.find(|it| !offsets.contains_key(&(name.to_owned(), **it)));
+        if rows.len() == count || absent.is_some() {
+            let part = absent.map_or_else(String::new, |it| format!("partition {it} of "));
             return Err(Failure::run(format!(
                 "group `{}` has no committed offsets in {part}`{name}`; `ringmain group describe` shows its offsets",
                 args.group

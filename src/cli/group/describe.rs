@@ -19,9 +19,10 @@ Examples:
   ringmain group describe billing
   ringmain group describe billing --json | jq .lag
 
-Lists all partitions of the topics that the group reads. In a partition without a committed offset,
-every record counts as lag. For a share group, OFFSET is the start offset, LAG leaves out the records
-that are acknowledged above it, and CLIENT is one of the members that read the partition.")]
+Lists all partitions of the topics that the group reads. As in Kafka, LAG counts offsets, and so also
+transaction markers. In a partition without a committed offset, all of them count. For a share group,
+OFFSET is the start offset, LAG leaves out the records that are acknowledged above it, and CLIENT is
+one of the members that read the partition.")]
 pub(super) struct DescribeArgs {
     /// Consumer group ID
     group: String,
@@ -44,7 +45,7 @@ struct DescribedGroup {
     coordinator: String,
     members: usize,
     member_list: Vec<DescribedMember>,
-    /// Records that the group has not read, in all.
+    /// Offsets that the group has not read, in all.
     lag: i64,
     /// The part of `lag` in partitions without a committed offset.
     uncommitted_lag: i64,
@@ -157,7 +158,7 @@ impl DescribedGroup {
             self.name,
             self.state.to_lowercase(),
             counted(self.members as u64, "member"),
-            counted(self.lag.max(0) as u64, "record"),
+            counted(self.lag.max(0) as u64, "offset"),
             self.coordinator
         ));
         let uncommitted = self.partitions.iter().filter(|it| it.offset.is_none());
@@ -165,7 +166,7 @@ impl DescribedGroup {
             text.push_str(&format!(
                 "\nno committed offset in {}: {} counted as unread",
                 counted(count as u64, "partition"),
-                counted(self.uncommitted_lag as u64, "record")
+                counted(self.uncommitted_lag as u64, "offset")
             ));
         }
         if self.unknown_lag_partitions > 0 {

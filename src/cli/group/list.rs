@@ -3,6 +3,7 @@
 use clap::Args;
 use serde::Serialize;
 
+use ringmain_client::groups::KeyType;
 use ringmain_client::lag::{self, LagReader, PartitionLag};
 use ringmain_client::{ClientError, Cluster};
 use ringmain_tools::command::{Column, ConnectArgs, Failure, Listing, tell};
@@ -16,7 +17,7 @@ Examples:
   ringmain group list --json | jq -r '.[] | select(.lag > 1000) | .name'
 
 LAG is the total that `ringmain group describe` shows. A + means that the lag of some partitions is
-unknown.")]
+unknown. The exit code is 1 if groups may be missing, or the lag of one cannot be read.")]
 pub(super) struct ListArgs {
     /// Leave out the lag, which takes several requests per group
     #[arg(long)]
@@ -42,8 +43,8 @@ struct ListedGroup {
 
 pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
-    let mut groups: Vec<ListedGroup> = cluster
-        .groups()?
+    let (groups, missing) = cluster.with_all_coordinators(KeyType::Group, Cluster::groups)?;
+    let mut groups: Vec<ListedGroup> = groups
         .into_iter()
         .map(|group| ListedGroup {
             name: group.name,
@@ -56,12 +57,23 @@ pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
     if !args.no_lag {
         add_lags(&mut cluster, &mut groups);
     }
-    if args.json {
-        return print_json(&groups);
+    let lacks_lag = !args.no_lag && groups.iter().any(|it| it.lag.is_none());
+    match args.json {
+        true => print_json(&groups)?,
+        false if !groups.is_empty() => print_table(args, groups)?,
+        false if missing.is_none() => print_line("there are no consumer groups")?,
+        false => {}
     }
-    if groups.is_empty() {
-        return print_line("there are no consumer groups");
+    match missing {
+        Some(missing) => Err(Failure::run(format!("groups may be missing: {missing}"))),
+        None if lacks_lag => Err(Failure::run(
+            "the lag of some groups is missing; --no-lag lists them without it",
+        )),
+        None => Ok(()),
     }
+}
+
+fn print_table(args: &ListArgs, groups: Vec<ListedGroup>) -> Result<(), Failure> {
     let mut columns = vec![
         Column::Text("GROUP"),
         Column::Text("STATE"),
@@ -81,7 +93,7 @@ pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
     print_lines(&listing.text())
 }
 
-/// A failure is only a warning: the list is useful without lags.
+/// Goes on after a failure: the list is useful without lags.
 fn add_lags(cluster: &mut Cluster, groups: &mut [ListedGroup]) {
     let mut reader = LagReader::default();
     for group in groups {

@@ -1,12 +1,13 @@
 //! `ringmain topic delete-records`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use clap::Args;
 use serde::Serialize;
 
 use ringmain_base::compact::CollectCompact;
-use ringmain_base::text::counted;
+use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::topics::all_of;
 use ringmain_client::{Cluster, TopicInfo};
 use ringmain_tools::command::options::{
@@ -24,9 +25,9 @@ Examples:
   ringmain topic delete-records orders --partition 3 --before 1200
   ringmain topic delete-records orders --before end --yes        # empty the topic
 
-WHERE is end, an offset, -10 (keep the last ten of each partition), or a time such as -1h or
-2026-12-01T10:00, as for `ringmain consume --from`. The record at WHERE is kept. On a terminal, asks
-for confirmation unless --yes is set.")]
+WHERE is end, an offset, -10 (keep the last ten committed records of each partition), or a time such
+as -1h or 2026-12-01T10:00, as for `ringmain consume --from`. The record at WHERE is kept. On a
+terminal, asks for confirmation unless --yes is set.")]
 pub(super) struct DeleteRecordsArgs {
     /// Name of the topic
     topic: String,
@@ -70,19 +71,32 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         )));
     }
     let mut rows = plan(args, &mut cluster, &topic)?;
-    let before: BTreeMap<i32, i64> = rows
-        .iter()
-        .filter(|it| it.count() > 0)
-        .filter_map(|it| Some((it.partition, it.new_start_offset?)))
+    let affected = rows.iter().filter(|it| !it.deleted().is_empty());
+    let offsets: BTreeMap<_, _> = affected
+        .map(|it| (it.partition, it.deleted()))
         .collect_compact();
+    let before: BTreeMap<_, _> = offsets
+        .iter()
+        .map(|(index, it)| (*index, it.end))
+        .collect_compact();
+    let counts = count_records(&mut cluster, &topic, &offsets);
     let (mut result, mut starts) = (Ok(()), BTreeMap::new());
     if !args.dry_run && !before.is_empty() {
-        let question = || format!("Delete {} of topic `{}`?", record_count(&rows), topic.name);
+        let question = || {
+            format!(
+                "Delete {} of topic `{}`?",
+                record_count(&rows, &counts),
+                topic.name
+            )
+        };
         args.connect
             .target(&mut cluster)
             .confirm(args.yes, question, "nothing was deleted")?;
         result = cluster.delete_records(&topic, &before, args.connect.timeout_ms(), &mut starts);
-        for row in rows.iter_mut().filter(|it| it.count() > 0) {
+        for row in rows
+            .iter_mut()
+            .filter(|it| before.contains_key(&it.partition))
+        {
             row.new_start_offset = starts.get(&row.partition).copied();
         }
     }
@@ -90,7 +104,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let printed = match args.json {
         true => print_json(&rows),
         false if result.is_err() && starts.is_empty() => Ok(()),
-        false => print_lines(&text(&rows, args.dry_run)),
+        false => print_lines(&text(&rows, &counts, args.dry_run)),
     };
     result.map_err(Failure::from).and(printed)
 }
@@ -110,7 +124,7 @@ fn plan<'a>(
     let mut affected = ranges.clone();
     affected
         .retain(|_, (start, _)| !matches!(args.before, When::Offset(offset) if offset < *start));
-    let before = offsets_at(cluster, topic, &affected, args.before)?;
+    let before = offsets_at(cluster, topic, &affected, args.before, true)?;
     let rows = ranges.into_iter().map(|(partition, (start, end))| Row {
         topic: &topic.name,
         partition,
@@ -122,21 +136,19 @@ fn plan<'a>(
 }
 
 impl Row<'_> {
-    /// Counts offsets, so it includes transaction markers and gaps from compaction.
-    fn count(&self) -> u64 {
-        let new = self.new_start_offset.unwrap_or(self.old_start_offset);
-        new.saturating_sub(self.old_start_offset).max(0) as u64
+    fn deleted(&self) -> Range<i64> {
+        self.old_start_offset..self.new_start_offset.unwrap_or(self.old_start_offset)
     }
 }
 
-fn record_count(rows: &[Row<'_>]) -> String {
-    counted(
-        rows.iter().map(Row::count).fold(0, u64::saturating_add),
-        "record",
-    )
+fn record_count(rows: &[Row<'_>], counts: &BTreeMap<i32, RecordCount>) -> RecordCount {
+    let affected = rows.iter().filter(|it| !it.deleted().is_empty());
+    affected
+        .filter_map(|it| counts.get(&it.partition).copied())
+        .sum()
 }
 
-fn text(rows: &[Row<'_>], is_dry_run: bool) -> String {
+fn text(rows: &[Row<'_>], counts: &BTreeMap<i32, RecordCount>, is_dry_run: bool) -> String {
     let mut listing = Listing::new(&["PARTITION", "START", "NEW START", "END"].map(Column::Number));
     for row in rows {
         listing.row([
@@ -152,5 +164,5 @@ fn text(rows: &[Row<'_>], is_dry_run: bool) -> String {
     } else {
         "deleted"
     };
-    format!("{}\n{verb} {}", listing.text(), record_count(rows))
+    format!("{}\n{verb} {}", listing.text(), record_count(rows, counts))
 }

@@ -1,6 +1,6 @@
 //! Reads chosen records whole, as the JSON lines of `consume --json`. It gives all of them or fails.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,7 @@ struct Export {
     span: Span,
     /// The offsets that have no line yet.
     wanted: BTreeSet<i64>,
-    lines: Vec<(i64, Vec<u8>)>,
+    lines: Vec<Vec<u8>>,
     is_too_large: bool,
 }
 
@@ -58,7 +58,7 @@ impl Visitor for Export {
                 return false;
             };
             scan.exported_bytes += line.len();
-            self.lines.push((record.offset.0, line));
+            self.lines.push(line);
         }
         true
     }
@@ -73,11 +73,14 @@ fn line_within(record: &PrintedRecord<'_>, bytes_max: usize) -> io::Result<Vec<u
 }
 
 impl Scan<'_> {
-    /// A line for each partition and offset, in their order. One that is repeated counts once. The filter does not apply.
+    /// A line for each partition and offset. One that is repeated counts once. The filter does not apply.
+    ///
+    /// The partitions take turns as in `records`, but each one's lines are in the order of their offsets, so that a copy
+    /// ends with the same value for each key.
     pub fn export(mut self, records: &[(i32, i64)]) -> Result<Vec<u8>, ExportError> {
         let deadline = Instant::now() + EXPORT_TIME_MAX;
         let mut pending = self.plan_export(records)?;
-        let mut lines = BTreeMap::new();
+        let mut lines: BTreeMap<i32, VecDeque<Vec<u8>>> = BTreeMap::new();
         while !pending.is_empty() {
             if Instant::now() >= deadline {
                 return Err(ExportError::TooSlow);
@@ -91,13 +94,15 @@ impl Scan<'_> {
             for export in &mut pending {
                 let partition = export.span.position.partition;
                 let taken = export.lines.drain(..);
-                lines.extend(taken.map(|(offset, line)| ((partition, offset), line)));
+                lines.entry(partition).or_default().extend(taken);
                 self.skip_to_next(export)?;
             }
             pending.retain(|it| !it.wanted.is_empty());
         }
         let mut all = Vec::with_capacity(self.exported_bytes);
-        for line in records.iter().filter_map(|it| lines.remove(it)) {
+        let mut seen = BTreeSet::new();
+        let distinct = records.iter().filter(|it| seen.insert(**it));
+        for line in distinct.filter_map(|(partition, _)| lines.get_mut(partition)?.pop_front()) {
             all.extend_from_slice(&line);
         }
         Ok(all)

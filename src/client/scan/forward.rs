@@ -4,20 +4,30 @@ use std::collections::VecDeque;
 use std::slice;
 use std::time::{Duration, Instant};
 
+use super::page::Rank;
 use super::{PARTITIONS_PER_ROUND_MAX, SCAN_TIME_MAX, Scan, Scanned, Span, Visitor};
 use crate::ClientError;
-use crate::positions::When;
 use ringmain_base::TimestampMs;
 use ringmain_protocol::contents::RecordContents;
 
 /// Fetches that wait would all have to return before any could be used, so the ends are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Where a scan begins in each partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Start,
+    End,
+    Offset(i64),
+    /// In milliseconds.
+    Time(i64),
+}
+
 /// Where a scan continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
     /// Where a partition without an offset begins.
-    pub from: When,
+    pub from: Origin,
     /// The next offset of each partition; `None` until its leader has responded.
     pub offsets: Vec<Option<i64>>,
     /// The index in `offsets` that is read first, so that partitions take turns when a limit ends each scan.
@@ -27,12 +37,12 @@ pub struct Cursor {
 impl Cursor {
     /// Makes the end mean the present one, also for a partition whose leader responds only later.
     pub(super) fn pin_end(&mut self) {
-        if self.from == When::End {
-            self.from = When::Time(TimestampMs::now());
+        if self.from == Origin::End {
+            self.from = Origin::Time(TimestampMs::now().0);
         }
     }
 
-    pub fn new(from: When, partitions: usize) -> Self {
+    pub fn new(from: Origin, partitions: usize) -> Self {
         Self {
             from,
             offsets: vec![None; partitions],
@@ -55,10 +65,13 @@ impl Visitor for Forward {
     fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
         self.timestamp_ms = self.timestamp_ms.max(record.timestamp.0);
         let partition = self.span.position.partition;
-        let rank = (self.timestamp_ms, record.offset.0, partition);
+        let rank = Rank {
+            is_optional: true,
+            order: (self.timestamp_ms, record.offset.0, partition),
+        };
         let is_admitted = scan.page.admits(rank);
-        if is_admitted {
-            scan.offer(rank, partition, record);
+        if is_admitted && let Some(decodings) = scan.examine(rank, record) {
+            scan.page.insert(rank, partition, record, decodings);
         }
         is_admitted
     }
@@ -136,12 +149,10 @@ impl Scan<'_> {
         let mut at_time = Vec::new();
         let is_unresolved =
             |(range, offset): (&Option<_>, &Option<i64>)| range.is_some() && offset.is_none();
-        if let When::Time(time) = cursor.from
+        if let Origin::Time(time) = cursor.from
             && ranges.iter().zip(&cursor.offsets).any(is_unresolved)
         {
-            let found = self
-                .survey
-                .offsets(slice::from_ref(self.topic), time.0, true);
+            let found = self.survey.offsets(slice::from_ref(self.topic), time, true);
             at_time = self.note_gaps(found);
         }
         let mut queue = VecDeque::new();
@@ -150,11 +161,10 @@ impl Scan<'_> {
                 continue;
             };
             let wanted = offset.or_else(|| match cursor.from {
-                When::Start => Some(start),
-                When::End => Some(end),
-                When::Offset(offset) => Some(offset.min(end)),
-                When::Last(count) => Some(end.saturating_sub(count)),
-                When::Time(_) => {
+                Origin::Start => Some(start),
+                Origin::End => Some(end),
+                Origin::Offset(offset) => Some(offset.min(end)),
+                Origin::Time(_) => {
                     let (_, found) = (*at_time.get(place)?)?;
                     Some(if found < 0 { end } else { found.min(end) })
                 }

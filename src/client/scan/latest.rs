@@ -1,18 +1,22 @@
 //! Finds the newest records. A fetch only reads forward, so each partition is read in growing windows from its end.
+//!
+//! Producers choose the timestamps, so these do not say what was written last. A page therefore has the end of each
+//! partition: a guaranteed share of its last records, and as many more as their timestamps earn.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::slice;
 
 use super::page::Rank;
-use super::{Cursor, PARTITIONS_PER_ROUND_MAX, Scan, Scanned, Span, Visitor};
+use super::{Cursor, Origin, PARTITIONS_PER_ROUND_MAX, Scan, Scanned, Span, Visitor};
 use crate::ClientError;
-use crate::positions::When;
 use ringmain_protocol::contents::RecordContents;
 
 /// The time of ListOffsets that finds the record with the highest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 /// With more partitions, their highest timestamps decide which are read at all.
 const UNRANKED_PARTITIONS_MAX: usize = 32;
+/// One part in so many of a page is divided equally among the partitions.
+const GUARANTEED_PART: usize = 3;
 const WINDOW_GROWTH: i64 = 8;
 /// A window that a limit interrupts is discarded, so it should be a small part of a scan.
 const WINDOW_BYTES_MAX: i64 = 8 << 20;
@@ -22,24 +26,24 @@ struct Backward {
     span: Span,
     window_start: i64,
     log_start: i64,
-    /// No unread record is expected to be newer.
+    /// No unread record ranks as newer.
     newest_ms: i64,
-    /// The timestamp of the window's first record.
-    first_ms: Option<i64>,
-    /// False for a single partition, in which the offset alone says what is newer.
-    uses_timestamps: bool,
+    /// The times by which the window's first and latest record rank.
+    window_ms: Option<(i64, i64)>,
+    /// What the finished windows have left of the partition's share.
+    share: usize,
+    /// The window's last matches, at most `share`.
+    guaranteed: VecDeque<Rank>,
     matches: usize,
 }
 
 impl Backward {
     /// The newest record has the lowest rank.
     fn rank(&self, timestamp_ms: i64, offset: i64) -> Rank {
-        let timestamp_ms = if self.uses_timestamps {
-            timestamp_ms
-        } else {
-            0
-        };
-        (!timestamp_ms, !offset, !self.span.position.partition)
+        Rank {
+            is_optional: self.share == 0,
+            order: (!timestamp_ms, !offset, !self.span.position.partition),
+        }
     }
 
     fn best_unread_rank(&self) -> Rank {
@@ -59,7 +63,8 @@ impl Backward {
         self.window_start = self.span.end.saturating_sub(length).max(self.log_start);
         self.span.position.offset = self.window_start;
         self.span.empty_fetches = 0;
-        self.newest_ms = self.first_ms.take().unwrap_or(self.newest_ms);
+        self.newest_ms = self.window_ms.take().map_or(self.newest_ms, |it| it.0);
+        self.share -= std::mem::take(&mut self.guaranteed).len();
         self.span.is_closed = self.span.is_read() || self.matches >= limit;
     }
 }
@@ -78,9 +83,26 @@ impl Visitor for Backward {
     }
 
     fn visit(&mut self, scan: &mut Scan<'_>, record: &RecordContents<'_>) -> bool {
-        self.first_ms.get_or_insert(record.timestamp.0);
-        let rank = self.rank(record.timestamp.0, record.offset.0);
-        self.matches += usize::from(scan.offer(rank, self.span.position.partition, record));
+        // This time never falls as the offset grows, so a partition's records stay in order and have no holes.
+        let time_ms = record.timestamp.0.min(self.newest_ms);
+        let (first_ms, latest_ms) = self.window_ms.unwrap_or((time_ms, time_ms));
+        let time_ms = time_ms.max(latest_ms);
+        self.window_ms = Some((first_ms, time_ms));
+        let rank = self.rank(time_ms, record.offset.0);
+        let Some(decodings) = scan.examine(rank, record) else {
+            return true;
+        };
+        self.matches += 1;
+        if !rank.is_optional {
+            self.guaranteed.push_back(rank);
+        }
+        if self.guaranteed.len() > self.share
+            && let Some(oldest) = self.guaranteed.pop_front()
+        {
+            scan.page.demote(oldest);
+        }
+        let partition = self.span.position.partition;
+        scan.page.insert(rank, partition, record, decodings);
         true
     }
 }
@@ -89,10 +111,11 @@ impl Scan<'_> {
     /// The newest matching records, and a cursor for those that follow.
     pub fn latest(mut self) -> Result<(Scanned, Cursor), ClientError> {
         let ranges = self.ranges();
-        let mut cursor = Cursor::new(When::End, 0);
+        let mut cursor = Cursor::new(Origin::End, 0);
         cursor.pin_end();
         cursor.offsets = ranges.iter().map(|it| it.map(|(_, end)| end)).collect();
         let mut pending = self.last_windows(&ranges);
+        let mut unlisted = BTreeSet::new();
         while !pending.is_empty() && !self.must_stop() {
             pending.sort_by_key(Backward::best_unread_rank);
             let count = pending.len().min(PARTITIONS_PER_ROUND_MAX);
@@ -100,7 +123,13 @@ impl Scan<'_> {
             for visitor in pending.iter_mut().filter(|it| it.span.is_read()) {
                 visitor.step_back(self.page.limit());
             }
-            pending.retain(|it| !it.span.is_closed && self.page.admits(it.best_unread_rank()));
+            pending.retain(|it| {
+                let is_crowded_out = !it.span.is_closed && !self.page.admits(it.best_unread_rank());
+                if is_crowded_out || it.matches > 0 {
+                    unlisted.insert(it.span.position.partition);
+                }
+                !it.span.is_closed && !is_crowded_out
+            });
         }
         // The records of a window that was not read to its end are followed by newer ones that are missing.
         let ends = pending
@@ -112,6 +141,10 @@ impl Scan<'_> {
             .records
             .retain(|it| ends.get(&it.partition).is_none_or(|end| it.offset >= *end));
         scanned.records.reverse();
+        for record in &scanned.records {
+            unlisted.remove(&record.partition);
+        }
+        scanned.unlisted_partitions = unlisted.len();
         Ok((scanned, cursor))
     }
 
@@ -133,6 +166,7 @@ impl Scan<'_> {
                 .map(|(_, it)| it.map_or(-1, |it| it.0));
             newest.extend(timestamps);
         }
+        let share = (self.page.limit() / GUARANTEED_PART / filled.len().max(1)).max(1);
         let windows = filled.iter().map(|&(place, (start, end))| Backward {
             span: self.span(place, end - 1, end),
             window_start: end - 1,
@@ -142,8 +176,9 @@ impl Scan<'_> {
                 .copied()
                 .filter(|it| *it >= 0)
                 .unwrap_or(i64::MAX),
-            first_ms: None,
-            uses_timestamps: filled.len() > 1,
+            window_ms: None,
+            share,
+            guaranteed: VecDeque::new(),
             matches: 0,
         });
         windows.collect()

@@ -14,8 +14,13 @@ const PAGE_BYTES_MAX: usize = 4 << 20;
 /// About what a header takes in a response beside its name and value.
 const HEADER_OVERHEAD_BYTES: usize = 48;
 
-/// Timestamp, offset and partition.
-pub(super) type Rank = (i64, i64, i32);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    /// False for a record within its partition's guaranteed share of the page.
+    pub is_optional: bool,
+    /// Timestamp, offset and partition.
+    pub order: (i64, i64, i32),
+}
 
 /// The first bytes of a key or a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,7 +139,7 @@ impl Page {
         self.cutoff.is_none_or(|cutoff| rank < cutoff)
     }
 
-    /// The page must admit `rank`.
+    /// Does nothing unless the page admits `rank`.
     pub fn insert(
         &mut self,
         rank: Rank,
@@ -142,7 +147,27 @@ impl Page {
         record: &RecordContents<'_>,
         decodings: Decodings,
     ) {
-        let record = ScannedRecord::new(partition, record, decodings);
+        if self.admits(rank) {
+            self.add(rank, ScannedRecord::new(partition, record, decodings));
+        }
+    }
+
+    /// Makes a record optional, if the page has it.
+    pub fn demote(&mut self, rank: Rank) {
+        let Some(record) = self.records.remove(&rank) else {
+            return;
+        };
+        self.bytes -= record.bytes();
+        let rank = Rank {
+            is_optional: true,
+            ..rank
+        };
+        if self.admits(rank) {
+            self.add(rank, record);
+        }
+    }
+
+    fn add(&mut self, rank: Rank, record: ScannedRecord) {
         self.bytes += record.bytes();
         self.records.insert(rank, record);
         while (self.records.len() > self.limit || self.bytes > PAGE_BYTES_MAX)
@@ -165,8 +190,10 @@ impl Page {
         self.dropped.get(&partition).copied()
     }
 
-    /// By rank.
+    /// By [`Rank::order`].
     pub fn into_records(self) -> Vec<ScannedRecord> {
-        self.records.into_values().collect()
+        let mut records = Vec::from_iter(self.records);
+        records.sort_by_key(|(rank, _)| rank.order);
+        records.into_iter().map(|(_, record)| record).collect()
     }
 }

@@ -1,8 +1,9 @@
-//! What the commands and the console check of a new ACL, beyond what brokers do. Errors are messages for the user.
+//! What the commands and the console check of a new ACL, user or quota, beyond what brokers do. Errors are messages for the user.
 
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::{Operation, PatternType, ResourceType, WILDCARD, check_host};
+use ringmain_base::text::shortened;
 
 /// Brokers store any combination, even one that no request is ever checked against.
 pub fn check_operations(resource: ResourceType, operations: &[Operation]) -> Result<(), String> {
@@ -49,18 +50,45 @@ pub fn check_operations(resource: ResourceType, operations: &[Operation]) -> Res
     }
 }
 
-pub fn check_name(name: &str, pattern: PatternType) -> Result<(), String> {
-    let is_wildcard = name == WILDCARD && pattern == PatternType::Literal;
-    match name.ends_with('*') && !is_wildcard {
+/// Brokers compare names exactly, so a rule with a character that nobody sees at either end would not apply to the
+/// name that was meant.
+pub fn check_edges(what: &str, text: &str) -> Result<(), String> {
+    let is_invisible = |it: char| {
+        it.is_whitespace()
+            || it.is_control()
+            || matches!(it, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+    };
+    match text.starts_with(is_invisible) || text.ends_with(is_invisible) {
         true => Err(format!(
-            "the `*` of `{name}` is no wildcard; give '*' alone for all names, or a prefix without it"
+            "{what} {:?} begins or ends with a space or an invisible character; remove it",
+            shortened(text)
         )),
         false => Ok(()),
     }
 }
 
+pub fn check_name(resource: ResourceType, name: &str, pattern: PatternType) -> Result<(), String> {
+    if name == WILDCARD && pattern == PatternType::Literal {
+        return Ok(());
+    }
+    check_edges("the name", name)?;
+    let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    match resource {
+        _ if name.ends_with('*') => Err(format!(
+            "the `*` of `{name}` is no wildcard; give '*' alone for all names, or a prefix without it"
+        )),
+        ResourceType::Topic if !name.chars().all(is_legal) => Err(format!(
+            "no topic can match {:?}; give one name, of letters, digits, dots, underscores and hyphens",
+            shortened(name)
+        )),
+        ResourceType::User if name.contains(':') => parse_new_principal(name).map(drop),
+        _ => Ok(()),
+    }
+}
+
 /// A host name would never match: brokers compare addresses.
 pub fn check_new_host(host: &str) -> Result<(), String> {
+    check_edges("the host", host)?;
     check_host(host)?;
     match host == WILDCARD || host.contains('/') || host.parse::<IpAddr>().is_ok() {
         true => Ok(()),
@@ -79,6 +107,18 @@ pub fn java_form(host: &str) -> String {
     }
 }
 
+pub fn parse_new_principal(text: &str) -> Result<String, String> {
+    let principal = parse_principal(text)?;
+    for (what, part) in ["the principal's type", "the principal's name"]
+        .into_iter()
+        .zip(text.splitn(2, ':'))
+    {
+        check_edges(what, part)?;
+    }
+    Ok(principal)
+}
+
+/// Also takes what [`parse_new_principal`] refuses, so that such ACLs can be found and removed.
 pub fn parse_principal(text: &str) -> Result<String, &'static str> {
     match text.split_once(':') {
         Some((kind, _)) if kind != "User" && kind.eq_ignore_ascii_case("User") => {

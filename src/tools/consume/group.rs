@@ -48,6 +48,14 @@ pub fn read_in_group(
         let joining = || Membership::join_topics(cluster, group, &names, &member_id);
         let membership = printing.interruptibly(joining)?;
         member_id = membership.member_id().to_owned();
+        let is_known = |(name, index): &(String, i32)| {
+            let mut named = topics.iter().filter(|it| it.name == *name);
+            named.all(|it| usize::try_from(*index).is_ok_and(|index| index < it.partitions.len()))
+        };
+        if !membership.partitions.iter().all(is_known) {
+            // The topic got partitions while we joined.
+            continue;
+        }
         printing.set_topics(topics);
         let mut round = Round {
             group,
@@ -113,11 +121,12 @@ fn read_while_stable(
             .filter(|(name, _)| *name == topic.name)
             .map(|(_, partition)| *partition);
         let next = |partition| committed.get(&(topic.name.clone(), partition)).copied();
-        let (known, new): (Vec<i32>, Vec<i32>) = own.partition(|it| next(*it).is_some());
-        let is_new = round.watch.as_ref().is_some_and(|it| it.is_new(topic));
-        let from = args.from.filter(|_| !is_new);
-        let mut stretches = stretches_of(args, from, cluster, topic, &new)?;
-        if from.is_some() {
+        // `--from` does not apply to a partition that was added since, which is read from its start.
+        let is_added = |index| (round.watch.as_ref()).is_some_and(|it| it.is_new(topic, index));
+        let (known, new): (Vec<i32>, Vec<i32>) =
+            own.partition(|it| next(*it).is_some() || is_added(*it));
+        let mut stretches = stretches_of(args, args.from, cluster, topic, &new)?;
+        if args.from.is_some() {
             // The group's place from now on: after a rebalance, `--from end` would be another one.
             let begun = stretches.iter().map(|it| ((index, it.partition), it.next));
             printing.positions.extend(begun);

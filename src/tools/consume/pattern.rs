@@ -1,4 +1,4 @@
-//! `consume --regex --follow`: keeps up with the topics that match.
+//! `consume --follow`: keeps up with the partitions of the topics, and with the topics that match `--regex`.
 //!
 //! When they change, the consumer is replaced by one that starts after the last printed records.
 
@@ -81,8 +81,35 @@ pub fn suggests_deletion(error: &ClientError) -> bool {
     }
 }
 
+#[derive(Clone)]
+pub enum Watched {
+    Matching(TopicPatterns),
+    /// In the order of their names. These may get partitions. If one is deleted, reading it fails.
+    Named(Vec<TopicInfo>),
+}
+
+impl Watched {
+    fn find(&self, cluster: &mut Cluster) -> Result<Vec<TopicInfo>, ClientError> {
+        let named = match self {
+            Self::Matching(patterns) => return patterns.find(cluster),
+            Self::Named(named) => named,
+        };
+        let names: Vec<&str> = named.iter().map(|it| it.name.as_str()).collect();
+        let found = cluster.metadata(Some(&names))?.topics;
+        let current = |first: &TopicInfo| {
+            let gone = || ClientError::NoTopic {
+                name: first.name.clone(),
+                advice: "it was deleted".to_owned(),
+            };
+            let current = find(&found, first).filter(|it| !it.partitions.is_empty());
+            current.cloned().ok_or_else(gone)
+        };
+        named.iter().map(current).collect()
+    }
+}
+
 pub struct TopicWatch {
-    patterns: TopicPatterns,
+    watched: Watched,
     initial: Vec<TopicInfo>,
     pub topics: Vec<TopicInfo>,
     changed_at: Instant,
@@ -93,11 +120,11 @@ pub struct TopicWatch {
 impl TopicWatch {
     pub fn start(
         args: &ConsumeArgs,
-        patterns: TopicPatterns,
+        watched: Watched,
         topics: Vec<TopicInfo>,
     ) -> Result<Self, Failure> {
         let (sender, listings) = sync_channel(0);
-        let (mut cluster, wanted) = (args.connect.connect()?, patterns.clone());
+        let (mut cluster, wanted) = (args.connect.connect()?, watched.clone());
         thread::spawn(move || {
             loop {
                 let started = Instant::now();
@@ -111,7 +138,7 @@ impl TopicWatch {
             }
         });
         Ok(Self {
-            patterns,
+            watched,
             initial: topics.clone(),
             topics,
             changed_at: Instant::now(),
@@ -119,9 +146,10 @@ impl TopicWatch {
         })
     }
 
-    /// Whether the topic was created after the command started.
-    pub fn is_new(&self, topic: &TopicInfo) -> bool {
-        find(&self.initial, topic).is_none()
+    /// Whether the partition was created after the command started.
+    pub fn is_new(&self, topic: &TopicInfo, partition: i32) -> bool {
+        let last = find(&self.initial, topic).and_then(|it| it.partitions.last());
+        last.is_none_or(|it| it.index < partition)
     }
 
     /// Whether [`Self::topics`] has just changed. Cheap enough for every batch.
@@ -133,7 +161,7 @@ impl TopicWatch {
 
     /// Passes a failure on, unless the creation or deletion of a topic may have caused it.
     pub fn excuse(&mut self, cluster: &mut Cluster, error: ReadError) -> Result<(), Failure> {
-        if !error.suggests_deletion {
+        if !error.suggests_deletion || matches!(self.watched, Watched::Named(_)) {
             return Err(error.failure);
         }
         let retry = Retry::new(PROPAGATION_TIME);
@@ -151,12 +179,15 @@ impl TopicWatch {
         cluster: &mut Cluster,
         topics: &[TopicInfo],
     ) -> Result<Vec<bool>, ClientError> {
-        let now = cluster.patiently(|it| self.patterns.find(it))?;
+        let Watched::Matching(patterns) = &self.watched else {
+            return Ok(vec![true; topics.len()]);
+        };
+        let now = cluster.patiently(|it| patterns.find(it))?;
         Ok(topics.iter().map(|it| find(&now, it).is_some()).collect())
     }
 
     fn refresh(&mut self, cluster: &mut Cluster) -> bool {
-        match cluster.patiently(|it| self.patterns.find(it)) {
+        match cluster.patiently(|it| self.watched.find(it)) {
             Ok(topics) if differs(&self.topics, &topics) => {
                 (self.topics, self.changed_at) = (topics, Instant::now());
                 true
@@ -223,8 +254,9 @@ type Positions = BTreeMap<(String, TopicId), BTreeMap<i32, i64>>;
 
 fn resumed(args: &ConsumeArgs, topic: &TopicInfo, positions: &Positions) -> Vec<Stretch> {
     let known = positions.get(&(topic.name.clone(), topic.id));
-    let indexes = topic.partitions.iter().map(|it| it.index);
-    indexes
+    // The watch reports when one of the others gets a leader.
+    let led = topic.partitions.iter().filter(|it| it.leader.is_some());
+    led.map(|it| it.index)
         .filter(|index| (args.partition.as_ref()).is_none_or(|it| it.0.contains(index)))
         .map(|partition| Stretch {
             partition,

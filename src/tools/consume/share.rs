@@ -29,11 +29,19 @@ pub fn read_in_share_group(
     if args.from.is_some() {
         set_missing_offsets(args, group, cluster, &topics)?;
     }
+    let names: Vec<String> = topics.iter().map(|it| it.name.clone()).collect();
     let mut member = ShareMember::new(group, topics);
     let end = work(args, cluster, &mut member, printing);
     let left = member.leave(cluster);
     end?;
     left?;
+    if !printing.has_enough() {
+        // The partitions without a leader were not read.
+        printing.flush()?;
+        for name in &names {
+            cluster.patiently(|it| it.led_topic(name, None))?;
+        }
+    }
     printing.finish(&format!(
         "nothing to do for share group `{group}`; --follow waits for records, and `ringmain group reset-offsets` goes back"
     ))

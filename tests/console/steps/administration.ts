@@ -81,7 +81,7 @@ export const administration: Steps = {
   },
 
   async "a dedicated controller is listed apart, and has no settings to show"(tab) {
-    const controller = { id: 7, address: "controller-7:9093", state: "active", is_controller: false };
+    const controller = { id: 7, address: "controller-7:9093", state: "active", is_up: true, is_controller: false };
     const json = { ...(await tab.api<Overview>("/v1/overview")), dedicated_controllers: [controller] };
     await tab.page.route("**/v1/overview?*", (route) => route.fulfill({ json }));
     await tab.go("/nodes");

@@ -88,6 +88,22 @@ export const exportAndEmpty: Steps = {
     await tab.see(/Nothing was exported. Partition 1 has no committed record at offset 2/);
   },
 
+  async "an export keeps a deleted key deleted, whatever the timestamps are"(tab, cluster) {
+    for (const topic of ["skewed", "restored"]) await cluster.ringmain("topic", "create", topic, "-p", "2");
+    const now = Date.now();
+    const records = [
+      { partition: 0, key: "k", value: "v", timestamp: now },
+      { partition: 0, key: "k", value: null, timestamp: now - 3_600_000 },
+      ...Array.from({ length: 60 }, () => ({ partition: 1, value: "other", timestamp: now + 1 })),
+    ];
+    await produce(cluster, "skewed", records.map((record) => JSON.stringify(record)).join("\n"));
+    await tab.go("/topics/skewed?tab=records");
+    await tab.see(/^50 records, newest first/);
+    await produce(cluster, "restored", await exported(tab));
+    assert.equal(stored(cluster, "restored", 0), stored(cluster, "skewed", 0));
+    for (const topic of ["skewed", "restored"]) await cluster.ringmain("topic", "delete", topic);
+  },
+
   async "a topic is emptied after its name is typed, unless it is only compacted"(tab, cluster) {
     await tab.go("/topics/copy?tab=records");
     await tab.see(/^8 records/);

@@ -71,6 +71,14 @@ export const failures: Steps = {
     await tab.screenshot("overview-restarted");
   },
 
+  async "without a quorum, the dead nodes do not count as up"(tab, cluster) {
+    await tab.go("/");
+    await tab.see(/^3 of 3$/);
+    for (const node of cluster.nodes.slice(1)) node.kill();
+    await tab.see(/^1 of 3$/);
+    await tab.see("Not responding", tab.rows("Nodes").last());
+  },
+
   async "with its own node killed, the page marks its data as stale"(tab, cluster) {
     await tab.go("/cores");
     await tab.see("1 min ago");

@@ -23,7 +23,7 @@ export const groups: Steps = {
     await tab.click("Cancel");
   },
 
-  async "a reset executes exactly what its preview showed"(tab, cluster) {
+  async "a reset refuses an outdated preview, and shows a new one"(tab, cluster) {
     await tab.go("/groups/detail?id=billing");
     await tab.see(/^30$/, tab.rows("Offsets"));
     await tab.click("Reset offsets");
@@ -37,9 +37,21 @@ export const groups: Steps = {
     await tab.dialog.getByRole("checkbox").check();
     await tab.screenshot("reset");
 
-    await produceInvoices(cluster, 5);
+    await produceInvoices(cluster, 3);
     await tab.click("Reset 1 offset");
-    await tab.see(/^5$/, tab.rows("Offsets"));
+    await tab.see("have changed since the preview", tab.dialog);
+    await tab.see("Skips 33");
+    await tab.see("The new offsets are moving");
+    await tab.dialog.getByRole("checkbox").check();
+
+    await cluster.ringmain("group", "reset-offsets", "billing", "--to", "100");
+    await tab.click("Reset 1 offset");
+    await tab.see("Skips 53");
+    await tab.dialog.getByRole("checkbox").check();
+    await tab.click("Reset 1 offset");
+    await tab.see(/^Committed 1 offset/);
+    await produceInvoices(cluster, 2);
+    await tab.see(/^2$/, tab.rows("Offsets"));
     const next = await kcat(cluster, [
       "-C",
       "-t",
@@ -57,7 +69,7 @@ export const groups: Steps = {
       "-f",
       "%o",
     ]);
-    assert.equal(next, "150");
+    assert.equal(next, "153");
   },
 
   async "a share group shows its start offset and lag, and is reset and deleted"(tab, cluster) {

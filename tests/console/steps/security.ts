@@ -61,6 +61,9 @@ export const security: Steps = {
     for (const name of ["Read", "Describe"]) await tab.dialog.getByLabel(name, { exact: true }).check();
     await tab.click("Add");
     await tab.see("User:NAME", tab.dialog);
+    await tab.fill("Principal", "User:carol ");
+    await tab.click("Add");
+    await tab.see("begins or ends with a space", tab.dialog);
     await tab.fill("Principal", "User:carol");
     await tab.screenshot("add-acls");
     await tab.click("Add");

@@ -10,7 +10,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_client::responses::Status;
 use ringmain_client::{Client, ClientError, Cluster};
 use ringmain_security::acl::validation::{
-    check_name, check_new_host, check_operations, java_form, parse_principal,
+    check_name, check_new_host, check_operations, java_form, parse_new_principal,
 };
 use ringmain_security::acl::{Acl, CLUSTER, PatternType, ResourceType};
 
@@ -115,9 +115,9 @@ fn check_sizes(acls: &[Acl]) -> Result<(), ApiError> {
 }
 
 fn check_new(acl: &Acl) -> Result<(), String> {
-    parse_principal(&acl.principal)?;
+    parse_new_principal(&acl.principal)?;
     check_operations(acl.resource, &[acl.operation])?;
-    check_name(&acl.name, acl.pattern)?;
+    check_name(acl.resource, &acl.name, acl.pattern)?;
     if acl.resource == ResourceType::Cluster
         && (acl.name != CLUSTER || acl.pattern != PatternType::Literal)
     {

@@ -12,9 +12,8 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::console::ApiError;
-use ringmain_base::{TimestampMs, TopicId};
-use ringmain_client::positions::When;
-use ringmain_client::scan::Cursor;
+use ringmain_base::TopicId;
+use ringmain_client::scan::{Cursor, Origin};
 
 /// 4,000 characters; proxies commonly refuse URLs of twice that.
 const INLINE_BYTES_MAX: usize = 3_000;
@@ -37,18 +36,19 @@ pub(super) struct TopicCursor {
 struct Encoded {
     topic: [u8; 16],
     partition: Option<i32>,
-    from: Origin,
+    from: EncodedOrigin,
     first: usize,
     /// -1 is none.
     offsets: Vec<i64>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum Origin {
+enum EncodedOrigin {
     Start,
     End,
     Offset(i64),
-    Last(i64),
+    /// Never sent. A cursor outlives an upgrade, so `Time` keeps its number.
+    Reserved,
     Time(i64),
 }
 
@@ -58,11 +58,10 @@ impl TopicCursor {
             topic: self.topic.0.into_bytes(),
             partition: self.partition,
             from: match self.cursor.from {
-                When::Start => Origin::Start,
-                When::End => Origin::End,
-                When::Offset(offset) => Origin::Offset(offset),
-                When::Last(count) => Origin::Last(count),
-                When::Time(time) => Origin::Time(time.0),
+                Origin::Start => EncodedOrigin::Start,
+                Origin::End => EncodedOrigin::End,
+                Origin::Offset(offset) => EncodedOrigin::Offset(offset),
+                Origin::Time(time) => EncodedOrigin::Time(time),
             },
             first: self.cursor.first,
             offsets: self
@@ -88,11 +87,10 @@ impl TopicCursor {
             ApiError::bad_request("`cursor` is not valid; pass that of the last response unchanged")
         })?;
         let from = match encoded.from {
-            Origin::Start => When::Start,
-            Origin::End => When::End,
-            Origin::Offset(offset) => When::Offset(offset),
-            Origin::Last(count) => When::Last(count),
-            Origin::Time(time) => When::Time(TimestampMs(time.max(0))),
+            EncodedOrigin::Start | EncodedOrigin::Reserved => Origin::Start,
+            EncodedOrigin::End => Origin::End,
+            EncodedOrigin::Offset(offset) => Origin::Offset(offset),
+            EncodedOrigin::Time(time) => Origin::Time(time.max(0)),
         };
         let offsets = encoded
             .offsets
@@ -147,7 +145,7 @@ mod tests {
             topic: TopicId(uuid::Uuid::from_u128(7)),
             partition: None,
             cursor: Cursor {
-                from: When::Time(TimestampMs(5)),
+                from: Origin::Time(5),
                 offsets: offsets.collect(),
                 first: 2,
             },

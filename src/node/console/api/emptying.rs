@@ -11,6 +11,7 @@ use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
 use crate::console::{ApiError, Json, Need, Path, Session};
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_base::text::{counted, listed};
+use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::survey::Survey;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
 use ringmain_security::acl::{Operation, ResourceType};
@@ -21,8 +22,10 @@ const NAMED_MAX: usize = 10;
 #[derive(Debug, Serialize)]
 pub(super) struct Emptied {
     name: String,
-    /// Counts offsets, so it includes transaction markers and gaps from compaction.
+    /// Committed records.
     deleted: u64,
+    /// Otherwise `deleted` is an upper bound.
+    is_exact: bool,
 }
 
 pub(super) async fn empty(
@@ -54,7 +57,7 @@ pub(super) async fn empty(
         }
         let outcome = delete_all(cluster, &topic)?;
         match outcome.failure {
-            Some(error) if outcome.deleted == 0 && !outcome.is_uncertain => Err(error),
+            Some(error) if !outcome.has_deleted && !outcome.is_uncertain => Err(error),
             // The audit log must have a partial deletion too, and a possible one.
             _ => Ok((name, outcome)),
         }
@@ -65,17 +68,21 @@ pub(super) async fn empty(
         left,
         failure,
         is_uncertain,
+        ..
     } = outcome;
     let Some(failure) = failure else {
-        return Ok(Json(Emptied { name, deleted }));
+        return Ok(Json(Emptied {
+            name,
+            deleted: deleted.records,
+            is_exact: deleted.is_exact,
+        }));
     };
     let state = match is_uncertain {
-        true => "may be only partly emptied: deleted at least",
+        true => "may be only partly emptied: the leaders have confirmed the deletion of",
         false => "is only partly emptied: deleted",
     };
     let message = format!(
-        "`{name}` {state} {}, but {} may still have records ({}): {}",
-        counted(deleted, "record"),
+        "`{name}` {state} {deleted}, but {} may still have records ({}): {}",
         counted(left.len() as u64, "partition"),
         listed(left.iter().take(NAMED_MAX), left.len()),
         failure.message
@@ -88,7 +95,9 @@ pub(super) async fn empty(
 }
 
 struct Outcome {
-    deleted: u64,
+    deleted: RecordCount,
+    /// Whether a partition's start has moved.
+    has_deleted: bool,
     /// The partitions that are not known to be emptied.
     left: Vec<i32>,
     /// Why one of them is not.
@@ -101,27 +110,24 @@ struct Outcome {
 fn delete_all(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Outcome, ApiError> {
     let found = Survey::new(cluster)?.ranges(slice::from_ref(topic), false);
     let ranges: Vec<_> = found.into_values().flatten().collect();
-    let (mut ends, mut starts) = (BTreeMap::new(), BTreeMap::new());
+    let (mut offsets, mut starts) = (BTreeMap::new(), BTreeMap::new());
     for (partition, range) in &ranges {
-        ends.extend(
-            range
-                .iter()
-                .filter(|it| it.0 < it.1)
-                .map(|it| (*partition, it.1)),
-        );
+        let filled = range.iter().filter(|it| it.0 < it.1);
+        offsets.extend(filled.map(|it| (*partition, it.0..it.1)));
     }
+    let counts = count_records(cluster, topic, &offsets);
+    let ends: BTreeMap<i32, i64> = offsets.iter().map(|(index, it)| (*index, it.end)).collect();
     let result = cluster.delete_records(topic, &ends, CHANGE_TIMEOUT_MS, &mut starts);
     let mut outcome = Outcome {
-        deleted: 0,
+        deleted: starts.keys().filter_map(|it| counts.get(it).copied()).sum(),
+        has_deleted: !starts.is_empty(),
         left: Vec::new(),
         is_uncertain: !ends.is_empty() && result.as_ref().is_err_and(may_have_deleted),
         failure: result.err().map(|it| refusal(&topic.name, it)),
     };
     for (partition, range) in ranges {
         match range {
-            Ok((start, end)) if start == end || starts.contains_key(&partition) => {
-                outcome.deleted = outcome.deleted.saturating_add(end.abs_diff(start));
-            }
+            Ok((start, end)) if start == end || starts.contains_key(&partition) => {}
             Ok(_) => outcome.left.push(partition),
             Err(gap) => {
                 outcome.left.push(partition);

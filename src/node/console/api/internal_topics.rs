@@ -32,7 +32,14 @@ pub(super) fn lacks_transaction_coordinator(session: &Session) -> bool {
 }
 
 fn lacks_leader(session: &Session, name: &str) -> bool {
-    let image = session.state().image();
-    let topic = image.topic(name);
-    topic.is_some_and(|topic| topic.partitions.iter().any(|it| it.leader.0 < 0))
+    let state = session.state();
+    let image = state.image();
+    // A damaged partition of a node that runs alone keeps its leader.
+    let shards = state.metrics().shards();
+    let damaged = Vec::from_iter(shards.iter().flat_map(|it| it.offline_partitions()));
+    let is_damaged = |index: usize| damaged.iter().any(|it| it.0 == format!("{name}-{index}"));
+    image.topic(name).is_some_and(|topic| {
+        let mut leaders = topic.partitions.iter().map(|it| it.leader).enumerate();
+        leaders.any(|(index, it)| it.0 < 0 || (it == state.node_id() && is_damaged(index)))
+    })
 }

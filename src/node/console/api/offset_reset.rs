@@ -27,6 +27,7 @@ pub(super) struct ResetRequest {
     to: To,
     value: Option<i64>,
     offsets: Option<Vec<Object<PartitionOffset>>>,
+    expected: Option<Vec<Object<Expected>>>,
     #[serde(default)]
     execute: bool,
 }
@@ -47,6 +48,16 @@ enum To {
 struct PartitionOffset {
     partition: i32,
     offset: i64,
+}
+
+/// A partition as a preview has shown it.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Expected {
+    partition: i32,
+    current: Option<i64>,
+    /// Without it the target may have moved, as the end of a busy partition does.
+    target: Option<i64>,
 }
 
 impl ResetRequest {
@@ -100,11 +111,28 @@ impl ResetRequest {
         partitions
             .iter()
             .try_for_each(|it| check_partition(topic, *it))?;
-        // A plan would leave it out.
-        let mut leaderless = topic.partitions.iter().filter(|it| it.leader.is_none());
-        match leaderless.find(|it| partitions.binary_search(&it.index).is_ok()) {
-            Some(it) => Err(unavailable(ClientError::no_leader(&topic.name, it.index))),
-            None => Ok(partitions),
+        Ok(partitions)
+    }
+
+    /// Refuses if the partitions or their offsets are not those of `expected`.
+    fn check_preview(&self, resets: &[Reset]) -> Result<(), ApiError> {
+        let Some(expected) = &self.expected else {
+            return Ok(());
+        };
+        let expected = expected.iter().map(|Object(it)| (it.partition, it));
+        let expected: BTreeMap<_, _> = expected.collect_compact();
+        let is_expected = |reset: &Reset| {
+            expected.get(&reset.partition).is_some_and(|it| {
+                it.current == reset.old_offset && it.target.is_none_or(|it| it == reset.new_offset)
+            })
+        };
+        match expected.len() == resets.len() && resets.iter().all(is_expected) {
+            true => Ok(()),
+            false => Err(ApiError::new(
+                StatusCode::CONFLICT,
+                "preview_outdated",
+                "the offsets have changed since the preview, so nothing was reset; check a new preview",
+            )),
         }
     }
 }
@@ -154,6 +182,7 @@ pub(super) async fn reset(
         };
         let resets = offset_reset::plan(cluster, &topic, &partitions, &committed, &target)
             .map_err(explain)?;
+        request.check_preview(&resets)?;
         if request.execute {
             execute(cluster, &group, &resets)?;
         }

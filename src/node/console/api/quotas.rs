@@ -12,7 +12,7 @@ use super::sorting::{Field, Key};
 use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_base::units::parse_bytes;
 use ringmain_client::Cluster;
-use ringmain_client::quotas::Entity;
+use ringmain_client::quotas::{Entity, check_new_entity};
 use ringmain_security::audit::shorten;
 use ringmain_security::quota::{QuotaEntity, QuotaKey, QuotaValue};
 
@@ -93,12 +93,8 @@ pub(super) async fn alter(
         let limit = parse_limit(*key, value).map_err(ApiError::bad_request)?;
         changes.push((key.name(), limit));
     }
-    if changes.iter().any(|it| it.1.is_some())
-        && matches!(entity.get(QuotaEntity::USER), Some(Some(name)) if name.starts_with("User:"))
-    {
-        return Err(ApiError::bad_request(
-            "give the user's name without `User:`",
-        ));
+    if changes.iter().any(|it| it.1.is_some()) {
+        check_new_entity(&entity).map_err(ApiError::bad_request)?;
     }
     let parts = entity.iter().map(|(kind, name)| match name {
         Some(name) => format!("{kind} {}", shorten(name)),

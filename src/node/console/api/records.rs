@@ -12,11 +12,9 @@ use super::paging::{LIMIT_DEFAULT, check_limit};
 use super::{check_partition, check_topic_name, find_topic};
 use crate::console::registry::decoding::PageDecoder;
 use crate::console::{ApiError, Json, Need, Path, Query, Session};
-use ringmain_base::TimestampMs;
 use ringmain_base::schema_ids::SchemaId;
 use ringmain_client::Cluster;
-use ringmain_client::positions::When;
-use ringmain_client::scan::{self, Cursor, Field, Scan, Scanned, ScannedRecord};
+use ringmain_client::scan::{self, Cursor, Field, Origin, Scan, Scanned, ScannedRecord};
 use ringmain_security::acl::{Operation, ResourceType};
 
 const WAIT_MS_MAX: u64 = 5_000;
@@ -37,7 +35,7 @@ pub(super) struct ReadQuery {
 
 enum Start {
     Latest,
-    At(When),
+    At(Origin),
     After(TopicCursor),
 }
 
@@ -45,15 +43,15 @@ impl ReadQuery {
     fn start(&self) -> Result<Start, ApiError> {
         match (self.from.as_deref(), self.from_time_ms, &self.cursor) {
             (None | Some("latest"), None, None) => Ok(Start::Latest),
-            (Some("start"), None, None) => Ok(Start::At(When::Start)),
-            (Some("end"), None, None) => Ok(Start::At(When::End)),
+            (Some("start"), None, None) => Ok(Start::At(Origin::Start)),
+            (Some("end"), None, None) => Ok(Start::At(Origin::End)),
             (Some(offset), None, None) => match offset.parse::<i64>() {
-                Ok(offset @ 0..) => Ok(Start::At(When::Offset(offset))),
+                Ok(offset @ 0..) => Ok(Start::At(Origin::Offset(offset))),
                 _ => Err(ApiError::bad_request(
                     "give start, end, latest or an offset of 0 or more as `from`",
                 )),
             },
-            (None, Some(time @ 0..), None) => Ok(Start::At(When::Time(TimestampMs(time)))),
+            (None, Some(time @ 0..), None) => Ok(Start::At(Origin::Time(time))),
             (None, Some(_), None) => Err(ApiError::bad_request(
                 "give milliseconds since 1970 as `from_time_ms`",
             )),
@@ -85,6 +83,7 @@ pub(super) struct Records {
     scanned: u64,
     at_end: bool,
     limited: bool,
+    unlisted_partitions: usize,
     errors: Vec<PartitionError>,
     decoding_problem: Option<String>,
 }
@@ -190,6 +189,7 @@ impl Records {
             scanned: scanned.scanned,
             at_end: scanned.at_end,
             limited: scanned.is_limited,
+            unlisted_partitions: scanned.unlisted_partitions,
             decoding_problem,
             errors: errors
                 .map(|(partition, message)| PartitionError { partition, message })

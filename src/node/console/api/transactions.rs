@@ -12,7 +12,7 @@ use ringmain_base::TimestampMs;
 use ringmain_client::hanging::{self, HangingTransaction};
 use ringmain_client::survey::Survey;
 use ringmain_client::transactions::OpenWriter;
-use ringmain_client::{ClientError, Cluster, TopicInfo};
+use ringmain_client::{Cluster, TopicInfo};
 use ringmain_security::acl::{Operation, ResourceType};
 
 /// Kafka's default for `transaction.max.timeout.ms`.
@@ -152,13 +152,6 @@ pub(super) async fn abort(
     let abort = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let topic = find_topic(cluster, &name)?;
         check_partition(&topic, partition)?;
-        if topic
-            .partitions
-            .iter()
-            .any(|it| it.index == partition && it.leader.is_none())
-        {
-            return Err(ClientError::no_leader(&name, partition).into());
-        }
         let writer =
             hanging::writer_at(cluster, &topic, partition, start_offset)?.ok_or_else(|| {
                 ApiError::not_found(format!(

@@ -7,9 +7,9 @@ use super::check_text;
 use super::paging::{ListQuery, Page, matcher};
 use super::sorting::{Field, Key};
 use crate::console::{ApiError, Json, Need, Query, Session};
-use ringmain_base::compact::CollectCompact;
 use ringmain_client::users::Credentials;
 use ringmain_client::{ClientError, Cluster};
+use ringmain_security::acl::validation::check_edges;
 use ringmain_security::audit::shorten;
 use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
 
@@ -82,32 +82,21 @@ impl Password {
         }
     }
 
-    /// Sets it for the chosen mechanism, else for those that the user has, else for all.
-    fn set(self, cluster: &mut Cluster, mut stored: Credentials) -> Result<Json<User>, ApiError> {
-        let is_wanted = |it: &ScramMechanism| match self.mechanism {
-            Some(only) => only == *it,
-            None => stored.is_empty() || stored.contains_key(it),
-        };
-        let iterations = |it| {
-            let before = stored.get(&it).copied();
-            self.iterations.or(before).unwrap_or(*ITERATIONS.start())
-        };
-        let wanted: Credentials = (ScramMechanism::ALL.into_iter())
-            .filter(is_wanted)
-            .map(|it| (it, iterations(it)))
-            .collect_compact();
-        for (done, (&mechanism, &iterations)) in wanted.iter().enumerate() {
-            cluster
-                .with_failover(|it| {
-                    it.home()
-                        .set_credential(&self.name, mechanism, &self.password, iterations)
-                })
-                .map_err(|error| partly(error, done))?;
-        }
-        stored.extend(wanted);
-        cluster
-            .await_brokers(|it| Ok(it.users(Some(&self.name))?.get(&self.name) == Some(&stored)));
-        Ok(Json(User::new(self.name, stored)))
+    fn set(self, cluster: &mut Cluster, stored: &Credentials) -> Result<Json<User>, ApiError> {
+        let set = cluster.set_password(
+            &self.name,
+            &self.password,
+            stored,
+            self.mechanism,
+            self.iterations,
+        );
+        let credentials = set.map_err(|failure| {
+            let consequence = failure.consequence();
+            let mut error = ApiError::from(failure.source);
+            error.message += &consequence;
+            error
+        })?;
+        Ok(Json(User::new(self.name, credentials)))
     }
 }
 
@@ -116,6 +105,7 @@ pub(super) async fn create(
     Json(body): Json<Password>,
 ) -> Result<Json<User>, ApiError> {
     body.check()?;
+    check_edges("the name", &body.name).map_err(ApiError::bad_request)?;
     if body.name.starts_with("User:") {
         return Err(ApiError::bad_request(
             "give the user's name without `User:`",
@@ -127,7 +117,7 @@ pub(super) async fn create(
             let message = "the user exists already; change its password, or choose another name";
             return Err(ApiError::new(StatusCode::CONFLICT, "user_exists", message));
         }
-        body.set(cluster, Credentials::new())
+        body.set(cluster, &Credentials::new())
     };
     session.kafka(need, create).await
 }
@@ -143,7 +133,7 @@ pub(super) async fn update(
     ));
     let update = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let stored = find(cluster, &body.name)?.ok_or_else(no_user)?;
-        body.set(cluster, stored)
+        body.set(cluster, &stored)
     };
     session.kafka(need, update).await
 }

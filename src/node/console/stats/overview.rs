@@ -53,6 +53,8 @@ struct ControllerSummary {
     id: i32,
     address: String,
     state: BrokerState,
+    /// `None` without an active controller, since only that can record that a node is down.
+    is_up: Option<bool>,
     is_controller: bool,
 }
 
@@ -61,7 +63,10 @@ struct NodeSummary {
     id: i32,
     address: String,
     rack: Option<String>,
+    /// As the controller has last recorded it. Without a quorum, a dead node stays active.
     state: BrokerState,
+    /// Whether it has responded, and is not fenced.
+    is_up: bool,
     is_controller: bool,
     leaders: usize,
     replicas: usize,
@@ -154,6 +159,7 @@ fn controllers(cluster: &ClusterStatus) -> Vec<ControllerSummary> {
             id: it.id,
             address: it.address.clone(),
             state: it.state,
+            is_up: (cluster.quorum.controller).map(|_| it.state != BrokerState::Fenced),
             is_controller: cluster.quorum.controller == Some(it.id),
         });
     summaries.collect()
@@ -188,6 +194,7 @@ fn nodes(image: &MetadataImage, cluster: &ClusterStatus, reports: &Reports) -> V
             address: status.address.clone(),
             rack: broker.rack.clone(),
             state: status.state,
+            is_up: status.state != BrokerState::Fenced && matches!(report, Some(Ok(_))),
             is_controller: cluster.quorum.controller == Some(status.id),
             leaders,
             replicas,

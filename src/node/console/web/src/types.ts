@@ -51,7 +51,10 @@ export interface NodeSummary {
   id: number;
   address: string;
   rack: string | null;
+  /** As the controller has last recorded it. Without a quorum, a dead node stays active. */
   state: "active" | "shutting_down" | "fenced";
+  /** Whether it has responded, and is not fenced. */
+  is_up: boolean;
   is_controller: boolean;
   leaders: number;
   replicas: number;
@@ -78,6 +81,8 @@ export interface ControllerSummary {
   id: number;
   address: string;
   state: "active" | "fenced";
+  /** Null without an active controller. */
+  is_up: boolean | null;
   is_controller: boolean;
 }
 
@@ -292,7 +297,7 @@ export interface KafkaRecord {
  * POST to records/export with {topic_id?, records: {partition, offset}[]} answers those records as JSON lines.
  */
 export interface Records {
-  /** Oldest first. */
+  /** Each partition's in the order of their offsets, merged by timestamp. */
   records: KafkaRecord[];
   /** Continues after what was scanned. */
   cursor: string;
@@ -300,6 +305,8 @@ export interface Records {
   at_end: boolean;
   /** The time or byte limit ended the scan. With `from=latest`, older matches may be missing. */
   limited: boolean;
+  /** With `from=latest`: partitions that may have matches, but for which `limit` leaves no room. */
+  unlisted_partitions: number;
   /** Partitions that could not be read. */
   errors: { partition: number; message: string }[];
   /** Why records that may have a schema were not decoded, so that the filter saw only their bytes. */
@@ -352,8 +359,9 @@ export interface ResetRequest {
   to: "earliest" | "latest" | "offset" | "time" | "shift" | "offsets";
   /** The offset, the time or the shift. */
   value?: number;
-  /** For `offsets`: executes exactly what a preview showed. */
   offsets?: { partition: number; offset: Offset }[];
+  /** What a preview showed. If that has changed, the response is 409 with `preview_outdated`. */
+  expected?: { partition: number; current: Offset | null; target?: Offset }[];
   execute: boolean;
 }
 

@@ -22,7 +22,7 @@ function Summary({ group: { state, protocol, coordinator, members, offsets } }: 
   const lags = offsets.map(({ lag }) => lag);
   const known = lags.filter((lag) => lag !== null).length;
   const isShare = protocol === "share";
-  const unit = isShare ? "Unfinished records" : "Records";
+  const unit = isShare ? "Unfinished records" : "Offsets behind";
   return (
     <Stats>
       <Stat label="Lag" note={known < lags.length ? `In ${count(known)} of ${plural(lags.length, "partition")}` : unit}>

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { send } from "../../lib/api";
+import { asApiError, send } from "../../lib/api";
 import { plural, timeInput } from "../../lib/format";
 import { groupApi } from "../../lib/url";
 import type { Group, Reset, ResetRequest } from "../../types";
@@ -29,8 +29,17 @@ const TARGETS: [Target, string][] = [
 const VALUE_FIELDS: Partial<Record<Target, { label: string; type: string; min?: number; placeholder?: string }>> = {
   time: { label: "Time", type: "datetime-local" },
   offset: { label: "Offset", type: "number", min: 0 },
-  shift: { label: "Records", type: "number", placeholder: "Negative goes back" },
+  shift: { label: "Offsets", type: "number", placeholder: "Negative goes back" },
 };
+
+interface Preview {
+  form: Form;
+  rows: Reset["partitions"];
+  /** The targets have moved since an earlier preview, as the end of a busy topic does. They may then move again. */
+  isMoving: boolean;
+}
+
+const targets = (rows: Reset["partitions"]) => rows.map(({ target }) => target).join();
 
 function previewRequest({ topic, partitions, to, value }: Form): ResetRequest {
   return {
@@ -45,7 +54,7 @@ function previewRequest({ topic, partitions, to, value }: Form): ResetRequest {
 export function ResetOffsets({ group, onChange, onClose }: { group: Group; onChange(): void; onClose(): void }) {
   const [topics] = useState(() => [...new Set(group.offsets.map(({ topic }) => topic))]);
   const [form, setForm] = useState<Form>({ topic: topics[0] ?? "", partitions: "", to: "earliest", value: "" });
-  const [preview, setPreview] = useState<{ form: Form; rows: Reset["partitions"] }>();
+  const [preview, setPreview] = useState<Preview>();
   // Any edit, even while the preview loads, makes it void.
   const rows = preview?.form === form ? preview.rows : undefined;
   // Without this step, a double click on Preview would execute the reset.
@@ -54,14 +63,26 @@ export function ResetOffsets({ group, onChange, onClose }: { group: Group; onCha
   const edit = (part: Partial<Form>) => setForm({ ...form, ...part });
   const reset = (request: ResetRequest) => send<Reset>("POST", groupApi(group.id, "/reset"), request);
 
+  async function loadPreview() {
+    setConfirmed(false);
+    const { partitions } = await reset(previewRequest(form));
+    setPreview({ form, rows: partitions, isMoving: rows !== undefined && targets(rows) !== targets(partitions) });
+  }
+
   async function submit() {
-    if (!rows) {
-      setConfirmed(false);
-      return setPreview({ form, rows: (await reset(previewRequest(form))).partitions });
+    if (!rows) return loadPreview();
+    const expected = rows.map(({ partition, current, target }) => ({
+      partition,
+      current,
+      target: preview?.isMoving ? undefined : target,
+    }));
+    try {
+      await reset({ ...previewRequest(form), expected, execute: true });
+    } catch (error) {
+      if (asApiError(error).code === "preview_outdated") await loadPreview();
+      throw error;
     }
-    const offsets = rows.map(({ partition, target }) => ({ partition, offset: target }));
-    await reset({ topic: form.topic, to: "offsets", offsets, execute: true });
-    toast(`${isShare ? "Set" : "Committed"} ${plural(offsets.length, "offset")} for the group`);
+    toast(`${isShare ? "Set" : "Committed"} ${plural(rows.length, "offset")} for the group`);
     onChange();
     onClose();
   }
@@ -113,6 +134,11 @@ export function ResetOffsets({ group, onChange, onClose }: { group: Group; onCha
         </Notice>
       )}
       {rows && <ResetPreview rows={rows} />}
+      {rows && preview?.isMoving && (
+        <Notice tone="warning">
+          The new offsets are moving. The reset will use those of the moment at which you confirm it.
+        </Notice>
+      )}
       {rows && !active && (
         <Checkbox
           label={isShare ? "Start here, and forget all later acknowledgements" : "Commit these offsets for the group"}

@@ -1,4 +1,4 @@
-import { count, UNKNOWN } from "../../lib/format";
+import { count, plural, UNKNOWN } from "../../lib/format";
 import type { Reset } from "../../types";
 import { type Column, partitionKey, Table } from "../../ui/Table";
 
@@ -7,7 +7,9 @@ type Row = Reset["partitions"][number];
 function effect({ current, target }: Row): string {
   if (current === null) return UNKNOWN;
   if (current === target) return "No change";
-  return target > current ? `Skips ${count(target - current)}` : `Rereads ${count(current - target)}`;
+  return target > current
+    ? `Skips ${plural(target - current, "offset")}`
+    : `Rereads ${plural(current - target, "offset")}`;
 }
 
 const COLUMNS: Column<Row>[] = [

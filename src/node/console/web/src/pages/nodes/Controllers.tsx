@@ -5,10 +5,12 @@ import { Card } from "../../ui/Card";
 import { type Column, Table } from "../../ui/Table";
 import { Name } from "../../ui/Text";
 
-export function ControllerState({ node: { state, is_controller } }: { node: ControllerSummary }) {
+export function ControllerState({ node: { is_up, is_controller } }: { node: ControllerSummary }) {
   return (
     <>
-      {state === "active" ? <Badge tone="good">Active</Badge> : <Badge tone="critical">Down</Badge>}
+      {is_up === true && <Badge tone="good">Active</Badge>}
+      {is_up === false && <Badge tone="critical">Down</Badge>}
+      {is_up === null && <Badge tone="warning">Unknown</Badge>}
       {is_controller && <Badge>Controller</Badge>}
     </>
   );

@@ -10,8 +10,8 @@ import { Name } from "../../ui/Text";
 
 function State({ node }: { node: NodeSummary }) {
   if (node.state === "fenced") return <Badge tone="critical">Fenced</Badge>;
-  if (node.state === "shutting_down") return <Badge tone="warning">Shutting down</Badge>;
-  return node.stats ? <Badge tone="good">Active</Badge> : <Badge tone="warning">Not reporting</Badge>;
+  if (!node.is_up) return <Badge tone="critical">Not responding</Badge>;
+  return node.state === "active" ? <Badge tone="good">Active</Badge> : <Badge tone="warning">Shutting down</Badge>;
 }
 
 export function NodeState({ node }: { node: NodeSummary }) {

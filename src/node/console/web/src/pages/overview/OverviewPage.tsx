@@ -25,19 +25,15 @@ function Summary({
 }) {
   const [tone, title] = HEALTH[health];
   const all = [...nodes, ...dedicated_controllers];
-  const up = all.filter((node) => node.state !== "fenced").length;
+  const up = all.filter((node) => node.is_up).length;
+  const unknown = all.filter((node) => node.is_up === null).length;
+  const cores = nodes.reduce((cores, node) => cores + (node.stats?.cores ?? 0), 0);
   return (
     <Stats>
       <Stat label="Health" note={problems.length > 0 ? plural(problems.length, "problem") : "No problems"}>
         <span class={`health ${tone}`}>{title}</span>
       </Stat>
-      <Stat
-        label="Nodes up"
-        note={plural(
-          nodes.reduce((cores, node) => cores + (node.stats?.cores ?? 0), 0),
-          "core",
-        )}
-      >
+      <Stat label="Nodes up" note={unknown > 0 ? `${plural(unknown, "controller")} unknown` : plural(cores, "core")}>
         {up} of {all.length}
       </Stat>
       <Stat label="Topics, with internal" note={plural(partitions, "partition")}>

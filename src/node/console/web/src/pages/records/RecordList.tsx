@@ -13,13 +13,18 @@ import type { RecordQuery } from "./query";
 import { RecordTable } from "./RecordTable";
 import { useRecords } from "./useRecords";
 
-function summary({ records, scanned, limited, at_end }: Records, query: RecordQuery, follow: boolean): string {
+function summary(
+  { records, scanned, limited, at_end, unlisted_partitions }: Records,
+  query: RecordQuery,
+  follow: boolean,
+): string {
   const newestFirst = query.from === "latest";
   const facts = [
     `${plural(records.length, "record")}, ${newestFirst ? "newest" : "oldest"} first`,
     query.filter && `${count(scanned)} scanned`,
     follow && (at_end ? "following" : "following, behind the end"),
     !follow && newestFirst && limited && "older records were not scanned; read from the start or a time to reach them",
+    unlisted_partitions > 0 && `no room for ${plural(unlisted_partitions, "partition")}; select one to read it`,
     !newestFirst && at_end && "end reached",
   ];
   return facts.filter(Boolean).join(" · ");
@@ -33,7 +38,7 @@ interface Props {
 }
 
 export function RecordList({ topic, query, follow, format }: Props) {
-  const feed = useRecords(query, follow);
+  const feed = useRecords(query, topic.partitions.total, follow);
   const saving = useSubmit(() => exportRecords(topic, feed.data?.records ?? []));
   const newestFirst = query.from === "latest";
   return (

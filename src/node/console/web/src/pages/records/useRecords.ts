@@ -23,16 +23,24 @@ function append(old: Records, next: Records, kept: number): Records {
   return { ...next, records: [...old.records, ...next.records].slice(-kept), scanned: old.scanned + next.scanned };
 }
 
-async function read(query: RecordQuery, old: Records | undefined, follow: boolean, signal: AbortSignal) {
+async function read(
+  query: RecordQuery,
+  partitions: number,
+  old: Records | undefined,
+  follow: boolean,
+  signal: AbortSignal,
+) {
   const { topic, partition, filter } = query;
-  const limit = follow ? FOLLOW_PAGE : PAGE;
+  // The newest records include the last one of each partition.
+  const needed = query.from === "latest" && partition === null ? Math.min(partitions, KEPT) : 0;
+  const limit = Math.max(follow ? FOLLOW_PAGE : PAGE, needed);
   const request = (params: Params) =>
     get<Records>(url(`${topicApi(topic)}/records`, { partition, filter, limit, ...params }), signal);
   if (!old) return request(start(query));
   const next = await request({ cursor: old.cursor, wait_ms: follow ? FOLLOW_WAIT_MS : null });
   // A busy topic would leave the cursor ever further behind. With a filter, skipping could miss a match.
   if (follow && !filter && !next.at_end && next.records.length > 0) return request({ from: "latest" });
-  return append(old, next, follow ? FOLLOW_PAGE : KEPT);
+  return append(old, next, follow ? limit : KEPT);
 }
 
 export interface RecordFeed extends Resource<Records> {
@@ -41,7 +49,7 @@ export interface RecordFeed extends Resource<Records> {
 }
 
 /** Reads the first page of a query, then further ones on request or while following. One component serves one query. */
-export function useRecords(initial: RecordQuery, follow: boolean): RecordFeed {
+export function useRecords(initial: RecordQuery, partitions: number, follow: boolean): RecordFeed {
   const [query] = useState(initial);
   const [state, setState] = useState<{ data?: Records; receivedAt?: number; error?: ApiError }>({});
   const [wanted, setWanted] = useState(1);
@@ -57,7 +65,7 @@ export function useRecords(initial: RecordQuery, follow: boolean): RecordFeed {
       do {
         let delay = FOLLOW_PAUSE_MS;
         try {
-          const data = await read(query, last.current, follow, signal);
+          const data = await read(query, partitions, last.current, follow, signal);
           if (signal.aborted) return;
           last.current = data;
           setState({ data, receivedAt: Date.now() });
@@ -74,7 +82,7 @@ export function useRecords(initial: RecordQuery, follow: boolean): RecordFeed {
       } while (follow && !signal.aborted);
     })();
     return () => controller.abort();
-  }, [query, follow, busy, wanted]);
+  }, [query, partitions, follow, busy, wanted]);
 
   const more = () => setWanted(wanted + 1);
   function reload() {

@@ -12,12 +12,15 @@ import { Code, Name } from "../../ui/Text";
 import { toast } from "../../ui/Toasts";
 import { type Change, List, useList } from "./List";
 
-/** Creates a user, or changes the password of `user`. */
+const MECHANISMS = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
+
+/** Creates a user, or changes the password of `user` for all its mechanisms. */
 function SetPassword({ user, onChange, onClose }: Change & { user?: User }) {
   const [name, setName] = useState(user?.name ?? "");
   const [password, setPassword] = useState("");
   const [repeated, setRepeated] = useState("");
   const [mechanism, setMechanism] = useState("");
+  const absent = MECHANISMS.filter((name) => !user?.credentials.some(({ mechanism }) => mechanism === name));
 
   async function save() {
     if (password !== repeated) throw new Error("The passwords differ.");
@@ -44,16 +47,17 @@ function SetPassword({ user, onChange, onClose }: Change & { user?: User }) {
       )}
       <Input label="Password" {...secret} value={password} onValue={setPassword} />
       <Input label="Repeat the password" {...secret} value={repeated} onValue={setRepeated} />
-      <Select
-        label="Mechanism"
-        value={mechanism}
-        onValue={setMechanism}
-        options={[
-          ["", user ? "Those that the user has" : "Both"],
-          ["SCRAM-SHA-256", "SCRAM-SHA-256"],
-          ["SCRAM-SHA-512", "SCRAM-SHA-512"],
-        ]}
-      />
+      {absent.length > 0 && (
+        <Select
+          label="Mechanism"
+          value={mechanism}
+          onValue={setMechanism}
+          options={[
+            ["", user ? "The one that the user has" : "Both"],
+            ...absent.map((name): [string, string] => [name, user ? `That one, and ${name}` : name]),
+          ]}
+        />
+      )}
       {!isSecureContext && <Notice tone="warning">Without TLS, the password crosses the network unencrypted.</Notice>}
     </FormDialog>
   );
@@ -89,8 +93,7 @@ export function Users() {
   });
   const columns: Column<User>[] = [
     { title: "User", kind: "wide", sort: "name", cell: ({ name }) => <Name value={name} /> },
-    mechanism("SCRAM-SHA-256"),
-    mechanism("SCRAM-SHA-512"),
+    ...MECHANISMS.map(mechanism),
     {
       title: "Actions",
       kind: "action",

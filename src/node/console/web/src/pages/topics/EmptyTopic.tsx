@@ -11,8 +11,15 @@ export function EmptyTopic({ name, onChange, onClose }: { name: string; onChange
 
   async function empty() {
     // A failure may have deleted some records too.
-    const { deleted } = await send<{ deleted: number }>("DELETE", `${topicApi(name)}/records`).finally(onChange);
-    toast(deleted > 0 ? `Deleted ${plural(deleted, "record")} of ${name}` : `${name} was already empty`);
+    const { deleted, is_exact } = await send<{ deleted: number; is_exact: boolean }>(
+      "DELETE",
+      `${topicApi(name)}/records`,
+    ).finally(onChange);
+    toast(
+      deleted > 0
+        ? `Deleted ${is_exact ? "" : "up to "}${plural(deleted, "record")} of ${name}`
+        : `${name} was already empty`,
+    );
     onClose();
   }
 
