@@ -7,6 +7,7 @@ pub mod ids;
 pub mod io_class;
 pub mod limits;
 pub mod log;
+pub mod memory;
 pub mod object;
 pub mod placement;
 pub mod schema_ids;

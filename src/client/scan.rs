@@ -26,6 +26,7 @@ use super::topics::EARLIEST_LOCAL;
 use super::{ClientError, Cluster, TopicInfo};
 use decoding::Decodings;
 use page::{Page, Rank};
+use ringmain_base::memory::{Reservation, Shortage, Unlimited};
 use ringmain_protocol::batch::BatchHeader;
 use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 
@@ -41,6 +42,9 @@ const SCAN_BYTES_MAX: usize = 64 << 20;
 const ROUNDS_MAX: usize = 256;
 /// A batch that expands to more is skipped.
 const DECOMPRESSED_BYTES_MAX: u64 = 32 << 20;
+/// A batch that expands to more reserves memory, in steps of this factor.
+const UNRESERVED_BYTES_MAX: u64 = 2 << 20;
+const RESERVATION_GROWTH: u64 = 2;
 const PARTITIONS_PER_ROUND_MAX: usize = 1024;
 /// A partition's share of a fetch starts within these bounds, and grows while it is too small.
 const FIRST_FETCH_BYTES: (i32, i32) = (8 << 10, 256 << 10);
@@ -69,6 +73,9 @@ pub struct Scan<'a> {
     topic: &'a TopicInfo,
     filter: Option<Finder<'a>>,
     decoder: Option<&'a mut dyn Decode>,
+    memory: &'a dyn Reservation,
+    /// What a batch may expand to without more memory.
+    batch_bytes_max: u64,
     page: Page,
     budget: Budget,
     scanned: u64,
@@ -136,6 +143,8 @@ impl<'a> Scan<'a> {
             topic,
             filter: (!filter.is_empty()).then(|| Finder::new(filter)),
             decoder: None,
+            memory: &Unlimited,
+            batch_bytes_max: UNRESERVED_BYTES_MAX,
             page: Page::new(limit),
             budget: Budget {
                 deadline: Instant::now() + SCAN_TIME_MAX,
@@ -148,6 +157,17 @@ impl<'a> Scan<'a> {
             errors: BTreeMap::new(),
             local_starts: None,
         })
+    }
+
+    /// For large batches and for an export.
+    pub fn reserve_from(&mut self, memory: &'a dyn Reservation) {
+        self.memory = memory;
+    }
+
+    /// An export's lines are joined in the end.
+    fn reserve(&self, batch_bytes: u64, exported_bytes: usize) -> Result<(), Shortage> {
+        let batch_bytes = (batch_bytes - UNRESERVED_BYTES_MAX) as usize;
+        self.memory.ensure(batch_bytes + 2 * exported_bytes)
     }
 
     /// Whether only a tiered topic's object store has the position.
@@ -344,7 +364,18 @@ impl<'a> Scan<'a> {
         batch: &[u8],
     ) -> Result<(), ContentsError> {
         BatchHeader::parse_checked(batch)?;
-        let contents = BatchContents::of_sound(batch, DECOMPRESSED_BYTES_MAX)?;
+        let contents = loop {
+            let larger = self.batch_bytes_max * RESERVATION_GROWTH;
+            match BatchContents::of_sound(batch, self.batch_bytes_max) {
+                Err(ContentsError::TooLarge(_))
+                    if larger <= DECOMPRESSED_BYTES_MAX
+                        && self.reserve(larger, self.exported_bytes).is_ok() =>
+                {
+                    self.batch_bytes_max = larger;
+                }
+                contents => break contents?,
+            }
+        };
         self.budget.bytes += contents.records_bytes().saturating_sub(batch.len());
         let wanted = visitor.span().position.offset..visitor.span().end;
         for record in contents.records() {

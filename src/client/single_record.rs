@@ -1,5 +1,6 @@
 //! Writes one record and waits for all in-sync replicas, without a producer id or a thread.
 
+use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ApiKey, ProduceRequest};
 
@@ -25,9 +26,24 @@ impl Cluster {
         let partition = choose_partition(topic, record);
         let mut batch = BatchBuilder::new(record.timestamp);
         batch.push(record.timestamp, record.key, record.value, record.headers);
+        let batch = batch.build(Compression::None);
+        Ok((
+            partition,
+            self.produce_batch(topic, partition, batch, timeout_ms)?,
+        ))
+    }
+
+    /// Returns the batch's first offset. It is sent once too.
+    pub fn produce_batch(
+        &mut self,
+        topic: &TopicInfo,
+        partition: i32,
+        batch: Bytes,
+        timeout_ms: i32,
+    ) -> Result<i64, ClientError> {
         let data = PartitionProduceData::default()
             .with_index(partition)
-            .with_records(Some(batch.build(Compression::None)));
+            .with_records(Some(batch));
         let data = TopicProduceData::default()
             .with_name(topic_name(&topic.name))
             .with_partition_data(vec![data]);
@@ -39,7 +55,7 @@ impl Cluster {
         // This request can be repeated until a new leader is ready.
         self.offsets(topic, &[partition], EARLIEST, false)?;
         let topic = self.topic(&topic.name)?;
-        Ok((partition, self.send_to_leader(&topic, partition, &request)?))
+        self.send_to_leader(&topic, partition, &request)
     }
 
     fn send_to_leader(

@@ -48,7 +48,11 @@ pub fn describe_topic(
 ) -> Vec<DescribedSetting> {
     let defaults = TopicDefaults::from_broker(broker);
     // Tools that copy a description to Kafka, or to an earlier release, must not meet Confluent's names.
-    let is_hidden = |name| table::is_internal(name) || schema_registry::is_topic_setting(name);
+    let is_hidden = |name| {
+        table::is_internal(name)
+            || schema_registry::is_topic_setting(name)
+            || name == schema_registry::USED_IDS
+    };
     table::topic_settings()
         .filter(|setting| is_wanted(setting.name, names))
         .filter(|setting| !is_hidden(setting.name) || overrides.contains_key(setting.name))

@@ -1,10 +1,11 @@
 //! Divides `ringmain.memory.bytes` among the shards and their budgets.
 //!
 //! ```text
-//!   the whole    [ a quarter: not budgeted ][ process ][ shard 0 ][ shard 1 ] ...
+//!   the whole    [ a quarter: not budgeted ][ process ][ schema registry ][ shard 0 ][ shard 1 ] ...
 //!   one shard    [ fixed ][ budgets that are set ][ the others, all shrunk by one factor ]
 //! ```
 //! The quarter is for what has no budget: partitions, connections, metadata, socket buffers and the allocator's slack.
+//! HTTP requests may hold half of it.
 //! A budget that differs between cores counts with its mean, so what one core gains, the defaults of all give up.
 
 use super::broker::BrokerConfig;
@@ -59,7 +60,45 @@ pub struct InternalBudgets {
     pub unsent_replies: usize,
 }
 
+/// What the console, admin HTTP and the schema registry may hold, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HttpBudgets {
+    /// Bodies, responses, and the work between them.
+    pub requests: usize,
+    /// The buffers of one listener's connections.
+    pub connections: usize,
+    /// The registry takes no schema beyond it.
+    pub schemas: usize,
+    /// The registry stops reading a topic that others have filled beyond it.
+    pub loaded_schemas: usize,
+}
+
+impl HttpBudgets {
+    /// `memory_bytes` is `None` where it is not known.
+    pub fn new(memory_bytes: Option<u64>, has_registry: bool) -> Self {
+        let memory = memory_bytes.unwrap_or(8192 * MIB);
+        let (parsing, schemas) = registry_bytes(memory);
+        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        Self {
+            requests: size(memory / 8 + if has_registry { parsing } else { 0 }),
+            connections: size(memory / 32),
+            schemas: size(schemas),
+            loaded_schemas: size(memory / 2),
+        }
+    }
+}
+
+/// For parsing, which may take a hundred times a schema's size, and for the stored schemas.
+fn registry_bytes(memory_bytes: u64) -> (u64, u64) {
+    let part = (memory_bytes / 4).min(128 * MIB);
+    (part, part.max(memory_bytes / 16))
+}
+
 impl BrokerConfig {
+    pub fn http_budgets(&self) -> HttpBudgets {
+        HttpBudgets::new(self.memory_bytes(), self.schema_registry().is_some())
+    }
+
     /// `None` until the broker's startup has resolved the default.
     #[doc(hidden)]
     pub fn memory_bytes(&self) -> Option<u64> {
@@ -86,11 +125,12 @@ impl BrokerConfig {
         let configured = configured_bytes(&self.settings, shards);
         let internal = (INTERNAL_BYTES as f64 * self.internal_factor(shards)) as u64;
         let budgets = configured.saturating_add(internal);
+        let given_up = registry_share_bytes(&self.settings, memory, shards);
         let has_grown = configured > configured_bytes(&before.settings, shards);
-        (has_grown && budgets > share_bytes(memory, shards)).then(|| {
+        (has_grown && budgets > share_bytes(&self.settings, memory, shards)).then(|| {
             format!(
                 "with these budgets the broker may need {} MiB of memory, and it has {} MiB (`{MEMORY}`)",
-                whole_bytes(budgets, shards).div_ceil(MIB),
+                whole_bytes(budgets.saturating_add(given_up), shards).div_ceil(MIB),
                 memory / MIB
             )
         })
@@ -99,7 +139,8 @@ impl BrokerConfig {
     fn internal_factor(&self, shards: usize) -> f64 {
         let settings = BrokerSettings::from_static(self.settings.static_entries.clone());
         let left = self.memory_bytes().map_or(u64::MAX, |memory| {
-            share_bytes(memory, shards).saturating_sub(configured_bytes(&settings, shards))
+            share_bytes(&settings, memory, shards)
+                .saturating_sub(configured_bytes(&settings, shards))
         });
         (left as f64 / INTERNAL_BYTES as f64).clamp(INTERNAL_FACTOR_MIN, 1.0)
     }
@@ -148,7 +189,7 @@ fn ample_bytes(settings: &BrokerSettings, shards: usize) -> u64 {
 
 /// Values for the budgets that are not set and whose defaults do not fit.
 pub fn shrunk_defaults(settings: &BrokerSettings, memory_bytes: u64, shards: usize) -> Entries {
-    let share = share_bytes(memory_bytes, shards);
+    let share = share_bytes(settings, memory_bytes, shards);
     let with_factor = |factor: f64| {
         let mut shrunk = settings.clone();
         let mut set = |name: &str, bytes: u64| {
@@ -204,11 +245,25 @@ fn for_shards(memory_bytes: u64) -> u64 {
 }
 
 /// For all budgets of one shard.
-fn share_bytes(memory_bytes: u64, shards: usize) -> u64 {
+fn share_bytes(settings: &BrokerSettings, memory_bytes: u64, shards: usize) -> u64 {
+    gross_share_bytes(memory_bytes, shards) - registry_share_bytes(settings, memory_bytes, shards)
+}
+
+/// What each shard gives up to a schema registry. It keeps its minimum.
+fn registry_share_bytes(settings: &BrokerSettings, memory_bytes: u64, shards: usize) -> u64 {
+    let (parsing, schemas) = registry_bytes(memory_bytes);
+    let spare = gross_share_bytes(memory_bytes, shards).saturating_sub(SHARD_BUDGET_BYTES_MIN);
+    match super::schema_registry::is_set(settings) {
+        true => ((parsing + schemas) / shards.max(1) as u64).min(spare),
+        false => 0,
+    }
+}
+
+fn gross_share_bytes(memory_bytes: u64, shards: usize) -> u64 {
     (for_shards(memory_bytes) / shards.max(1) as u64).saturating_sub(SHARD_BYTES)
 }
 
-/// The inverse of [`share_bytes`].
+/// The inverse of [`gross_share_bytes`].
 fn whole_bytes(share_bytes: u64, shards: usize) -> u64 {
     let shards = share_bytes
         .saturating_add(SHARD_BYTES)

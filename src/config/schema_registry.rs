@@ -10,6 +10,10 @@ use super::{cluster, listeners};
 use ringmain_base::schema_ids::{SchemaValidation, SubjectStrategy};
 
 pub const LISTEN: &str = "ringmain.schema.registry.listen";
+/// A broker with a registry sets it among its own dynamic settings.
+pub const RUNNING: &str = "ringmain.schema.registry.running";
+/// A setting of the registry's topic. It is metadata, so it outlasts a loss of the topic's records.
+pub const USED_IDS: &str = "ringmain.schema.ids.used";
 pub const SECURITY_LISTENER: &str = "ringmain.schema.registry.security.listener";
 pub const CONSOLE_URL: &str = "ringmain.console.schema.registry.url";
 const CONSOLE_USER_INFO: &str = "ringmain.console.schema.registry.basic.auth.user.info";

@@ -26,6 +26,7 @@ mod initial_topics;
 mod lifecycle;
 mod listeners;
 mod log_dirs;
+mod own_flags;
 mod quorum_clients;
 mod security;
 mod settings;
@@ -289,6 +290,7 @@ impl Node {
         let started = self.schema_registry.map(|socket| {
             SchemaRegistry::start(RegistrySetup {
                 socket,
+                hosts: admin::known_hosts(&config, advertised),
                 config: Arc::clone(&config),
                 state: state.clone(),
                 security: Arc::clone(&self.security),

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::listeners::Listeners;
 use super::log_dirs::{Forgetter, HeldDirs, Joined, exit_if_fatal, report_cordons, watch};
+use super::own_flags::OwnFlag;
 use super::registry::SchemaRegistry;
 use super::settings::{InForce, update_connection_limits};
 use super::{NodeError, clean_stop, delegation_tokens, initial_topics, security};
@@ -351,6 +352,15 @@ impl Service<'_> {
             self.quorum.wait_for(|it| it.is_ready.then_some(())).await;
             security::store_initial_users(self.security, &self.quorum.control).await;
             if let Some(config) = self.state.config().filter(BrokerConfig::has_broker_role) {
+                let has_registry = config.schema_registry().is_some();
+                let flag = OwnFlag {
+                    name: ringmain_config::schema_registry::RUNNING,
+                    holds: Arc::new(move |_| has_registry),
+                    state: self.state.clone(),
+                    control: self.quorum.control.clone(),
+                };
+                flag.publish().await;
+                spawn(flag.keep_published());
                 initial_topics::create(&config, &self.quorum.control).await;
             }
         };

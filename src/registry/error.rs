@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
+use ringmain_base::memory::Shortage;
 use ringmain_base::text::{shortened, shortened_to};
 use ringmain_schema::SchemaError;
 
@@ -75,5 +76,14 @@ impl RegistryError {
 impl From<SchemaError> for RegistryError {
     fn from(error: SchemaError) -> Self {
         Self::invalid_schema(error)
+    }
+}
+
+impl From<Shortage> for RegistryError {
+    fn from(shortage: Shortage) -> Self {
+        match shortage {
+            Shortage::Busy => Self::new(503, format!("The registry is busy: {shortage}")),
+            Shortage::TooLarge => Self::new(413, format!("Too large: {shortage}")),
+        }
     }
 }

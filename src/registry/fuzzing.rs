@@ -3,6 +3,7 @@
 use crate::api::{self, Request, Unrestricted};
 use crate::record::{Author, Record};
 use crate::state::{Applied, State, Stored};
+use ringmain_base::memory::Unlimited;
 
 #[derive(Default)]
 pub struct Machine {
@@ -32,7 +33,7 @@ impl Machine {
                 .iter()
                 .for_each(|it| assert!(self.apply(it), "{it:?}"));
         }
-        let Ok(outcome) = api::respond(&self.state, request, &Unrestricted) else {
+        let Ok(outcome) = api::respond(&self.state, request, &Unrestricted, &Unlimited) else {
             return false;
         };
         outcome

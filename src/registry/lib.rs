@@ -2,11 +2,12 @@
 //!
 //! Reading order: the vocabulary (`subject`, `content`, `contract`, `settings`), the topic's format (`record`), what a
 //! replay of it gives (`state`), the routes ([`api`]), and then [`service`], which alone has threads and clocks.
-//! [`client`] talks to this registry or any other.
+//! [`archive`] copies the state to another cluster. [`client`] talks to this registry or any other.
 //!
 //! Deliberately absent: the HTTP server and log-ins, which are the node's; running rules; exporters and encryption keys.
 
 pub mod api;
+pub mod archive;
 pub mod client;
 mod content;
 mod contract;

@@ -62,6 +62,8 @@ pub(crate) enum Key {
     ClearSubject(String),
     /// An id of this context that is deleted and must not get another schema.
     Retired(String, i32),
+    /// The ids that a context without any must skip, since lost records may have given them out.
+    SkippedIds,
     /// The record at this offset, which contradicted an earlier one. It is kept for people.
     Conflict(i64),
     /// `NOOP`, or a type that means nothing here.
@@ -76,6 +78,8 @@ struct KeyFields {
     version: Option<i32>,
     context: Option<String>,
     retired_id: Option<i32>,
+    #[serde(default)]
+    skips_ids: bool,
     seq: Option<i64>,
 }
 
@@ -92,6 +96,7 @@ impl Key {
             ("DELETE_SUBJECT", _) => Self::DeleteSubject(subject),
             ("CLEAR_SUBJECT", _) => Self::ClearSubject(subject),
             ("NOOP", Some(id)) => Self::Retired(fields.context?, id),
+            ("NOOP", None) if fields.skips_ids => Self::SkippedIds,
             _ => Self::Other,
         };
         Some((key, fields.seq))
@@ -125,6 +130,7 @@ impl Key {
                 );
                 ("NOOP", rest)
             }
+            Self::SkippedIds => ("NOOP", r#""magic":0,"skipsIds":true"#.to_owned()),
             Self::Conflict(offset) => ("NOOP", format!(r#""magic":0,"conflictAt":{offset}"#)),
             Self::Other => ("NOOP", of_subject("")),
         };
@@ -203,6 +209,10 @@ impl Record {
     pub fn retired(context: &str, id: i32, guid: Option<Uuid>) -> Self {
         let value = json!({"guid": guid.map(|it| it.to_string())});
         Self::new(&Key::Retired(context.to_owned(), id), &value)
+    }
+
+    pub fn skipped_ids(count: i32) -> Self {
+        Self::new(&Key::SkippedIds, &json!({"count": count}))
     }
 
     pub fn raw(key: Vec<u8>, value: Option<Vec<u8>>) -> Self {

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::api::{self, Outcome, Request, Unrestricted};
 use crate::record::{Author, Key, Record};
 use crate::service::replica::{Findings, Replica, batch_of};
+use ringmain_base::memory::Unlimited;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_protocol::batch::assign;
 use ringmain_protocol::contents::BatchContents;
@@ -123,7 +124,7 @@ impl World {
         let mut late = Vec::new();
         for _ in 0..self.random.random_range(0..30) {
             let request = self.request();
-            let outcome = api::respond(&self.reference.state, &request, &Unrestricted);
+            let outcome = api::respond(&self.reference.state, &request, &Unrestricted, &Unlimited);
             late.extend(
                 outcome
                     .into_iter()
@@ -160,7 +161,7 @@ impl World {
         } = &mut self.nodes[node];
         let outcome = match serving.state.repairs() {
             records if records.is_empty() || self.flaw == Some(Flaw::OneSpelling) => {
-                api::respond(&serving.state, request, &Unrestricted).ok()
+                api::respond(&serving.state, request, &Unrestricted, &Unlimited).ok()
             }
             records => Some(Outcome {
                 records,
@@ -325,6 +326,7 @@ fn describe(replica: &Replica) -> Vec<String> {
             &replica.state,
             &Request::new("GET", &target, ""),
             &Unrestricted,
+            &Unlimited,
         )
     };
     targets

@@ -230,6 +230,7 @@ impl Linked {
             broker.update_cut_off(&replica);
             self.seal(&broker, &replica).await;
             let rules = MirrorRules {
+                keeps_records: false,
                 first_copy: self.mirror().skipping.first_copy_of(self.key.partition),
                 ..MirrorRules::default()
             };

@@ -1,5 +1,8 @@
 //! The schema registry on three nodes.
 
+mod ids;
+mod memory;
+
 use std::collections::HashMap;
 use std::thread;
 
@@ -240,22 +243,60 @@ fn another_registry_is_named_and_takes_no_id() {
 }
 
 #[test]
-fn a_topic_that_is_not_compacted_is_refused_and_a_deleted_one_is_forgotten() {
-    let cluster = start(Cluster::configure(1, None, SINGLE));
-    let registry = cluster[1].registry();
+fn a_topic_from_before_the_registry_becomes_compacted() {
+    let mut cluster = Cluster::configure(1, None, SINGLE);
+    cluster.revive();
     cluster.run("topic create _schemas -p 1");
+    cluster[1].stop();
+    let cluster = start(cluster);
+    assert_eq!(cluster[1].registry().register("s", &schema("a")), 1);
+    let described = cluster.run("topic describe _schemas");
+    assert!(described.contains("cleanup.policy=compact"), "{described}");
+}
+
+#[test]
+fn a_topic_with_several_partitions_is_refused_and_status_says_so() {
+    let mut cluster = Cluster::configure(1, None, SINGLE);
+    cluster.revive();
+    cluster.run("topic create _schemas -p 2");
+    cluster[1].stop();
+    let cluster = start(cluster);
+    assert_eq!(
+        code(cluster[1].registry().try_register("s", &schema("a"))),
+        42205
+    );
+    let status = format!(
+        "cluster status --admin {}",
+        cluster[1].setting("ringmain.admin.listener")
+    );
+    wait_until("the warning", || {
+        let warning = "WARNING: schema registry of node 1: `_schemas` has 2 partitions";
+        cluster.run(&status).contains(warning)
+    });
+}
+
+#[test]
+fn a_request_for_an_unknown_host_name_is_refused() {
+    let settings = [
+        SINGLE,
+        &[("ringmain.console.allowed.hosts", "schemas.example")],
+    ]
+    .concat();
+    let cluster = start(Cluster::configure(1, None, &settings));
+    let mut registry = cluster[1].registry();
+    for host in ["localhost:8081", "schemas.example"] {
+        registry.host = Some(host);
+        assert_eq!(registry.get("/subjects"), Ok(json!([])));
+    }
+    registry.host = Some("other.example:8081");
     let refusal = registry.try_register("s", &schema("a")).unwrap_err();
-    let advice = refusal["message"]
-        .as_str()
-        .unwrap()
-        .split('`')
-        .find_map(|it| it.strip_prefix("ringmain "));
-    cluster.run(advice.unwrap());
-    assert_eq!(registry.register("s", &schema("a")), 1);
-    cluster.run("topic delete _schemas --yes");
-    assert_eq!(registry.get("/subjects"), Ok(json!([])));
-    assert_eq!(code(registry.get("/schemas/ids/1")), 40403);
-    cluster[1].wait_log(&["`_schemas` was deleted"]);
+    assert_eq!(refusal["error_code"], 403);
+    assert!(
+        refusal
+            .to_string()
+            .contains("ringmain.console.allowed.hosts")
+    );
+    assert_eq!(code(registry.get("/subjects")), 403);
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod absences;
 mod copies;
 mod pace;
 mod restrictions;
+mod schemas;
 
 use std::fs;
 use std::process::Command;

@@ -169,6 +169,9 @@ def check_schema_registry() -> None:
     )
     settings = {"ringmain.schema.registry.listen=:8081", "ringmain.schema.registry.security.listener=CLIENT"}
     assert settings <= set(on["ConfigMap", NAME]["data"]["broker.properties"].splitlines())
+    named = render({"schemaRegistry": {"enabled": True}, "config": {"ringmain.console.allowed.hosts": "own"}})
+    properties = named["ConfigMap", NAME]["data"]["broker.properties"]
+    assert f"ringmain.console.allowed.hosts=own,{NAME},{NAME}." in properties, properties
     (container,) = on["StatefulSet", NAME]["spec"]["template"]["spec"]["containers"]
     assert {"name": "registry", "containerPort": 8081} in container["ports"]
     assert {"name": "registry", "port": 8081, "targetPort": "registry"} in on["Service", NAME]["spec"][

@@ -123,6 +123,8 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
             ));
         }
     }
+    let shortfalls = replication.iter().flat_map(|it| &it.short_internal_topics);
+    found.extend(shortfalls.map(|it| Problem::short_internal_topic(it, &commands)));
     found
 }
 
@@ -173,7 +175,11 @@ fn is_new(report: &Report, problem: &Reported) -> bool {
     let node = problem.node_id;
     let is_of_other_node = node != report.node.as_ref().map(|it| it.node_id);
     match &*problem.kind {
-        "no_controller" | "node_down" | "zookeeper_ignored" | missing_records::KIND => false,
+        "no_controller"
+        | "node_down"
+        | "zookeeper_ignored"
+        | "short_internal_topic"
+        | missing_records::KIND => false,
         // Metadata leaves out the topics that the user may not describe. The console counts them.
         "leaderless_partitions" => report.offline_partitions.is_empty(),
         "under_min_isr_partitions" => split_at_min_isr(report).0.is_empty(),

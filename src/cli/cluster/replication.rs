@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use ringmain_client::ClusterInfo;
+use ringmain_cluster::controller::internal_topics::Shortfall;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_services::admin::can_stop::StopCheck;
 use ringmain_services::admin::cluster::{
@@ -19,6 +20,7 @@ pub(super) struct Replication {
     pub cordoned_brokers: Vec<i32>,
     pub under_min_isr_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
+    pub short_internal_topics: Vec<Shortfall>,
     pub replica_lag: Vec<FollowerLag>,
     pub stop_checks: Vec<StopCheck>,
 }
@@ -32,6 +34,7 @@ impl Replication {
             cordoned_brokers: status.cordoned_brokers,
             under_min_isr_partitions: status.under_min_isr_partitions,
             single_copy_topics: status.single_copy_topics,
+            short_internal_topics: status.short_internal_topics,
             replica_lag: status.replica_lag,
             stop_checks,
         }
@@ -56,6 +59,8 @@ impl Replication {
         let is_voter = |broker: &BrokerStatus| self.quorum.voters.contains(&broker.id);
         let controllers = self.dedicated_controllers.iter();
         let fenced = controllers.filter(|it| it.state == BrokerState::Fenced);
-        self.quorum.controller.is_none() || fenced.chain(&self.fenced_brokers).any(is_voter)
+        self.quorum.controller.is_none()
+            || !self.short_internal_topics.is_empty()
+            || fenced.chain(&self.fenced_brokers).any(is_voter)
     }
 }

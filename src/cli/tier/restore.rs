@@ -17,7 +17,7 @@ use ringmain_tools::output::{print_json, print_lines};
 /// Bring back a topic, or all of a cluster, from the object store alone.
 ///
 /// Run it against a cluster that has the former one's ringmain.tier.url. The topics get their configs, their
-/// uploaded records and their groups' offsets. Records that were not uploaded are lost. Nothing is copied, and
+/// uploaded records, their groups' offsets and the registry's schemas. Records that were not uploaded are lost. Nothing is copied, and
 /// none of the former cluster's objects is deleted before `ringmain tier adopt`. Running it again does what is left.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -41,6 +41,9 @@ pub(super) struct RestoreArgs {
     /// Replicas of each partition [default: as before, or as many as there are brokers]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
+    /// Leave the registry's schemas out, for records that have no schema ids
+    #[arg(long)]
+    without_schemas: bool,
     /// Show what would be restored and what is lost, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -62,6 +65,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         new_name: args.new_name.clone(),
         replication_factor: args.replication_factor,
         dry_run: args.dry_run,
+        without_schemas: args.without_schemas,
     };
     let mut report: RestoreReport = admin
         .post("/v1/tier/restore", &request, node.long_timeout())
@@ -161,6 +165,16 @@ fn text(report: &RestoreReport, is_dry_run: bool) -> String {
         report.acls_and_quotas,
         report.group_configs
     ));
+    if let Some(schemas) = &report.schemas {
+        let missing = match schemas.is_complete {
+            true => "",
+            false => "; others are missing, so import them under their former ids",
+        };
+        notes.push(format!(
+            "schema versions: {}{missing}; new schemas get ids above that cluster's",
+            schemas.versions
+        ));
+    }
     notes.extend(report.notes.iter().map(|it| printable(it)));
     notes.extend(
         report

@@ -3,8 +3,11 @@
 use crate::Failure;
 use crate::reassign::snapshot::Snapshot;
 use crate::reassign::{MoveArgs, execute, planner};
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
+use ringmain_cluster::controller::internal_topics::SCHEMAS_REPLICAS;
+use ringmain_config::schema_registry::RUNNING;
 
 pub(super) fn change(
     cluster: &mut Cluster,
@@ -21,7 +24,7 @@ pub(super) fn change(
     cluster.with_failover(|it| it.topic(topic))?;
     let plan = planner::set_replication_factor(&snapshot.layout, topic, factor).map_err(refuse)?;
     if plan.values().any(|it| it.original.len() > factor)
-        && let Some(reason) = why_not_lower(cluster, topic, factor)?
+        && let Some(reason) = why_not_lower(cluster, &snapshot, topic, factor)?
     {
         return Err(refuse(reason));
     }
@@ -30,6 +33,7 @@ pub(super) fn change(
 
 fn why_not_lower(
     cluster: &mut Cluster,
+    snapshot: &Snapshot,
     topic: &str,
     factor: usize,
 ) -> Result<Option<String>, Failure> {
@@ -44,6 +48,19 @@ fn why_not_lower(
     {
         return Ok(Some(format!(
             "the controller would raise it to {configured} again; first lower `{setting}` on all nodes"
+        )));
+    }
+    let brokers = snapshot.layout.nodes.values();
+    let wanted = brokers
+        .filter(|it| !it.is_cordoned)
+        .count()
+        .min(SCHEMAS_REPLICAS);
+    if topic == SCHEMAS_TOPIC
+        && factor < wanted
+        && (cluster.broker_setting(RUNNING)?).is_some_and(|it| it.value.as_deref() == Some("true"))
+    {
+        return Ok(Some(format!(
+            "the controller would raise it to {wanted} again; first cordon the brokers that are to leave"
         )));
     }
     let minimum = cluster.with_failover(|it| {

@@ -9,6 +9,7 @@ use bytes::BufMut;
 use super::{SCAN_TIME_MAX, Scan, Span, Visitor};
 use crate::ClientError;
 use crate::record_json::PrintedRecord;
+use ringmain_base::memory::Shortage;
 use ringmain_protocol::contents::RecordContents;
 
 const EXPORT_TIME_MAX: Duration = Duration::from_secs(20);
@@ -33,6 +34,8 @@ pub enum ExportError {
         "the records were not read within {EXPORT_TIME_MAX:?}; export fewer, or use `ringmain consume --json`"
     )]
     TooSlow,
+    #[error(transparent)]
+    Memory(#[from] Shortage),
 }
 
 /// One partition's part of an export.
@@ -41,7 +44,7 @@ struct Export {
     /// The offsets that have no line yet.
     wanted: BTreeSet<i64>,
     lines: Vec<Vec<u8>>,
-    is_too_large: bool,
+    failure: Option<ExportError>,
 }
 
 impl Visitor for Export {
@@ -54,10 +57,14 @@ impl Visitor for Export {
             let printed =
                 PrintedRecord::new(&scan.topic.name, self.span.position.partition, record);
             let Ok(line) = line_within(&printed, EXPORT_BYTES_MAX - scan.exported_bytes) else {
-                self.is_too_large = true;
+                self.failure = Some(ExportError::TooLarge);
                 return false;
             };
             scan.exported_bytes += line.len();
+            if let Err(shortage) = scan.reserve(scan.batch_bytes_max, scan.exported_bytes) {
+                self.failure = Some(shortage.into());
+                return false;
+            }
             self.lines.push(line);
         }
         true
@@ -88,8 +95,8 @@ impl Scan<'_> {
             // The limits of a page apply to each round.
             (self.budget.bytes, self.budget.deadline) = (0, Instant::now() + SCAN_TIME_MAX);
             self.round(&mut pending)?;
-            if pending.iter().any(|it| it.is_too_large) {
-                return Err(ExportError::TooLarge);
+            if let Some(failure) = pending.iter_mut().find_map(|it| it.failure.take()) {
+                return Err(failure);
             }
             for export in &mut pending {
                 let partition = export.span.position.partition;
@@ -122,7 +129,7 @@ impl Scan<'_> {
                 span: self.span(place, offset, offset),
                 wanted: BTreeSet::new(),
                 lines: Vec::new(),
-                is_too_large: false,
+                failure: None,
             });
             export.wanted.insert(offset);
             export.span.position.offset = export.span.position.offset.min(offset);

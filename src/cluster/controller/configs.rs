@@ -13,7 +13,7 @@ use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
 use super::links::following::is_local_setting;
-use super::{ControllerContext, Decision, Reply, duplicates};
+use super::{ControllerContext, Decision, Reply, duplicates, schemas};
 
 /// Whose settings.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,9 +110,11 @@ fn alter(
                 ControllerErrorKind::UnknownTopicOrPartition
                     .with(format!("The topic '{name}' does not exist."))
             })?;
-            let Some(overrides) = edited(&topic.overrides)? else {
+            let asked = (change.edit.0)(&topic.overrides)?;
+            let overrides = schemas::protected_configs(image, name, &topic.overrides, asked)?;
+            if overrides == topic.overrides {
                 return Ok(None);
-            };
+            }
             if image.links().unpromoted(topic.id).is_some() {
                 check_mirror_change(&topic.overrides, &overrides)?;
             }

@@ -1,4 +1,7 @@
-//! The coordinators' topics are created with the replicas that are possible then. They get the rest when brokers join.
+//! The topics of the coordinators and of the schema registry are created with the replicas that are possible then. They
+//! get the rest, and their `min.insync.replicas`, when brokers join.
+
+use serde::{Deserialize, Serialize};
 
 use super::assign::Placer;
 use super::draft::{Drafts, PartitionDraft};
@@ -7,11 +10,13 @@ use crate::entries::MetadataEntry;
 use crate::image::{MIN_IN_SYNC, MetadataImage, NO_LEADER, Overrides, TopicImage};
 use crate::records::MetadataRecord;
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_config::BrokerConfig;
 use ringmain_config::cluster::InternalTopics;
 
 /// The settings of internal topics may be smaller than `segment.bytes` of a topic.
 const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+pub const SCHEMAS_REPLICAS: usize = 3;
 
 pub fn offsets_configs(config: &BrokerConfig) -> Overrides {
     compacted(config.groups.offsets_topic_segment_bytes, &[])
@@ -41,15 +46,60 @@ pub(super) fn overrides(configs: &[(&str, &str)]) -> Overrides {
     configs.iter().map(owned).collect_compact()
 }
 
+/// A majority, so that changes go on while one of two replicas is down.
+pub(super) fn schemas_min_in_sync(replicas: usize) -> usize {
+    replicas.min(SCHEMAS_REPLICAS).div_ceil(2)
+}
+
+/// What an internal topic should have, given enough brokers.
+struct Goal<'a> {
+    topic: &'a TopicImage,
+    replicas: usize,
+    /// For a number of replicas.
+    min_in_sync: Box<dyn Fn(usize) -> usize>,
+}
+
+fn goals(image: &MetadataImage, wanted: InternalTopics) -> impl Iterator<Item = Goal<'_>> {
+    let goal = |name, replicas, min_in_sync: Box<dyn Fn(usize) -> usize>| {
+        Some(Goal {
+            topic: image.topic(name)?,
+            replicas,
+            min_in_sync,
+        })
+    };
+    let of_transactions = move |replicas: usize| {
+        let replicas = replicas.min(wanted.transactions_replicas);
+        wanted.transactions_min_in_sync.min(replicas)
+    };
+    let goals = [
+        // As in Kafka, it has the cluster's `min.insync.replicas`.
+        goal(OFFSETS_TOPIC_NAME, wanted.offsets_replicas, Box::new(|_| 1)),
+        goal(
+            TRANSACTIONS_TOPIC_NAME,
+            wanted.transactions_replicas,
+            Box::new(of_transactions),
+        ),
+        goal(
+            SCHEMAS_TOPIC,
+            SCHEMAS_REPLICAS,
+            Box::new(schemas_min_in_sync),
+        )
+        .filter(|_| image.has_schema_registry()),
+    ];
+    goals.into_iter().flatten()
+}
+
 /// The reassignments to start, and all entries for them.
 pub(super) fn grow(image: &MetadataImage, wanted: InternalTopics) -> (Vec<MetadataEntry>, Drafts) {
     let (mut entries, mut drafts) = (Vec::new(), Drafts::default());
-    if let Some(topic) = image.topic(OFFSETS_TOPIC_NAME) {
-        add_replicas(image, topic, wanted.offsets_replicas, &mut drafts);
-    }
-    if let Some(topic) = image.topic(TRANSACTIONS_TOPIC_NAME) {
-        let replicas = add_replicas(image, topic, wanted.transactions_replicas, &mut drafts);
-        let min_in_sync = wanted.transactions_min_in_sync.min(replicas);
+    for goal in goals(image, wanted) {
+        let topic = goal.topic;
+        let mut replicas = add_replicas(image, topic, goal.replicas, &mut drafts);
+        // An operator's lower value stays until the topic grows again.
+        if !topic.overrides.contains_key(MIN_IN_SYNC) {
+            replicas = replicas.max(image.target_replication_factor(topic));
+        }
+        let min_in_sync = (goal.min_in_sync)(replicas);
         // For each partition it takes effect when its reassignment completes.
         if min_in_sync > image.min_in_sync_of(topic, replicas) {
             let mut overrides = topic.overrides.clone();
@@ -66,7 +116,7 @@ pub(super) fn grow(image: &MetadataImage, wanted: InternalTopics) -> (Vec<Metada
     (entries, drafts)
 }
 
-/// Returns the size of the largest new target, or 0.
+/// Returns the size of the largest target of the partitions that gain replicas, by an operator's reassignment too, or 0.
 fn add_replicas(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -79,10 +129,15 @@ fn add_replicas(
     let wanted = wanted.min(available.count());
     let (mut placer, mut largest) = (None, 0);
     for (key, partition) in topic.keys().zip(&topic.partitions) {
-        if partition.replicas.len() >= wanted
-            || partition.leader == NO_LEADER
-            || image.reassignment(key).is_some()
-        {
+        if let Some(running) = image.reassignment(key) {
+            // While a broker is down, the operator may need a lower minimum.
+            let is_moving = running.target.iter().all(|it| image.is_active(*it));
+            if is_moving && running.target.len() > running.original.len() {
+                largest = largest.max(running.target.len());
+            }
+            continue;
+        }
+        if partition.replicas.len() >= wanted || partition.leader == NO_LEADER {
             continue;
         }
         let mut target = placer
@@ -97,4 +152,37 @@ fn add_replicas(
         }
     }
     largest
+}
+
+/// An internal topic that has less than the cluster's brokers allow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shortfall {
+    pub topic: String,
+    /// Of the partition with the fewest, without those that are being added.
+    pub replicas: usize,
+    pub wanted_replicas: usize,
+    pub min_in_sync: usize,
+    pub wanted_min_in_sync: usize,
+}
+
+pub fn shortfalls(image: &MetadataImage, wanted: InternalTopics) -> Vec<Shortfall> {
+    let of = |goal: Goal<'_>| {
+        let topic = goal.topic;
+        let counts = topic.keys().zip(&topic.partitions).map(|(key, partition)| {
+            let running = image.reassignment(key);
+            running.map_or(&partition.replicas, |it| &it.original).len()
+        });
+        let replicas = counts.min()?;
+        let wanted_replicas = goal.replicas.min(image.uncordoned_broker_count());
+        let found = Shortfall {
+            topic: topic.name.to_string(),
+            replicas,
+            wanted_replicas,
+            min_in_sync: image.min_in_sync_of(topic, replicas),
+            wanted_min_in_sync: (goal.min_in_sync)(wanted_replicas),
+        };
+        (replicas < wanted_replicas || found.min_in_sync < found.wanted_min_in_sync)
+            .then_some(found)
+    };
+    goals(image, wanted).filter_map(of).collect()
 }

@@ -4,7 +4,7 @@ pub mod following;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ControllerContext, ControllerError, ControllerErrorKind, producer_ids};
+use super::{ControllerContext, ControllerError, ControllerErrorKind, producer_ids, schemas};
 use crate::entries::MetadataEntry;
 use crate::image::{MetadataImage, TopicImage};
 use crate::links::{
@@ -276,6 +276,10 @@ impl LinkDraft<'_> {
             if !stored.is_fetching() {
                 continue;
             }
+            if is_failover && schemas::is_protected(self.image, &topic.name) {
+                let skip = schemas::skip_uncounted_ids(topic);
+                self.before.push(MetadataEntry::Record(skip));
+            }
             if let Some(mirror) = self.mirror(topic.id) {
                 mirror.phase = match is_failover {
                     true => Phase::Sealed,
@@ -319,6 +323,12 @@ impl LinkDraft<'_> {
     fn abort(&mut self, topics: &[String]) -> Decided<()> {
         for (topic, mirror) in select(self.image, self.name, topics)? {
             if !mirror.is_promoted() {
+                if schemas::is_protected(self.image, &topic.name) {
+                    return Err(invalid(format!(
+                        "`{0}` holds the schema registry, and cannot be deleted; keep it with `ringmain link failover {1} --topic {0}`, and abort again",
+                        topic.name, self.name
+                    )));
+                }
                 self.note(topic);
                 self.edit_link(|link| {
                     link.released.insert(topic.name.to_string());

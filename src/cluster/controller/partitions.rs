@@ -11,7 +11,7 @@ use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_as_told};
 use super::error::{ControllerError, ControllerErrorKind};
 use super::topics::cluster_full;
-use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates};
+use super::{Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas};
 
 /// The topic that groups live in.
 pub(super) const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
@@ -106,6 +106,7 @@ fn grow(
     }
     let present = topic.partitions.len();
     let wanted = usize::try_from(growth.count).unwrap_or(0);
+    schemas::check_partitions(image, &growth.name, wanted)?;
     if wanted == present {
         return Err(ControllerErrorKind::InvalidPartitions
             .with(format!("Topic already has {present} partition(s).")));

@@ -6,9 +6,11 @@ use std::collections::BTreeSet;
 use super::draft::{Drafts, PartitionDraft, all_partitions};
 use super::internal_topics::{offsets_configs, overrides, transactions_configs};
 use super::partitions::{OFFSETS_TOPIC_NAME, TRANSACTIONS_TOPIC_NAME};
+use super::schemas;
 use crate::entries::MetadataEntry;
 use crate::image::{BrokerImage, MetadataImage, PartitionImage};
 use crate::records::MetadataRecord;
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_base::{LeaderEpoch, NodeId, ProducerId, TopicId};
 use ringmain_config::BrokerConfig;
 use ringmain_storage::log_manager::PartitionKey;
@@ -55,7 +57,12 @@ pub fn plan(image: &MetadataImage, lost: &BTreeSet<NodeId>) -> RecoveryPlan {
     let producer_ids = MetadataRecord::ProducerIdsAllocated {
         next_producer_id: ProducerId(image.next_producer_id().0.saturating_add(PRODUCER_ID_GAP)),
     };
-    let records = fenced.chain([producer_ids]).map(MetadataEntry::Record);
+    let schema_ids = image.topic(SCHEMAS_TOPIC).filter(|topic| {
+        image.has_schema_registry() && at_risk.iter().any(|it| it.0.topic_id == topic.id)
+    });
+    let schema_ids = schema_ids.map(|it| schemas::skip_uncounted_ids(it));
+    let records = fenced.chain([producer_ids]).chain(schema_ids);
+    let records = records.map(MetadataEntry::Record);
     RecoveryPlan {
         entries: records.chain(drafts.entries()).collect(),
         at_risk,
@@ -99,6 +106,7 @@ pub(crate) fn rebuilt_topic(
     let overrides = match name {
         OFFSETS_TOPIC_NAME => offsets_configs(&defaults()),
         TRANSACTIONS_TOPIC_NAME => transactions_configs(&defaults(), 1),
+        SCHEMAS_TOPIC => schemas::configs(1),
         _ => overrides(&[
             ("cleanup.policy", "delete"),
             ("retention.bytes", "-1"),

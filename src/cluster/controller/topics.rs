@@ -12,7 +12,9 @@ use super::super::image::{MetadataImage, Overrides, PartitionImage};
 use super::super::records::MetadataRecord;
 use super::assign::{Placer, place_as_told};
 use super::error::{ControllerError, ControllerErrorKind};
-use super::{ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates};
+use super::{
+    ControllerContext, Decision, Defaults, PARTITIONS_PER_REQUEST_MAX, Reply, duplicates, schemas,
+};
 
 /// A topic as a client asks for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -167,14 +169,19 @@ fn create_topic(
             topic.name
         )));
     }
-    let overrides = overrides_of(topic, context)?;
+    let overrides = overrides_of(image, topic, context)?;
     let id = loop {
         let id = (context.new_topic_id)();
         if image.topic_by_id(id).is_none() {
             break id;
         }
     };
-    let partitions = partitions_of(image, topic, placer, context.defaults)?;
+    let mut defaults = context.defaults;
+    if schemas::is_protected(image, &topic.name) {
+        defaults.num_partitions = 1;
+    }
+    let partitions = partitions_of(image, topic, placer, defaults)?;
+    schemas::check_partitions(image, &topic.name, partitions.len())?;
     if partition_count.saturating_add(partitions.len()) > context.defaults.cluster_partitions_max {
         return Err(cluster_full(context.defaults));
     }
@@ -204,6 +211,7 @@ pub(super) fn cluster_full(defaults: Defaults) -> ControllerError {
 }
 
 fn overrides_of(
+    image: &MetadataImage,
     topic: &NewTopic,
     context: &ControllerContext,
 ) -> Result<Overrides, ControllerError> {
@@ -227,6 +235,7 @@ fn overrides_of(
         .into_iter()
         .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
         .collect_compact();
+    let overrides = schemas::protected_configs(image, &topic.name, &Overrides::new(), overrides)?;
     (context.validate_topic_configs)(&overrides)
         .and_then(|()| tier::check_change(&topic.name, &Overrides::new(), &overrides))
         .map_err(|message| ControllerErrorKind::InvalidConfig.with(message))?;
@@ -379,6 +388,9 @@ pub(super) fn delete_topics(image: &MetadataImage, topics: &[TopicSelector]) -> 
             },
             (Some(_), _) => invalid("You may not specify both topic name and topic id."),
         };
+        if let (Ok(()), Some(name)) = (&answer.result, &answer.name) {
+            answer.result = schemas::check_deletion(image, name);
+        }
         if answer.result.is_ok() {
             records.push(MetadataRecord::TopicDeleted { id: answer.id });
         }

@@ -13,6 +13,7 @@ use ringmain_base::{NodeId, PartitionIndex, TopicId};
 use ringmain_config::Endpoint;
 use ringmain_config::cluster::CORDONED;
 use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
+use ringmain_config::schema_registry;
 use ringmain_storage::log_manager::PartitionKey;
 
 pub const NO_LEADER: NodeId = NodeId(-1);
@@ -174,7 +175,14 @@ impl MetadataImage {
         self.is_set_for(node, ALL_DIRS_CORDONED)
     }
 
-    fn is_set_for(&self, node: NodeId, name: &str) -> bool {
+    /// Whether any registered broker runs a schema registry, or did when it last ran.
+    pub fn has_schema_registry(&self) -> bool {
+        self.brokers()
+            .any(|it| self.is_set_for(it.id, schema_registry::RUNNING))
+    }
+
+    /// Whether the broker's own dynamic settings have this flag.
+    pub fn is_set_for(&self, node: NodeId, name: &str) -> bool {
         let text = self.broker_overrides(node).get(name);
         text.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
     }

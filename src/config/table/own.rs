@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Whether a console without a log-in serves records and accepts changes from other hosts. If false, \
        only loopback callers may read records or change anything."],
     ["ringmain.console.allowed.hosts", List, "", Any, Medium, ReadOnly, Effective,
-      "Further host names that the console accepts in the `Host` header, such as that of a reverse proxy."],
+      "Further host names that the console and the schema registry accept in the `Host` header, such as that of a reverse proxy."],
     ["ringmain.console.schema.registry.basic.auth.user.info", Password, null, Any, Low, ReadOnly, Effective,
       "`USER:PASSWORD` with which the console logs in to `ringmain.console.schema.registry.url`, for all its users."],
     ["ringmain.console.schema.registry.ssl.truststore.location", String, null, Any, Low, ReadOnly, Effective,
@@ -125,6 +125,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.schema.registry.listen", String, null, Any, High, ReadOnly, Effective,
       "The address of the schema registry, as host:port; an empty host means all interfaces. If not set, the node runs \
        no registry. Set it on all brokers or on none. A dedicated controller accepts it and starts nothing."],
+    ["ringmain.schema.registry.running", Boolean, "false", Any, Low, PerBroker, Effective,
+      "Whether the broker runs a schema registry. The broker sets it, so that all nodes protect `_schemas`."],
     ["ringmain.schema.registry.security.listener", String, null, Any, High, ReadOnly, Effective,
       "The client listener whose TLS settings and users the schema registry uses. If not set, it takes one that \
        authenticates clients, or else one with TLS, if the node has such a listener."],

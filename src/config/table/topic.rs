@@ -108,6 +108,9 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.pool", String, "", Any, Medium, ClusterWide, Effective,
       "The pool of cores that the topic's partitions run on; see `ringmain.pool.NAME.cores`. If empty, \
        and on a broker without that pool, they run on the cores that are in no pool."],
+    ["ringmain.schema.ids.used", Long, "0", AtLeast(0), Low, ClusterWide, Effective,
+      "For `_schemas`: the sum of the highest schema ids of all contexts. The registry raises it. If the topic's \
+       records account for less, new ids skip the difference."],
     ["segment.bytes", Int, "1073741824", AtLeast(1048576), Medium, ClusterWide, Effective,
       "The size at which a segment is rolled, in bytes."],
     ["segment.index.bytes", Int, "10485760", AtLeast(4), Medium, ClusterWide, Effective,

@@ -30,6 +30,7 @@ use crate::shard::offsets::{
     DeleteRecords, EndOfEpochs, EndOfRemoteEpochs, ListOffsets, SearchTiers,
 };
 use ringmain_base::{LeaderEpoch, Offset};
+use ringmain_cluster::controller::schemas;
 
 /// Asks the owners of all partitions that exist; the others get the error of a partition that is
 /// not here. Answers come in the order of the questions.
@@ -244,12 +245,13 @@ pub async fn delete_records(
     const HIGH_WATERMARK: i64 = -1;
     let deadline = deadline_after(request.timeout_ms);
     let image = broker.image();
-    let is_mirror = |name: &str| super::links::is_mirror(&image, name);
+    let is_protected =
+        |name: &str| super::links::is_mirror(&image, name) || schemas::is_protected(&image, name);
     let mut questions = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             // What an internal topic has is needed to the last record.
-            let key = Some(&topic.name).filter(|name| !is_internal(name) && !is_mirror(name));
+            let key = Some(&topic.name).filter(|name| !is_internal(name) && !is_protected(name));
             let key = key.and_then(|name| broker.key_by_name(name, partition.partition_index));
             let before = (partition.offset != HIGH_WATERMARK).then_some(Offset(partition.offset));
             questions.push(key.map(|key| (key, before)));
@@ -280,7 +282,7 @@ pub async fn delete_records(
                     _ if is_internal(&topic.name) => response
                         .with_low_watermark(Offset::UNKNOWN.0)
                         .with_error_code(ResponseError::InvalidTopicException.code()),
-                    _ if is_mirror(&topic.name) => response
+                    _ if is_protected(&topic.name) => response
                         .with_low_watermark(Offset::UNKNOWN.0)
                         .with_error_code(ResponseError::PolicyViolation.code()),
                     Ok(low_watermark) => response.with_low_watermark(low_watermark.0),

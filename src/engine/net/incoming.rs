@@ -21,11 +21,12 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    pub fn new(listener: TcpListener, name: &str) -> Self {
+    /// It holds at most `connections_max`, and fewer under a low limit on open files.
+    pub fn new(listener: TcpListener, name: &str, connections_max: usize) -> Self {
         // The standard library's backlog is short, and a client that overflows it retries only after a second. The
         // listener works with that one too.
         let _ = rustix::net::listen(&listener, LISTEN_BACKLOG);
-        let capacity = control_connections_max(process_limit());
+        let capacity = control_connections_max(process_limit()).min(connections_max);
         Self {
             listener,
             admission: Admission::new(name, capacity),

@@ -4,6 +4,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
+use ringmain_base::memory::Shortage;
+
 /// Sent as `{"error": {"code": ..., "message": ...}}`. The message says what to do.
 #[derive(Debug, Clone)]
 pub struct ApiError {
@@ -36,6 +38,15 @@ impl ApiError {
 
     pub fn unavailable(message: impl ToString) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
+    }
+}
+
+impl From<Shortage> for ApiError {
+    fn from(shortage: Shortage) -> Self {
+        match shortage {
+            Shortage::Busy => Self::new(StatusCode::SERVICE_UNAVAILABLE, "busy", shortage),
+            Shortage::TooLarge => Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", shortage),
+        }
     }
 }
 

@@ -2,22 +2,27 @@
 //!
 //! Every connection has a slot in the listener's [`Admission`]. That is enough for probes. Any other request may hold a
 //! large body or response, so its connection also needs one of fewer request slots, and keeps it until it closes.
+//! Large headers, bodies and responses have a lease on the node's [`HttpMemory`].
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::serve::{IncomingStream, Listener};
+use futures_lite::StreamExt;
 use ringmain_base::log::warn;
+use ringmain_base::memory::Shortage;
+use ringmain_base::sync::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -28,10 +33,18 @@ use ringmain_engine::net::duplex::{self, Duplex};
 use ringmain_engine::net::handshake_thread::HandshakeThread;
 use ringmain_engine::net::incoming::{self, Incoming};
 use ringmain_security::listener::ListenerSecurity;
+use ringmain_services::admin::http_memory::{HttpMemory, Lease, SMALL_BYTES, Use};
 
 const REQUEST_SLOTS: usize = 128;
-/// What a connection without a request slot may send for one response: headers with the largest token.
+/// What a connection may send for one response, beside a body: headers with the largest token.
 const HEAD_BYTES_MAX: usize = 96 << 10;
+/// Of one read from a socket. hyper's buffer grows with the reads that fill it, and stays so.
+const READ_BYTES_MAX: usize = 16 << 10;
+/// The buffers of a connection without large headers.
+const CONNECTION_BYTES: usize = 2 * READ_BYTES_MAX;
+/// While others wait for memory, a client has so long to send or to take a large body.
+const CONTENDED_TRANSFER_TIME_MAX: Duration = Duration::from_secs(3);
+const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A connection on which nothing was sent for so long is closed.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -61,6 +74,30 @@ struct Slots {
     requests: Arc<Admission>,
     /// Whether a handler is running. The connection's silence is then the server's own.
     is_busy: AtomicBool,
+    is_receiving: AtomicBool,
+    memory: Arc<HttpMemory>,
+    /// For the request's body, until its handler has responded.
+    body: Mutex<Option<Arc<Lease>>>,
+    transfer: Mutex<Transfer>,
+}
+
+/// The last wait for the client to send or to take a body.
+struct Transfer {
+    since: Instant,
+    /// Of a large body.
+    lease: Weak<Lease>,
+}
+
+/// Releases a response's memory when hyper has written it.
+struct LeasedBytes {
+    bytes: Bytes,
+    _lease: Arc<Lease>,
+}
+
+impl AsRef<[u8]> for LeasedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl Slots {
@@ -81,14 +118,70 @@ impl Slots {
         self.is_busy.store(false, Ordering::Relaxed);
         self.tickets().for_each(Ticket::set_waiting);
     }
+
+    fn begin_transfer(&self, lease: Option<&Arc<Lease>>) {
+        *lock(&self.transfer) = Transfer {
+            since: Instant::now(),
+            lease: lease.map(Arc::downgrade).unwrap_or_default(),
+        };
+        self.set_waiting();
+    }
+
+    async fn send(&self, response: Response) -> Response {
+        lock(&self.body).take();
+        let length = response.body().size_hint().exact().unwrap_or(0) as usize;
+        if length <= READ_BYTES_MAX {
+            self.begin_transfer(None);
+            return response;
+        }
+        let lease = Arc::new(self.memory.charge(length));
+        self.begin_transfer(Some(&lease));
+        // A body of a known length is in memory, and is not copied here.
+        let (head, body) = response.into_parts();
+        let bytes = LeasedBytes {
+            bytes: to_bytes(body, length).await.unwrap_or_default(),
+            _lease: lease,
+        };
+        Response::from_parts(head, Bytes::from_owner(bytes).into())
+    }
 }
 
 impl Peer {
+    /// Waits for the memory to hold so many `copies` of the body until the handler has responded.
+    pub async fn admit_body(
+        &self,
+        body: Body,
+        bytes_max: usize,
+        copies: usize,
+    ) -> Result<Body, Shortage> {
+        let length = body.size_hint().upper().unwrap_or(u64::MAX);
+        let bytes = copies * length.min(bytes_max as u64) as usize;
+        if bytes <= SMALL_BYTES {
+            return Ok(body);
+        }
+        match self.slots.memory.admit(Use::Body, bytes).await {
+            Ok(lease) => {
+                *lock(&self.slots.body) = Some(Arc::new(lease));
+                Ok(body)
+            }
+            Err(shortage) => {
+                // Otherwise a client that is still sending gets a reset in place of the refusal.
+                let mut chunks = body.into_data_stream();
+                let discarded = async { while let Some(Ok(_)) = chunks.next().await {} };
+                let _ = self.receiving(timeout(SILENCE_MAX, discarded)).await;
+                Err(shortage)
+            }
+        }
+    }
+
     /// For a handler that reads the request's body: silence meanwhile is the client's.
     pub async fn receiving<T>(&self, body: impl Future<Output = T>) -> T {
-        self.slots.set_waiting();
+        let slots = &self.slots;
+        slots.begin_transfer(lock(&slots.body).as_ref());
+        slots.is_receiving.store(true, Ordering::Relaxed);
         let body = body.await;
-        self.slots.set_busy();
+        slots.is_receiving.store(false, Ordering::Relaxed);
+        slots.set_busy();
         body
     }
 
@@ -111,8 +204,7 @@ impl Peer {
             slots.request.get_or_init(|| ticket);
         }
         slots.set_busy();
-        let response = handler.await;
-        slots.set_waiting();
+        let response = slots.send(handler.await).await;
         // Otherwise clients that are never silent would keep their slots for ever.
         match slots.tickets().any(Ticket::is_contended) {
             true => closing(response),
@@ -151,6 +243,7 @@ pub(crate) struct HttpListener {
     incoming: Incoming,
     security: Arc<ListenerSecurity>,
     requests: Arc<Admission>,
+    memory: Arc<HttpMemory>,
     handshakes: JoinSet<Option<(Box<dyn Duplex>, Peer)>>,
     /// `None` without TLS.
     thread: Option<HandshakeThread>,
@@ -162,11 +255,15 @@ impl HttpListener {
         socket: TcpListener,
         security: Arc<ListenerSecurity>,
         name: &'static str,
+        memory: Arc<HttpMemory>,
     ) -> io::Result<Self> {
+        let connections_max =
+            (memory.budgets.connections / CONNECTION_BYTES).max(REQUEST_SLOTS * 3 / 2);
         let thread = security.protocol().has_tls().then(HandshakeThread::spawn);
         Ok(Self {
             name,
-            incoming: Incoming::new(socket, name),
+            incoming: Incoming::new(socket, name, connections_max),
+            memory,
             security,
             requests: Admission::new(name, REQUEST_SLOTS),
             handshakes: JoinSet::new(),
@@ -187,6 +284,7 @@ impl HttpListener {
     fn start_handshake(&mut self, socket: TcpStream, address: SocketAddr, ticket: Ticket) {
         let (security, requests) = (Arc::clone(&self.security), Arc::clone(&self.requests));
         let (name, is_tls_optional) = (self.name, self.is_tls_optional);
+        let memory = Arc::clone(&self.memory);
         let established = async move {
             ticket.set_waiting();
             let mut has_skipped_tls = false;
@@ -209,6 +307,13 @@ impl HttpListener {
                 request: OnceLock::new(),
                 requests,
                 is_busy: AtomicBool::new(false),
+                is_receiving: AtomicBool::new(false),
+                memory,
+                body: Mutex::default(),
+                transfer: Mutex::new(Transfer {
+                    since: Instant::now(),
+                    lease: Weak::new(),
+                }),
             });
             let principal = principal.into();
             Some((
@@ -270,8 +375,9 @@ pub(crate) struct Connection {
     slots: Arc<Slots>,
     /// Only what the server sends moves it, so a request that trickles in does not.
     silent_since: Instant,
-    /// Since then.
+    /// Since then, without a body.
     received_bytes: usize,
+    headers: Lease,
     next_check: Pin<Box<Sleep>>,
     /// `None` once it has resolved.
     evicted: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -282,6 +388,7 @@ impl Connection {
         let eviction = slots.connection.eviction.clone();
         Self {
             stream,
+            headers: slots.memory.lease(Use::Headers),
             slots,
             silent_since: Instant::now(),
             received_bytes: 0,
@@ -303,17 +410,32 @@ impl Connection {
         if self.evicted.is_none() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        while self.next_check.as_mut().poll(context).is_ready() {
-            let now = Instant::now();
-            if self.slots.is_busy() {
-                self.silent_since = now;
-            } else if now - self.silent_since >= SILENCE_MAX {
+        loop {
+            let Some(check_at) = self.next_check_at(Instant::now()) else {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            };
+            if self.next_check.is_elapsed() || check_at < self.next_check.deadline() {
+                self.next_check.as_mut().reset(check_at);
             }
-            let deadline = self.silent_since + SILENCE_MAX;
-            self.next_check.as_mut().reset(deadline);
+            if self.next_check.as_mut().poll(context).is_pending() {
+                return poll;
+            }
         }
-        poll
+    }
+
+    /// `None` if the client has taken too long.
+    fn next_check_at(&self, now: Instant) -> Option<Instant> {
+        if self.slots.is_busy() {
+            return Some(now + SILENCE_MAX);
+        }
+        let transfer = lock(&self.slots.transfer);
+        let deadline = self.silent_since.max(transfer.since) + SILENCE_MAX;
+        if transfer.lease.strong_count() == 0 {
+            return (now < deadline).then_some(deadline);
+        }
+        let is_in_the_way =
+            now >= transfer.since + CONTENDED_TRANSFER_TIME_MAX && self.slots.memory.has_waiters();
+        (now < deadline && !is_in_the_way).then_some(now + CONTENTION_CHECK_INTERVAL)
     }
 }
 
@@ -323,23 +445,45 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.received_bytes > HEAD_BYTES_MAX && self.slots.request.get().is_none() {
+        // A buffer doubles as it grows.
+        let has_room = self.received_bytes <= READ_BYTES_MAX
+            || self.received_bytes <= HEAD_BYTES_MAX
+                && self.headers.try_hold(2 * self.received_bytes);
+        if !has_room {
             return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
         }
-        let before = buffer.filled().len();
-        let poll = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.received_bytes += buffer.filled().len() - before;
+        let length = buffer.remaining().min(READ_BYTES_MAX);
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(length));
+        let poll = Pin::new(&mut self.stream).poll_read(context, &mut part);
+        let length = part.filled().len();
+        buffer.advance(length);
+        if !self.slots.is_busy() && !self.slots.is_receiving.load(Ordering::Relaxed) {
+            self.received_bytes += length;
+        }
         self.until_deadline(context, poll)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    /// Otherwise hyper copies each response into a buffer that the connection keeps.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         if poll.is_ready() {
             (self.silent_since, self.received_bytes) = (Instant::now(), 0);
             if !self.slots.is_busy() {

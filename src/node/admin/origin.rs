@@ -12,7 +12,8 @@ use ringmain_security::audit::shorten;
 pub(crate) fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String> {
     let mut hosts = config.console().allowed_hosts;
     hosts.push("localhost".to_owned());
-    let own = advertised.iter().chain([&config.admin]);
+    let registry = config.schema_registry();
+    let own = advertised.iter().chain([&config.admin]).chain(&registry);
     hosts.extend(own.map(|it| it.host.clone()).filter(|it| !it.is_empty()));
     hosts
 }
@@ -24,14 +25,8 @@ pub(crate) fn check_origin(
     headers: &HeaderMap,
 ) -> Result<(), ApiError> {
     let text = |name: &str| Some(headers.get(name)?.to_str().unwrap_or("?"));
-    let host = text("host").unwrap_or_default();
-    if !is_known_host(hosts, host) {
-        let message = format!(
-            "the console does not answer to the host `{}`; use an address, or add the name to `ringmain.console.allowed.hosts`",
-            shorten(host)
-        );
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_host", message));
-    }
+    let host = check_host(hosts, "console", headers)
+        .map_err(|message| ApiError::new(StatusCode::FORBIDDEN, "bad_host", message))?;
     // Other sites may link to the page.
     let is_link =
         method == Method::GET && path == "/" && text("sec-fetch-mode") == Some("navigate");
@@ -50,6 +45,24 @@ pub(crate) fn check_origin(
         ));
     }
     Ok(())
+}
+
+/// Returns the header `Host`. `server` names the server in the error.
+pub(crate) fn check_host<'a>(
+    hosts: &[String],
+    server: &str,
+    headers: &'a HeaderMap,
+) -> Result<&'a str, String> {
+    let host = headers
+        .get("host")
+        .map_or("", |it| it.to_str().unwrap_or("?"));
+    match is_known_host(hosts, host) {
+        true => Ok(host),
+        false => Err(format!(
+            "the {server} does not answer to the host `{}`; use an address, or add the name to `ringmain.console.allowed.hosts`",
+            shorten(host)
+        )),
+    }
 }
 
 /// DNS rebinding needs a name that the other site controls, so any address is fine.

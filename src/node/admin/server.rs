@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, keep_open};
 use super::login::{self, VIA};
-use super::{diagnostics, negotiate, stop_permit};
+use super::{diagnostics, listings, negotiate, stop_permit};
 use ringmain_observability::audience::Audience;
 use ringmain_observability::registry;
 use ringmain_security::listener::ListenerSecurity;
@@ -72,14 +72,17 @@ async fn run(
     let security = node.admin().cloned();
     let security = security.unwrap_or_else(|| Arc::new(ListenerSecurity::plaintext()));
     let negotiation = middleware::from_fn_with_state(login::listener(&node).cloned(), negotiate);
+    let memory = Arc::clone(state.http_memory());
+    let reserve = middleware::from_fn_with_state(state.clone(), listings::reserve);
     let routes = router(Guard { state, node })
         .merge(more.layer(middleware::from_fn(guard::require_tls)))
+        .layer(reserve)
         .layer(negotiation)
         .layer(middleware::from_fn(keep_open))
         .into_make_service_with_connect_info::<Peer>();
     let served = async {
         axum::serve(
-            HttpListener::new(listener, security, VIA)?.with_optional_tls(),
+            HttpListener::new(listener, security, VIA, memory)?.with_optional_tls(),
             routes,
         )
         .with_graceful_shutdown(shutdown)

@@ -12,6 +12,9 @@ use super::filter::BODY_BYTES_MAX;
 use crate::admin::Peer;
 use ringmain_base::object::Object;
 
+/// Parsed, a list of short strings takes so many times its text.
+const BODY_COPIES: usize = 10;
+
 /// A request's or a response's body.
 pub(crate) struct Json<T>(pub T);
 
@@ -24,10 +27,14 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let peer = request.extensions().get::<ConnectInfo<Peer>>().cloned();
-        let read = axum::Json::from_request(request, state);
+        let read = |request| axum::Json::from_request(request, state);
         let parsed = match peer {
-            Some(peer) => peer.receiving(read).await,
-            None => read.await,
+            Some(peer) => {
+                let (head, body) = request.into_parts();
+                let body = peer.admit_body(body, BODY_BYTES_MAX, BODY_COPIES).await?;
+                peer.receiving(read(Request::from_parts(head, body))).await
+            }
+            None => read(request).await,
         };
         match parsed {
             Ok(axum::Json(Object(value))) => Ok(Self(value)),

@@ -18,12 +18,15 @@ use ringmain_engine::net::console_link::User;
 use ringmain_registry::client::RegistryClient;
 use ringmain_security::acl::{AclSet, Caller, Operation, ResourceType};
 use ringmain_security::{ANONYMOUS, audit};
+use ringmain_services::admin::http_memory::{Lease, Use};
 use ringmain_services::admin::{AdminState, stats};
 use ringmain_services::tasks::{AnyOutput, spawn_blocking};
 
 const VIA: &str = "console";
 const CALLS_MAX: usize = 16;
 const RECORD_CALLS_MAX: usize = 12;
+/// A fetch, and a page with its JSON.
+const RECORD_CALL_BYTES: usize = 16 << 20;
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Each call takes a thread, and connections to the nodes.
@@ -104,6 +107,14 @@ impl Session {
         self.run(need, work).await
     }
 
+    /// As [`Self::kafka`] for a change, on the calling thread, which must be free to block. It checks and logs nothing.
+    pub fn kafka_here<T>(
+        &self,
+        call: impl FnOnce(&mut Cluster) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        self.console.nodes.change_as(&self.user, call)
+    }
+
     /// As [`Self::kafka`], for the schema registry.
     pub async fn registry<T: Send + 'static>(
         &self,
@@ -142,6 +153,11 @@ impl Session {
             let message = "this node is starting or stopping; /readyz says what it waits for";
             return Err(ApiError::unavailable(message));
         }
+        let memory = self.state().http_memory();
+        let lease = match need {
+            Need::Records => Some(memory.admit(Use::Records, RECORD_CALL_BYTES).await?),
+            _ => None,
+        };
         let permits = async {
             let for_records = match need {
                 Need::Records => Some(RECORD_CALLS.acquire().await),
@@ -161,7 +177,7 @@ impl Session {
         };
         let this = self.clone();
         let called = spawn_blocking(move || {
-            let _permits = permits;
+            let _held = (permits, lease);
             work(&this, need)
         });
         called.await.unwrap_or_else(|_| {
@@ -172,6 +188,11 @@ impl Session {
                 message,
             ))
         })
+    }
+
+    /// For what a call finds that it needs beyond the usual.
+    pub fn memory(&self) -> Lease {
+        self.state().http_memory().lease(Use::Work)
     }
 
     /// For a change that this node makes itself, without a Kafka request.

@@ -11,10 +11,12 @@ use tokio::time::timeout;
 
 use crate::nodes::Nodes;
 use ringmain_base::NodeId;
+use ringmain_base::memory::Reservation;
 use ringmain_base::sync::lock;
 use ringmain_client::Client;
-use ringmain_cluster::controller::NewTopic;
+use ringmain_cluster::controller::schemas;
 use ringmain_cluster::{Command, ControlHandle, ControllerError, ControllerErrorKind, Reply};
+use ringmain_config::memory::HttpBudgets;
 use ringmain_config::{BrokerConfig, TopicConfig};
 use ringmain_engine::net::console_link::User;
 use ringmain_engine::shard::registry_link::{AppendIfError, RegistryLink};
@@ -26,10 +28,8 @@ use ringmain_security::acl::{self, AclSet, Authorizer, Operation, ResourceType};
 use ringmain_security::node::NodeSecurity;
 use ringmain_security::{REGISTRY_PRINCIPAL, audit};
 use ringmain_services::admin::AdminState;
+use ringmain_services::admin::http_memory::Use;
 
-const REPLICAS_MAX: usize = 3;
-/// The largest schema with its escapes, and its metadata.
-const RECORD_BYTES_MAX: usize = 8 << 20;
 const BARRIER_TIME_MAX: Duration = Duration::from_secs(2);
 const CREATION_TIME_MAX: Duration = Duration::from_secs(10);
 const NOT_SERVING: &str = "this node is starting or stopping";
@@ -88,6 +88,7 @@ impl Host for NodeHost {
             leader_epoch: partition.leader_epoch.0,
             partitions: topic.partitions.len(),
             is_only_compacted: policy.compact && !policy.delete,
+            used_ids: schemas::used_ids(&topic.overrides),
             link: image
                 .links()
                 .unpromoted(topic.id)
@@ -100,21 +101,7 @@ impl Host for NodeHost {
     }
 
     fn create_topic(&self) -> Result<(), String> {
-        let replicas = self.state.image().brokers().len().clamp(1, REPLICAS_MAX);
-        let configs = [
-            ("cleanup.policy", "compact".to_owned()),
-            ("min.insync.replicas", replicas.div_ceil(2).to_string()),
-            ("unclean.leader.election.enable", "false".to_owned()),
-            ("max.message.bytes", RECORD_BYTES_MAX.to_string()),
-        ];
-        let topic = NewTopic {
-            num_partitions: 1,
-            replication_factor: replicas as i16,
-            configs: configs
-                .map(|(name, value)| (name.to_owned(), Some(value)))
-                .into(),
-            ..NewTopic::with_defaults(TOPIC)
-        };
+        let topic = schemas::new_topic(&self.state.image(), 0);
         let created = self.control.submit(Command::create_topics(vec![topic]));
         let error = match self.ask_controller(CREATION_TIME_MAX, created)? {
             Reply::TopicsCreated(mut results) => results.pop().and_then(|it| it.result.err()),
@@ -124,6 +111,20 @@ impl Host for NodeHost {
             Some(error) => Err(format!("cannot create `{TOPIC}`: {error}")),
             None => Ok(()),
         }
+    }
+
+    fn count_used_ids(&self, count: i64) -> Result<(), String> {
+        let counted = (self.control).alter_configs(vec![schemas::count_used_ids(count)], false);
+        let mut results = self.ask_controller(BARRIER_TIME_MAX, counted)?.into_iter();
+        results.try_for_each(|it| it.result.map_err(|error| error.message))
+    }
+
+    fn budgets(&self) -> HttpBudgets {
+        self.state.http_memory().budgets
+    }
+
+    fn memory(&self) -> Box<dyn Reservation> {
+        Box::new(self.state.http_memory().lease(Use::Work))
     }
 
     fn connect(&self, node: NodeId) -> Result<Client, String> {

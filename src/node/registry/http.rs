@@ -12,12 +12,14 @@ use serde_json::{Value, json};
 
 use super::SchemaRegistry;
 use super::access::Access;
-use crate::admin::{HttpListener, Peer, negotiate};
+use crate::admin::{HttpListener, Peer, check_host, negotiate};
 use ringmain_registry::RegistryError;
 use ringmain_registry::api::{BODY_BYTES_MAX, Request, VIA};
 use ringmain_registry::service::Response;
 use ringmain_services::tasks::spawn;
 
+/// As it is read, as text, and as a record of the topic.
+const BODY_COPIES: usize = 3;
 const TARGET_BYTES_MAX: usize = 16 << 10;
 /// The first is the default.
 const JSON_TYPES: [&str; 3] = [
@@ -31,6 +33,8 @@ const TOLERANT_HEADER: &str = "confluent-accept-unknown-properties";
 struct Server {
     registry: SchemaRegistry,
     access: Access,
+    /// The names that `Host` may have, beside addresses.
+    hosts: Vec<String>,
 }
 
 /// Spawns the server on the current runtime.
@@ -38,15 +42,17 @@ pub(super) fn serve(
     socket: std::net::TcpListener,
     registry: SchemaRegistry,
     access: Access,
+    hosts: Vec<String>,
 ) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     let socket = tokio::net::TcpListener::from_std(socket)?;
-    let listener = HttpListener::new(socket, Arc::clone(&access.listener), VIA)?;
+    let memory = Arc::clone(access.state.http_memory());
+    let listener = HttpListener::new(socket, Arc::clone(&access.listener), VIA, memory)?;
     let negotiation = middleware::from_fn_with_state(Some(Arc::clone(&access.listener)), negotiate);
     let routes = Router::new()
         .fallback(handle)
         .layer(negotiation)
-        .with_state(Arc::new(Server { registry, access }));
+        .with_state(Arc::new(Server { registry, access, hosts }));
     let served = axum::serve(
         listener,
         routes.into_make_service_with_connect_info::<Peer>(),
@@ -82,6 +88,7 @@ async fn handle(
 impl Server {
     async fn respond(&self, peer: &Peer, request: HttpRequest) -> Response {
         let (head, body) = request.into_parts();
+        check_host(&self.hosts, VIA, &head.headers).map_err(|it| RegistryError::new(403, it))?;
         let caller = self.access.caller(peer, &head).await?;
         let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
         if target.len() > TARGET_BYTES_MAX {
@@ -97,14 +104,15 @@ impl Server {
             return Ok(body.to_string());
         }
         check_media_type(&head.method, &head.headers)?;
-        let Ok(body) = peer.receiving(to_bytes(body, BODY_BYTES_MAX)).await else {
+        let body = peer.admit_body(body, BODY_BYTES_MAX, BODY_COPIES).await?;
+        let Ok(bytes) = peer.receiving(to_bytes(body, BODY_BYTES_MAX)).await else {
             let message = format!(
                 "A request may have {BODY_BYTES_MAX} bytes; split the schema with references"
             );
             return Err(RegistryError::new(413, message));
         };
-        let body =
-            str::from_utf8(&body).map_err(|_| RegistryError::new(400, "The body must be UTF-8"))?;
+        let body = str::from_utf8(&bytes)
+            .map_err(|_| RegistryError::new(400, "The body must be UTF-8"))?;
         let request = Request {
             is_from_old_client: text(&head.headers, "user-agent").starts_with("Java/")
                 && !head.headers.contains_key(TOLERANT_HEADER),
@@ -114,6 +122,7 @@ impl Server {
                 body.trim_start_matches('\u{feff}'),
             )
         };
+        drop(bytes);
         self.registry.call(request, caller).await
     }
 

@@ -1,4 +1,5 @@
 //! Runs the schema registry in this node: [`http`] is its server, [`access`] its log-ins, and [`host`] its way to the cluster.
+//! [`saving`] keeps a copy of the schemas in the object store, and [`restoring`] brings another cluster's back.
 //!
 //! All its threads have a low priority, and descend from one that runs a tokio runtime of its own. So no flood of
 //! requests delays the main thread, and the kernel prefers the shards.
@@ -6,6 +7,8 @@
 mod access;
 mod host;
 mod http;
+pub(crate) mod restoring;
+mod saving;
 
 use std::net::TcpListener;
 use std::sync::atomic::AtomicU64;
@@ -21,6 +24,7 @@ use crate::nodes::Nodes;
 use access::Access;
 use host::NodeHost;
 use ringmain_base::log::info;
+use ringmain_base::memory::Shortage;
 use ringmain_cluster::ControlHandle;
 use ringmain_config::BrokerConfig;
 use ringmain_engine::shard::ShardsHandle;
@@ -31,6 +35,7 @@ use ringmain_registry::api::{IdCheck, Request};
 use ringmain_registry::service::{Caller, IdRefusal, Registry, Response};
 use ringmain_security::node::NodeSecurity;
 use ringmain_services::admin::AdminState;
+use ringmain_services::admin::http_memory::Use;
 use ringmain_services::tasks::{runtime, spawn, spawn_blocking};
 
 const NICENESS: i32 = 15;
@@ -58,6 +63,8 @@ pub(crate) struct SchemaRegistry {
 
 pub(crate) struct RegistrySetup {
     pub socket: TcpListener,
+    /// The names that `Host` may have, beside addresses.
+    pub hosts: Vec<String>,
     pub config: Arc<BrokerConfig>,
     pub state: AdminState,
     pub security: Arc<NodeSecurity>,
@@ -127,9 +134,10 @@ impl SchemaRegistry {
             "listening for the schema registry"
         );
         this.report(&setup.state, &url);
-        http::serve(setup.socket, this.clone(), access)?;
+        http::serve(setup.socket, this.clone(), access, setup.hosts)?;
+        saving::start(Arc::clone(&this.registry), setup.state.clone())?;
         spawn(this.clone().answer_questions(asked));
-        spawn(this.clone().serve_forwarded(received));
+        spawn(this.clone().serve_forwarded(received, setup.state.clone()));
         spawn(this.clone().keep_up(setup.state, url));
         Ok((this, link))
     }
@@ -229,10 +237,16 @@ impl SchemaRegistry {
         })
     }
 
-    async fn serve_forwarded(self, requests: flume::Receiver<StatsQuery>) {
+    async fn serve_forwarded(self, requests: flume::Receiver<StatsQuery>, state: AdminState) {
         while let Ok((request, response)) = requests.recv_async().await {
-            let this = self.clone();
+            // It has arrived already, so it cannot wait for memory. Its sender tries again.
+            let (this, lease) = (self.clone(), state.http_memory().lease(Use::Body));
+            if !lease.try_hold(2 * request.len()) {
+                let _ = response.try_send(Err(Shortage::Busy.to_string()));
+                continue;
+            }
             spawn(async move {
+                let _lease = lease;
                 let served = this
                     .work(&FORWARDED, move |it| it.serve_forwarded(&request))
                     .await;
@@ -247,7 +261,7 @@ impl SchemaRegistry {
             let (this, state, url) = (self.clone(), state.clone(), url.clone());
             let work = move || {
                 this.report(&state, &url);
-                this.registry.repair_conflicts();
+                this.registry.maintain();
             };
             let _ = spawn_blocking(work).await;
         }

@@ -11,7 +11,7 @@ use crate::content::{Content, Reference};
 use crate::contract::{Contract, Metadata, RuleSet, or_default};
 use crate::record::Author;
 use crate::settings::Config;
-use crate::state::{Fingerprint, Version, fingerprint, parsed_bytes};
+use crate::state::{Fingerprint, Version, fingerprint};
 use crate::{RegistryError, subject};
 use ringmain_base::text::shortened;
 use ringmain_schema::limits::{self, IMPORTS_MAX, TEXT_BYTES_MAX};
@@ -60,7 +60,7 @@ impl Api<'_> {
                 continue;
             }
             // The body's metadata is copied for each context, which costs less than parsing.
-            self.budget.parse(if index > 0 {
+            self.budget.spend(if index > 0 {
                 self.request.body.len()
             } else {
                 0
@@ -106,7 +106,7 @@ impl Api<'_> {
         let references = self.resolved(context, &body.references, checks)?;
         let imports = self.state.imports(context, &references)?;
         limits::check_sizes(&body.schema, &imports)?;
-        self.budget.parse(parsed_bytes(&body.schema, &imports))?;
+        self.budget.parse_own(&body.schema, &imports)?;
         let schema = Schema::parse(format, &body.schema, &imports, checks)?;
         let mut content = Content {
             format,
@@ -251,10 +251,9 @@ impl Api<'_> {
                         .get_or_init(|| fingerprint(&candidate.schema, wanted))
                 };
                 (is_inlined || may_be_respelled)
-                    && self
-                        .state
-                        .fingerprint_of(context, entry, &|it| self.budget.may_index(it))
-                        == Some(print())
+                    && self.state.fingerprint_of(context, entry, &|text, imports| {
+                        self.budget.may_index(text, imports)
+                    }) == Some(print())
                     && has_contract(version, &entry.content)
             })
         };

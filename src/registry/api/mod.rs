@@ -21,12 +21,14 @@ use serde_json::{Map, Value, json};
 use crate::RegistryError;
 use crate::content::Content;
 use crate::record::Record;
-use crate::state::{Entry, State, Version, parsed_bytes};
+use crate::state::{Entry, State, Version};
 use crate::subject;
 pub use access::{Rights, Unrestricted};
 use budget::Budget;
+pub use budget::parsing_memory_bytes;
 use request::Params;
 pub use request::{BODY_BYTES_MAX, Request};
+use ringmain_base::memory::Reservation;
 use ringmain_schema::{Checks, Format, Schema, SchemaError};
 pub use validation::IdCheck;
 
@@ -67,10 +69,15 @@ struct Api<'a> {
     params: Params,
     /// Of the path's prefix.
     context: Option<String>,
-    budget: Budget,
+    budget: Budget<'a>,
 }
 
-pub(crate) fn respond(state: &State, request: &Request, rights: &dyn Rights) -> Handled {
+pub(crate) fn respond(
+    state: &State,
+    request: &Request,
+    rights: &dyn Rights,
+    memory: &dyn Reservation,
+) -> Handled {
     let (context, segments, params) = request.parts()?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     let api = Api {
@@ -79,7 +86,7 @@ pub(crate) fn respond(state: &State, request: &Request, rights: &dyn Rights) -> 
         request,
         params,
         context,
-        budget: Budget::default(),
+        budget: Budget::new(memory, &request.body)?,
     };
     let method = match &*request.method {
         "HEAD" => "GET",
@@ -178,16 +185,15 @@ impl Api<'_> {
         content: &Content,
     ) -> Result<Result<Schema, SchemaError>, RegistryError> {
         let imports = self.state.imports(context, &content.references);
-        self.budget.parse(parsed_bytes(
-            &content.text,
-            imports.as_deref().unwrap_or_default(),
-        ))?;
+        self.budget
+            .parse_stored(&content.text, imports.as_deref().unwrap_or_default())?;
         Ok(imports
             .and_then(|it| Schema::parse(content.format, &content.text, &it, Checks::Lenient)))
     }
 
     /// The stored text, in the request's `format`.
     fn text(&self, context: &str, entry: &Entry) -> Result<String, RegistryError> {
+        self.budget.respond(entry.size_bytes)?;
         let formatted = match self
             .params
             .text("format")

@@ -161,7 +161,7 @@ impl Api<'_> {
 
     /// A schema has one id under all subjects of a context.
     fn id_for(&self, context: &str, content: &Content) -> Result<i32, RegistryError> {
-        let highest = self.state.context(context).map_or(0, |it| it.highest_id);
+        let highest = self.state.last_id(context);
         let id = self
             .state
             .id_of(context, content)

@@ -18,10 +18,16 @@ impl Api<'_> {
             };
             is_listed && subject::has_prefix(subject, &prefix) && self.may_see(subject)
         };
-        respond_with(
-            self.params
-                .page(self.state.subjects(&is_wanted), usize::MAX)?,
-        )
+        let subjects = self
+            .params
+            .page(self.state.subjects(&is_wanted), usize::MAX)?;
+        (self.budget).respond(
+            subjects
+                .iter()
+                .map(|it| size_of::<String>() + it.len())
+                .sum(),
+        )?;
+        respond_with(subjects)
     }
 
     pub(super) fn list_contexts(&self) -> Handled {

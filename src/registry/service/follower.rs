@@ -81,6 +81,7 @@ impl Follower<'_> {
         if self.registry.replica().topic.is_none() && self.loading.is_none() {
             self.start_load(topic, 0);
         }
+        self.check_size()?;
         if self
             .connection
             .as_ref()
@@ -121,6 +122,20 @@ impl Follower<'_> {
             self.install(loaded);
         }
         Ok(())
+    }
+
+    /// Links, producers and a leader with more memory can add more than this node's registry would take.
+    fn check_size(&self) -> Result<(), String> {
+        let size_bytes = |it: &Replica| it.state.size_bytes();
+        let bytes = (self.loading.as_ref())
+            .map_or_else(|| size_bytes(&self.registry.replica()), size_bytes);
+        match bytes > self.registry.host.budgets().loaded_schemas {
+            true => Err(
+                "its schemas take over half of this node's memory; raise `ringmain.memory.bytes`"
+                    .to_owned(),
+            ),
+            false => Ok(()),
+        }
     }
 
     fn extend(&self, topic: &Topic, batch: &BatchContents) -> Result<(), String> {

@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::TOPIC;
 use crate::api::Rights;
+use ringmain_base::memory::Reservation;
 use ringmain_base::{NodeId, TopicId};
 use ringmain_client::Client;
+use ringmain_config::memory::HttpBudgets;
 
 /// Its methods may block, each for a bounded time. Errors are for users.
 pub trait Host: Send + Sync {
@@ -23,6 +25,14 @@ pub trait Host: Send + Sync {
 
     /// Succeeds if the topic exists already.
     fn create_topic(&self) -> Result<(), String>;
+
+    /// Raises [`Topic::used_ids`], and makes the topic compacted.
+    fn count_used_ids(&self, count: i64) -> Result<(), String>;
+
+    fn budgets(&self) -> HttpBudgets;
+
+    /// An empty reservation.
+    fn memory(&self) -> Box<dyn Reservation>;
 
     /// A client that may read the topic.
     fn connect(&self, node: NodeId) -> Result<Client, String>;
@@ -62,6 +72,8 @@ pub struct Topic {
     pub leader_epoch: i32,
     pub partitions: usize,
     pub is_only_compacted: bool,
+    /// The most that a registry has counted. The topic's records account for fewer if some were lost.
+    pub used_ids: i64,
     /// The link that still copies it.
     pub link: Option<String>,
 }
@@ -75,7 +87,7 @@ impl Topic {
             ))
         } else if self.partitions != 1 {
             Some(format!(
-                "`{TOPIC}` has {} partitions and must have one; copy its first partition to a new topic of that name",
+                "`{TOPIC}` has {} partitions and must have one; turn the registry off, and copy its first partition to a new topic of that name",
                 self.partitions
             ))
         } else {

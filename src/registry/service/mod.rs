@@ -11,8 +11,11 @@ mod writer;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::{io, thread};
 
+use bytes::Bytes;
+
 use crate::RegistryError;
 use crate::api::{self, IdCheck, Request};
+use crate::archive::Snapshot;
 use catch_up::Rounds;
 pub use host::{AppendError, Caller, ForwardError, Host, Topic};
 use replica::Replica;
@@ -33,7 +36,7 @@ pub struct Registry {
     changed: Condvar,
     quick_rounds: Rounds,
     sure_rounds: Rounds,
-    /// Held while a read computes. Several busy threads delay a shard on their core, whatever their priority.
+    /// Held while a request computes, and taken before the replica's lock. Several busy threads delay a shard on their core, whatever their priority.
     computing: Mutex<()>,
     /// Held from a decision until its records are applied.
     writing: Mutex<()>,
@@ -78,8 +81,12 @@ impl Registry {
     /// The schema of a known id, for a request that [`Request::is_read_by_id`]. It waits for no other node.
     pub fn read_known(&self, request: &Request, caller: &Caller) -> Option<Response> {
         let rights = self.host.rights(caller);
-        let outcome = api::respond(&self.replica().state, request, &Quiet(&*rights));
-        outcome.ok().map(|it| Ok(it.body))
+        let memory = self.host.memory();
+        match api::respond(&self.replica().state, request, &Quiet(&*rights), &*memory) {
+            Ok(outcome) => Some(Ok(outcome.body)),
+            Err(error) if error.error_code == 503 => Some(Err(error)),
+            Err(_) => None,
+        }
     }
 
     /// Catches up and responds. `None` if the request needs [`Self::change`].
@@ -105,7 +112,10 @@ impl Registry {
     ) -> Option<Response> {
         let _computing = lock(&self.computing);
         let (replica, rights) = (self.replica(), self.host.rights(caller));
-        match (api::respond(&replica.state, request, &*rights), caught_up) {
+        match (
+            api::respond(&replica.state, request, &*rights, &*self.host.memory()),
+            caught_up,
+        ) {
             (Ok(outcome), _) if !outcome.records.is_empty() => None,
             (Ok(outcome), Ok(())) => Some(Ok(outcome.body)),
             // A change that seems to change nothing may be needed after all.
@@ -132,6 +142,21 @@ impl Registry {
             (Some(refusal), Ok(())) => Err(refusal),
             (Some(_), Err(reason)) => Err(IdRefusal::Unavailable(reason)),
         }
+    }
+
+    /// The topic that this node has loaded, and its next offset. It changes with the state.
+    pub fn position(&self) -> Option<(ringmain_base::TopicId, i64)> {
+        lock(&self.progress).position
+    }
+
+    /// Of all that is committed.
+    pub fn snapshot(&self) -> Result<Snapshot, String> {
+        self.catch_up_surely()?;
+        Ok(Snapshot::of(&self.replica().state))
+    }
+
+    pub fn next_batch(&self, snapshot: &mut Snapshot) -> Option<Bytes> {
+        snapshot.next_batch(&self.replica().state)
     }
 
     /// Does not block.

@@ -2,19 +2,20 @@
 //!
 //! So every decision has seen all records before its own, whatever other nodes, former leaders and other registries do.
 
-use std::sync::{MutexGuard, RwLockReadGuard};
+use std::sync::MutexGuard;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::replica::{Replica, batch_of};
+use super::replica::batch_of;
 use super::{AppendError, Caller, ForwardError, Registry, Response, Topic};
 use crate::api::{self, Request};
 use crate::record::Record;
+use crate::state::State;
 use crate::{RegistryError, TOPIC};
 use ringmain_base::TimestampMs;
-use ringmain_base::log::info;
+use ringmain_base::log::{info, warn};
 use ringmain_base::sync::lock;
 use ringmain_security::{acl, audit};
 
@@ -26,6 +27,8 @@ const COMMIT_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A batch with several records is no larger, so that it fits the default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The request, its JSON and its frame, or the same of the response.
+const FORWARDED_COPIES: usize = 3;
 
 #[derive(Serialize, Deserialize)]
 struct Forwarded {
@@ -50,6 +53,9 @@ impl Registry {
             if leader == self.host.node_id() {
                 return self.write(&topic, request, caller);
             }
+            let memory = self.host.memory();
+            let reserved = memory.ensure(FORWARDED_COPIES * request.body.len());
+            reserved.map_err(|it| Failure::Final(it.into()))?;
             let (request, caller) = (request.clone(), caller.clone());
             let body = self.forward(leader, &Forwarded { request, caller })?;
             // So that this node no longer serves an id that was deleted. The change is made in any case.
@@ -61,18 +67,17 @@ impl Registry {
         )
     }
 
-    /// On the topic's leader, undoes another registry's conflicting records without waiting for the next change.
-    pub fn repair_conflicts(&self) {
-        let is_leader = || {
-            self.host
-                .topic()
-                .is_some_and(|it| it.leader == Some(self.host.node_id()))
+    /// On the topic's leader, counts the used ids, and undoes another registry's conflicting records without waiting for
+    /// the next change. What fails is tried again at the next call.
+    pub fn maintain(&self) {
+        let is_led_here = |it: &Topic| it.leader == Some(self.host.node_id());
+        let Some(topic) = self.host.topic().filter(is_led_here) else {
+            return;
         };
-        if self.replica().state.has_conflicts()
-            && is_leader()
-            && let Ok(topic) = self.writable_topic()
-        {
-            // A failure is tried again at the next call.
+        if self.replica().topic == Some(topic.id) {
+            self.count_used_ids(&topic);
+        }
+        if self.replica().state.has_conflicts() && self.writable_topic().is_ok() {
             drop(self.repair(&topic, &lock(&self.writing)));
         }
     }
@@ -129,6 +134,10 @@ impl Registry {
                 "The registry is read-only while the link `{link}` copies `{TOPIC}`. Make the change in the source's registry, or promote the topic"
             ))));
         }
+        if !topic.is_only_compacted {
+            self.host.count_used_ids(0).map_err(retriable)?;
+            return Err(retriable(format!("`{TOPIC}` is not compacted yet")));
+        }
         match topic.misconfiguration() {
             Some(problem) => Err(Failure::Final(RegistryError::not_permitted(format!(
                 "The registry is read-only: {problem}"
@@ -140,10 +149,9 @@ impl Registry {
     fn write(&self, topic: &Topic, request: &Request, caller: &Caller) -> Result<String, Failure> {
         self.catch_up().map_err(retriable)?;
         let writing = lock(&self.writing);
-        let replica = self.repair(topic, &writing)?;
-        let outcome = api::respond(&replica.state, request, &*self.host.rights(caller));
-        let (outcome, mut log_end) = (outcome.map_err(Failure::Final)?, replica.next_offset);
-        drop(replica);
+        // If the replica moves on meanwhile, the append is refused.
+        let mut log_end = self.repair(topic, &writing)?;
+        let outcome = self.decide(request, caller).map_err(Failure::Final)?;
         let mut rest = &outcome.records[..];
         while !rest.is_empty() {
             let batch = rest.split_off(..batch_length(rest)).unwrap_or_default();
@@ -158,24 +166,47 @@ impl Registry {
             );
             // The change is committed, and the next read waits for it again.
             let _ = self.await_position(Some((topic.id, log_end)));
+            drop(writing);
+            self.count_used_ids(topic);
         }
         Ok(outcome.body)
     }
 
-    /// Returns the replica once it needs no repairs.
-    fn repair(
-        &self,
-        topic: &Topic,
-        _writing: &MutexGuard<'_, ()>,
-    ) -> Result<RwLockReadGuard<'_, Replica>, Failure> {
+    fn decide(&self, request: &Request, caller: &Caller) -> Result<api::Outcome, RegistryError> {
+        let _computing = lock(&self.computing);
+        let (replica, rights) = (self.replica(), self.host.rights(caller));
+        let outcome = api::respond(&replica.state, request, &*rights, &*self.host.memory())?;
+        check_room(
+            &replica.state,
+            request,
+            &outcome.records,
+            self.host.budgets().schemas,
+        )?;
+        Ok(outcome)
+    }
+
+    /// A failure is tried again by [`Self::maintain`].
+    fn count_used_ids(&self, topic: &Topic) {
+        let count = self.replica().state.used_ids();
+        if count > topic.used_ids || !topic.is_only_compacted {
+            let _ = self.host.count_used_ids(count);
+        }
+    }
+
+    /// Returns the log's end once the state needs no repairs.
+    fn repair(&self, topic: &Topic, _writing: &MutexGuard<'_, ()>) -> Result<i64, Failure> {
         loop {
             let replica = self.replica();
             if replica.topic != Some(topic.id) {
                 return Err(retriable(format!("this node is still reading `{TOPIC}`")));
             }
-            let (repairs, log_end) = (replica.state.repairs(), replica.next_offset);
+            let (mut repairs, log_end) = (replica.state.repairs(), replica.next_offset);
+            let has_lost_ids = repairs.is_empty();
+            if has_lost_ids {
+                repairs = replica.state.skips(topic.used_ids);
+            }
             if repairs.is_empty() {
-                return Ok(replica);
+                return Ok(log_end);
             }
             drop(replica);
             let log_end =
@@ -184,10 +215,15 @@ impl Registry {
                         Failure::Uncertain(error) => Failure::Retriable(error),
                         failure => failure,
                     })?;
-            info!(
-                records = repairs.len(),
-                "the schema registry has repaired `{TOPIC}` after another registry"
-            );
+            match has_lost_ids {
+                true => warn!(
+                    "`{TOPIC}` may have lost schemas, so the schema registry skips the ids that they can have had"
+                ),
+                false => info!(
+                    records = repairs.len(),
+                    "the schema registry has repaired `{TOPIC}` after another registry"
+                ),
+            }
             self.await_position(Some((topic.id, log_end)))
                 .map_err(retriable)?;
         }
@@ -210,6 +246,29 @@ impl Registry {
                 Err(Failure::Uncertain(RegistryError::new(50002, message)))
             }
         }
+    }
+}
+
+/// Deletions always pass. So does a change of mode that they may need, within a margin.
+fn check_room(
+    state: &State,
+    request: &Request,
+    records: &[Record],
+    bytes_max: usize,
+) -> Result<(), RegistryError> {
+    let margin = match &*request.method {
+        _ if records.is_empty() => return Ok(()),
+        "DELETE" => return Ok(()),
+        "PUT" => bytes_max / 8,
+        _ => 0,
+    };
+    let added: usize = records.iter().map(Record::size_bytes).sum();
+    match state.size_bytes() + added > bytes_max + margin {
+        true => Err(RegistryError::not_permitted(format!(
+            "The registry is full: its schemas may take {} MiB of memory. Delete unused ones permanently, or raise `ringmain.memory.bytes` on all brokers",
+            bytes_max >> 20
+        ))),
+        false => Ok(()),
     }
 }
 

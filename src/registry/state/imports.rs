@@ -106,19 +106,19 @@ impl State {
         Schema::parse(content.format, &content.text, &imports, Checks::Lenient)
     }
 
-    /// `None` if the schema does not parse, or if it is not known yet and `may_parse` refuses so many bytes.
+    /// `None` if the schema does not parse, or if it is not known yet and `may_parse` refuses its texts.
     pub fn fingerprint_of(
         &self,
         context: &str,
         entry: &Entry,
-        may_parse: &dyn Fn(usize) -> bool,
+        may_parse: &dyn Fn(&str, &[Import<'_>]) -> bool,
     ) -> Option<Fingerprint> {
         if let Some(known) = entry.fingerprint.get() {
             return *known;
         }
         let content = &entry.content;
         let imports = self.imports(context, &content.references).ok()?;
-        may_parse(parsed_bytes(&content.text, &imports)).then_some(())?;
+        may_parse(&content.text, &imports).then_some(())?;
         let schema = Schema::parse(content.format, &content.text, &imports, Checks::Lenient);
         *entry
             .fingerprint

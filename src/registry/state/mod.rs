@@ -1,10 +1,13 @@
 //! What the records of `_schemas` add up to. Only `replay` changes it.
 //!
 //! `imports` resolves references. `repairs` has the records that make a compacted topic replay to the same state.
+//! `ids` keeps lost ids from being used again, and `size` estimates the memory.
 
+mod ids;
 mod imports;
 mod repairs;
 mod replay;
+mod size;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -27,6 +30,10 @@ pub(crate) struct State {
     configs: HashMap<String, Config>,
     modes: HashMap<String, Mode>,
     repairs: Repairs,
+    /// See [`Key::SkippedIds`](crate::record::Key::SkippedIds).
+    skipped_ids: i32,
+    /// Of the entries, the versions and the configs.
+    counted_bytes: usize,
     /// Rises when a subject may have lost an id.
     pub deletions: u64,
 }
@@ -60,6 +67,8 @@ pub(crate) struct Context {
 pub(crate) struct Entry {
     pub content: Content,
     pub guid: Uuid,
+    /// Of the content in memory.
+    pub size_bytes: usize,
     /// Subjects and version numbers, sorted.
     pub uses: Vec<(Arc<str>, i32)>,
     /// `None` if the schema does not parse.

@@ -126,7 +126,7 @@ impl State {
         }
     }
 
-    fn record_of(&self, key: &Key) -> Option<Record> {
+    pub fn record_of(&self, key: &Key) -> Option<Record> {
         match key {
             Key::Schema(subject, number) => {
                 Some(self.rewritten(subject, self.version(subject, *number)?))
@@ -134,6 +134,10 @@ impl State {
             Key::Config(scope) => Some(Record::config(scope, self.own_config(scope)?)),
             Key::Mode(scope) => Some(Record::mode(scope, self.own_mode(scope)?)),
             Key::Context(name) => self.has(key).then(|| Record::context(name)),
+            Key::Retired(name, id) => Some(Record::retired(name, *id, self.retired(name, *id)?)),
+            Key::SkippedIds => {
+                (self.skipped_ids > 0).then(|| Record::skipped_ids(self.skipped_ids))
+            }
             _ => None,
         }
     }

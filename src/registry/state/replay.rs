@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use super::{Entry, State, Version, fingerprint};
+use super::{Entry, State, Version, fingerprint, size};
 use crate::content::Content;
 use crate::record::{Author, Key, SchemaValue};
 use crate::settings::{Config, Mode};
@@ -93,8 +93,10 @@ impl State {
         let text = |name| members.get(name).and_then(Value::as_str);
         match key {
             Key::Config(scope) => {
-                self.configs
-                    .insert(scope.clone(), Config::of_stored(members));
+                let config = Config::of_stored(members);
+                self.remove_config(scope);
+                self.counted_bytes += size::of_config(scope, &config);
+                self.configs.insert(scope.clone(), config);
                 // An alias may have changed.
                 self.deletions += 1;
             }
@@ -118,6 +120,11 @@ impl State {
                 let context = self.contexts.entry(name.clone()).or_default();
                 context.retired.insert(*id, guid);
                 context.highest_id = context.highest_id.max(*id);
+            }
+            Key::SkippedIds => {
+                let count = members.get("count").and_then(Value::as_i64);
+                let count = count.and_then(|it| it.try_into().ok()).unwrap_or(0);
+                self.skipped_ids = self.skipped_ids.max(count);
             }
             Key::Schema(..) | Key::Conflict(_) | Key::Other => {}
         }
@@ -205,7 +212,7 @@ impl State {
     }
 
     fn retired_guid(&self, context: &str, id: i32) -> Option<Uuid> {
-        *self.context(context)?.retired.get(&id)?
+        self.retired(context, id)?
     }
 
     fn insert_version(&mut self, subject: &str, version: Version, content: Content) {
@@ -219,15 +226,18 @@ impl State {
             Ok(place) => return versions[place] = version,
             Err(place) => insert_sparingly(versions, place, version),
         }
+        self.counted_bytes += size::of_version(&subject);
         let name = subject::context_of(&subject).to_owned();
         let context = self.contexts.entry(name).or_default();
         let entry = context.entries.entry(version.id).or_insert_with(|| {
-            let guid = content.guid();
+            let (guid, size_bytes) = (content.guid(), size::of_content(&content));
+            self.counted_bytes += size_bytes;
             let ids = context.ids_by_guid.entry(guid).or_default();
             insert_sparingly(ids, ids.partition_point(|it| *it < version.id), version.id);
             Box::new(Entry {
                 content,
                 guid,
+                size_bytes,
                 uses: Vec::new(),
                 fingerprint: OnceLock::new(),
                 record_names: OnceLock::new(),
@@ -241,7 +251,10 @@ impl State {
     fn remove(&mut self, key: &Key) {
         match key {
             Key::Schema(subject, number) => self.remove_version(subject, *number),
-            Key::Config(scope) => self.deletions += u64::from(self.configs.remove(scope).is_some()),
+            Key::Config(scope) => {
+                let was_set = self.remove_config(scope);
+                self.deletions += u64::from(was_set);
+            }
             Key::Mode(scope) => _ = self.modes.remove(scope),
             Key::Context(name) => {
                 if let Some(context) = self.contexts.get_mut(name) {
@@ -252,6 +265,12 @@ impl State {
         }
     }
 
+    fn remove_config(&mut self, scope: &str) -> bool {
+        let removed = self.configs.remove(scope);
+        self.counted_bytes -= removed.as_ref().map_or(0, |it| size::of_config(scope, it));
+        removed.is_some()
+    }
+
     fn remove_version(&mut self, subject: &str, number: i32) {
         let Some(versions) = self.subjects.get_mut(subject) else {
             return;
@@ -260,6 +279,7 @@ impl State {
             return;
         };
         let id = versions.remove(place).id;
+        self.counted_bytes -= size::of_version(subject);
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
@@ -277,6 +297,7 @@ impl State {
             if ids.is_empty() {
                 context.ids_by_guid.remove(&entry.guid);
             }
+            self.counted_bytes -= entry.size_bytes;
             context.entries.remove(&id);
         }
     }

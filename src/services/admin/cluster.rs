@@ -13,6 +13,7 @@ use super::state::AdminState;
 use ringmain_base::NodeId;
 use ringmain_base::compact::SortCompact;
 use ringmain_cluster::MetadataImage;
+use ringmain_cluster::controller::internal_topics::Shortfall;
 use ringmain_cluster::image::NO_LEADER;
 use ringmain_config::Endpoint;
 use ringmain_engine::shard::ReplicaLag;
@@ -29,6 +30,8 @@ pub struct ClusterStatus {
     pub under_min_isr_partitions: Vec<String>,
     pub leaderless_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
+    #[serde(default)]
+    pub short_internal_topics: Vec<Shortfall>,
     #[serde(default)]
     pub cordoned_brokers: Vec<i32>,
     #[serde(default)]
@@ -157,7 +160,10 @@ impl ClusterStatus {
             voters: vec![node.0],
             ..QuorumSummary::default()
         });
-        Self::new(node, image, quorum, &[])
+        Self {
+            short_internal_topics: state.short_internal_topics(image),
+            ..Self::new(node, image, quorum, &[])
+        }
     }
 
     pub(super) fn new(

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod disk_problems;
 mod disks;
 pub mod forget;
+pub mod http_memory;
 pub mod missing_records;
 pub mod placement;
 pub mod problems;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{BrokerState, BrokerStatus};
 use super::stats::shell_word;
+use ringmain_cluster::controller::internal_topics::Shortfall;
 
 /// These complete "3 partitions".
 pub const UNDER_MIN_ISR: &str = "below min.insync.replicas, where acks=all fails";
@@ -132,6 +133,37 @@ impl Problem {
             }
         });
         problems.collect()
+    }
+
+    pub fn short_internal_topic(shortfall: &Shortfall, commands: &Commands) -> Self {
+        let Shortfall {
+            topic,
+            replicas,
+            wanted_replicas,
+            min_in_sync,
+            wanted_min_in_sync,
+        } = shortfall;
+        let (summary, action) = if replicas < wanted_replicas {
+            (
+                format!(
+                    "{topic} has {replicas} of the {wanted_replicas} replicas that it should have"
+                ),
+                format!(
+                    "The controller adds them once the brokers run; {} shows the progress.",
+                    commands.of("cluster reassignments")
+                ),
+            )
+        } else {
+            let raise =
+                format!("topic alter {topic} --config min.insync.replicas={wanted_min_in_sync}");
+            (
+                format!(
+                    "{topic} has min.insync.replicas={min_in_sync}, and should have {wanted_min_in_sync}"
+                ),
+                format!("Run {}.", commands.of(&raise)),
+            )
+        };
+        Self::new(Severity::Warning, "short_internal_topic", summary, action)
     }
 
     fn down(node: &str, removal: &str) -> Self {

@@ -9,16 +9,19 @@ use tokio::sync::{Notify, oneshot};
 
 use super::cluster::{ClusterStatus, QuorumSummary};
 use super::forget::{ForgetCall, ForgetError, ForgetPlan, ForgetRequest};
+use super::http_memory::HttpMemory;
 use super::placement::CoresInUse;
 use super::stats::History;
 use ringmain_base::sync::lock;
 use ringmain_base::{NodeId, ShardId, TimestampMs};
+use ringmain_cluster::controller::internal_topics::{Shortfall, shortfalls};
 use ringmain_cluster::controller::stop_permit::StopPermit;
 use ringmain_cluster::log_dirs::LogDirs;
 use ringmain_cluster::quorum::{QuorumDescription, QuorumRequest};
 use ringmain_cluster::tier::bucket::Bucket;
 use ringmain_cluster::{ControlHandle, MetadataImage, shard_of};
 use ringmain_config::BrokerConfig;
+use ringmain_config::memory::HttpBudgets;
 use ringmain_engine::shard::messages::PartitionKey;
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_engine::shard::{ReplicaLag, broker_config};
@@ -58,6 +61,7 @@ struct Inner {
     replica_lag: Mutex<Vec<ReplicaLag>>,
     schema_registry: Mutex<Option<RegistryStatus>>,
     history: History,
+    http_memory: OnceLock<Arc<HttpMemory>>,
     /// Without the dynamic settings.
     config: OnceLock<BrokerConfig>,
 }
@@ -138,6 +142,7 @@ impl AdminState {
             replica_lag: Mutex::default(),
             schema_registry: Mutex::default(),
             history: History::default(),
+            http_memory: OnceLock::new(),
             config: OnceLock::new(),
         }))
     }
@@ -286,12 +291,25 @@ impl AdminState {
     #[doc(hidden)]
     pub fn cluster(&self) -> Option<ClusterStatus> {
         let quorum = self.quorum()?;
-        Some(ClusterStatus::new(
-            self.node_id(),
-            &self.image(),
-            quorum,
-            &lock(&self.0.replica_lag),
-        ))
+        let image = self.image();
+        let mut status =
+            ClusterStatus::new(self.node_id(), &image, quorum, &lock(&self.0.replica_lag));
+        status.short_internal_topics = self.short_internal_topics(&image);
+        Some(status)
+    }
+
+    /// A dedicated controller's file does not say what the coordinators' topics should have.
+    pub(super) fn short_internal_topics(&self, image: &MetadataImage) -> Vec<Shortfall> {
+        let config = self.0.config.get().filter(|it| it.has_broker_role());
+        let wanted = config.map(|it| it.cluster().internal_topics);
+        shortfalls(image, wanted.unwrap_or_default())
+    }
+
+    pub fn http_memory(&self) -> &Arc<HttpMemory> {
+        self.0.http_memory.get_or_init(|| {
+            let budgets = self.0.config.get().map(BrokerConfig::http_budgets);
+            HttpMemory::new(budgets.unwrap_or(HttpBudgets::new(None, false)))
+        })
     }
 
     /// Resolves when, after this call, there is another image or clients are served.

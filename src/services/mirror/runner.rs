@@ -17,6 +17,7 @@ use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_cluster::controller::links::LinkCommand;
+use ringmain_cluster::controller::schemas;
 use ringmain_cluster::links::{Link, Phase, Stop};
 use ringmain_cluster::log_dirs::Homes;
 use ringmain_cluster::{MetadataImage, TopicImage};
@@ -252,6 +253,7 @@ impl Runner {
                                 may_skip: is_purged
                                     || mirror.skipping.once.contains(&key.partition),
                                 first_copy: mirror.skipping.first_copy_of(key.partition),
+                                keeps_records: schemas::is_protected(image, &topic.name),
                                 since_ms: mirror.since_ms,
                             },
                         }),

@@ -59,7 +59,7 @@ pub async fn accept<M: DeserializeOwned + Send + 'static>(
     let budget = Arc::new(Semaphore::new(BODY_BYTES_MAX));
     let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut incoming = Incoming::new(listener, security.controller().name());
+    let mut incoming = Incoming::new(listener, security.controller().name(), usize::MAX);
     let accept_log = LogLimit::default();
     let mut close_logs: HashMap<_, LogLimit> = HashMap::new();
     loop {

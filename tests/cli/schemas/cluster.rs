@@ -51,20 +51,18 @@ fn cluster_dev_prints_a_registry_for_each_node() {
 }
 
 #[test]
-fn cluster_status_warns_of_a_problem_and_of_another_writer() {
+fn cluster_status_warns_of_another_writer() {
     let it = Registry::start();
     it.register("s", "avro", ORDER);
     let noop = r#"{"keytype":"NOOP","magic":0}|"#;
     it.without("produce _schemas -K |", noop).ok();
-    it.without("topic alter _schemas --config cleanup.policy=delete", "")
-        .ok();
     let status = format!("cluster status --admin {}", it.broker.ready().admin);
-    wait_until("both warnings", || {
+    wait_until("the warning", || {
         let shown = it.without(&status, "").ok();
         let warnings = shown.text().lines();
         let warnings: Vec<_> = warnings
             .filter(|it| it.starts_with("WARNING: schema registry of node"))
             .collect();
-        matches!(warnings[..], [a, b] if a.contains("compact") && b.contains("another registry writes"))
+        matches!(warnings[..], [only] if only.contains("another registry writes"))
     });
 }

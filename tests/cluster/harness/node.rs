@@ -169,6 +169,17 @@ impl Node {
         self.wait_ready();
     }
 
+    /// The most that the process has held, without the pages of its code.
+    pub fn peak_memory_bytes(&self) -> u64 {
+        let id = self.process.as_ref().expect("the node runs").id();
+        let status = fs::read_to_string(format!("/proc/{id}/status")).unwrap();
+        let kib = |name: &str| -> u64 {
+            let rest = status.split_once(name).unwrap().1;
+            rest.split_whitespace().next().unwrap().parse().unwrap()
+        };
+        (kib("VmHWM:") - kib("RssFile:")) << 10
+    }
+
     /// Started, and neither stopped nor paused by the test.
     pub fn is_up(&self) -> bool {
         self.process.is_some() && !self.is_paused

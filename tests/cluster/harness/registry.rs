@@ -11,13 +11,15 @@ use super::security::{ADMIN, password};
 use super::{Cluster, wait_for};
 
 /// Outside of the ports that the network faults block.
-const REGISTRY_PORT: u16 = 19096;
+pub const REGISTRY_PORT: u16 = 19096;
 
 #[derive(Debug, Clone)]
 pub struct Registry {
     url: String,
     pub user: Option<&'static str>,
     pub timeout: Duration,
+    /// The header `Host`, if it is not the address.
+    pub host: Option<&'static str>,
 }
 
 impl Cluster {
@@ -39,6 +41,7 @@ impl Node {
             url: format!("http://{}", self.address(REGISTRY_PORT)),
             user: self.is_secured.then_some(ADMIN),
             timeout: Duration::from_secs(60),
+            host: None,
         }
     }
 
@@ -60,6 +63,9 @@ impl Registry {
             .method(method)
             .uri(format!("{}{target}", self.url))
             .header("Content-Type", "application/json");
+        if let Some(host) = self.host {
+            request = request.header("Host", host);
+        }
         if let Some(user) = self.user {
             let pair = STANDARD.encode(format!("{user}:{}", password(user)));
             request = request.header("Authorization", format!("Basic {pair}"));

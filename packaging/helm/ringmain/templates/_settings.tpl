@@ -95,6 +95,12 @@ authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 {{- fail (printf "the chart manages %s; remove it from config" .) -}}
 {{- end -}}
 {{- end -}}
+{{- if hasKey $fixed "ringmain.schema.registry.listen" -}}
+{{- $name := include "ringmain.name" .root -}}
+{{- $service := printf "%s.%s" $name .root.Release.Namespace -}}
+{{- $hosts := list (get $settings "ringmain.console.allowed.hosts") $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .root.Values.clusterDomain) -}}
+{{- $_ := set $settings "ringmain.console.allowed.hosts" (compact $hosts | join ",") -}}
+{{- end -}}
 {{- range $key, $value := merge $settings $fixed -}}
 {{ $key }}={{ $value | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
 {{ end -}}

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use super::LinkDraft;
 use crate::controller::assign::Placer;
 use crate::controller::topics::{cluster_full, create_topics};
-use crate::controller::{ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply, security};
+use crate::controller::{
+    ControllerContext, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply, schemas, security,
+};
 use crate::entries::MetadataEntry;
 use crate::image::{MetadataImage, Overrides, TopicImage};
 use crate::links::{Link, Mirror, Phase};
@@ -184,6 +186,8 @@ impl LinkDraft<'_> {
         let id = local.id;
         let missing = (source.partitions.saturating_sub(local.partitions.len())).min(*room);
         if missing > 0 {
+            schemas::check_partitions(self.image, &local.name, source.partitions)
+                .map_err(|it| it.message)?;
             if self.image.partition_count() + missing > context.defaults.cluster_partitions_max {
                 return Err(cluster_full(context.defaults).message);
             }
@@ -201,6 +205,9 @@ impl LinkDraft<'_> {
             }
         }
         let overrides = followed_settings(local, source);
+        let overrides =
+            schemas::protected_configs(self.image, &local.name, &local.overrides, overrides)
+                .map_err(|it| it.message)?;
         if overrides != local.overrides {
             (context.validate_topic_configs)(&overrides)?;
             let replaced = MetadataRecord::TopicConfigsReplaced { id, overrides };

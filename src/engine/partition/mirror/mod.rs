@@ -43,6 +43,8 @@ pub struct MirrorRules {
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
     pub may_skip: bool,
+    /// Whether the mirror keeps the records that its source deletes.
+    pub keeps_records: bool,
     pub first_copy: FirstCopy,
     /// See [`ringmain_cluster::links::Mirror::since_ms`].
     pub since_ms: i64,
@@ -239,6 +241,10 @@ impl Cursor {
         if leaves_gap {
             self.gapless_from = start;
         }
+        let log_start = match rules.keeps_records {
+            true => log_start.min(self.position.log_start),
+            false => log_start,
+        };
         let starts_later = self.position.log_start < log_start && log_start <= end;
         Ok((end > from || starts_later).then(|| MirrorAppend {
             leader_epoch: self.position.leader_epoch,

@@ -7,9 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::TierError;
 use super::origins::unrestored_uploads;
 use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
+use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_base::text::printable;
 use ringmain_base::{Offset, ProducerId, TimestampMs};
 use ringmain_cluster::controller::named_configs::Named;
+use ringmain_cluster::controller::schemas::used_ids;
 use ringmain_cluster::controller::tiers::{RestoredTopic, TierRequest};
 use ringmain_cluster::controller::{
     Command, ConfigEdit, NewTopic, PARTITIONS_PER_REQUEST_MAX, Reply,
@@ -38,7 +40,29 @@ pub struct RestoreRequest {
     /// By default the former one, or the number of brokers if that is lower.
     pub replication_factor: Option<i16>,
     pub dry_run: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_schemas: bool,
 }
+
+/// For the schema registry's part of a restore.
+pub(crate) struct SchemasRequest<'a> {
+    pub cluster_id: &'a str,
+    /// According to the catalog, if that has the registry's topic.
+    pub used_ids: Option<i64>,
+    pub only_skips_ids: bool,
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RestoredSchemas {
+    /// Those that this run has added.
+    pub versions: usize,
+    /// False if some are known to be missing.
+    pub is_complete: bool,
+}
+
+type RestoreSchemas<'a> =
+    dyn Fn(&SchemasRequest<'_>) -> Result<Option<RestoredSchemas>, TierError> + 'a;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoreReport {
@@ -47,6 +71,9 @@ pub struct RestoreReport {
     pub topics: Vec<TopicReport>,
     pub acls_and_quotas: usize,
     pub group_configs: usize,
+    /// None if that cluster had no schema registry.
+    #[serde(default)]
+    pub schemas: Option<RestoredSchemas>,
     /// Of the restored topics. The caller commits them.
     pub offsets: Vec<RestoredOffset>,
     pub problems: Vec<String>,
@@ -113,6 +140,7 @@ pub(crate) struct Restore<'a, S> {
     pub image: &'a MetadataImage,
     pub defaults: &'a TopicDefaults,
     pub request: &'a RestoreRequest,
+    pub schemas: &'a RestoreSchemas<'a>,
 }
 
 impl<S: Store> Restore<'_, S> {
@@ -135,14 +163,28 @@ impl<S: Store> Restore<'_, S> {
         .await?;
         let is_wanted =
             |it: &&SavedTopic| request.topic.as_ref().is_none_or(|name| *name == it.name);
-        let topics: Vec<_> = catalog.topics.iter().filter(is_wanted).collect();
+        let mut topics: Vec<_> = catalog.topics.iter().filter(is_wanted).collect();
         if let Some(name) = request.topic.as_ref().filter(|_| topics.is_empty()) {
             return Err(TierError::NotFound(format!(
                 "cluster {cluster_id} had no topic `{}`; --all --dry-run lists its topics",
                 printable(name)
             )));
         }
+        // First, so that no record can be read before its schema, and a conflict changes nothing.
+        let is_of_registry = |it: &&SavedTopic| it.name == SCHEMAS_TOPIC && !it.is_tiered;
+        let mut schemas = None;
+        if *cluster_id != **self.image.cluster_id() {
+            let saved = catalog.topics.iter().find(is_of_registry);
+            schemas = (self.schemas)(&SchemasRequest {
+                cluster_id: &cluster_id,
+                used_ids: saved.map(|it| used_ids(&it.configs)),
+                only_skips_ids: request.without_schemas,
+                dry_run: request.dry_run,
+            })?;
+            topics.retain(|it| !is_of_registry(it));
+        }
         let mut report = RestoreReport {
+            schemas,
             cluster_id,
             catalog_saved_at_ms: saved.saved_at_ms,
             topics: Vec::new(),

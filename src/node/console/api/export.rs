@@ -38,6 +38,7 @@ pub(super) async fn export(
         )));
     }
     session.require(Operation::Read, ResourceType::Topic, &name)?;
+    let memory = session.memory();
     let export = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let mut topic = find_topic(cluster, &name)?;
         if body.topic_id.is_some_and(|it| it != topic.id.to_string()) {
@@ -51,7 +52,8 @@ pub(super) async fn export(
             records.push((partition, offset));
         }
         (topic.partitions).retain(|it| records.iter().any(|record| record.0 == it.index));
-        let scan = Scan::new(cluster, &topic, b"", records.len())?;
+        let mut scan = Scan::new(cluster, &topic, b"", records.len())?;
+        scan.reserve_from(&memory);
         scan.export(&records).map_err(refusal)
     };
     let lines = session.kafka(Need::Records, export).await?;
@@ -66,6 +68,7 @@ fn refusal(error: ExportError) -> ApiError {
         ExportError::TooLarge => {
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "export_too_large", error)
         }
+        ExportError::Memory(shortage) => shortage.into(),
         ExportError::TooSlow => ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", error),
     }
 }

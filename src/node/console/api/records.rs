@@ -220,6 +220,7 @@ pub(super) async fn read(
     // A scan that finds nothing to fetch would not be refused.
     session.require(Operation::Read, ResourceType::Topic, &name)?;
     let mut decoder = PageDecoder::new(&session, &name);
+    let memory = session.memory();
     let read = move |cluster: &mut Cluster| -> Result<_, ApiError> {
         let mut topic = find_topic(cluster, &name)?;
         if matches!(&start, Start::After(it) if it.topic != topic.id) {
@@ -232,6 +233,7 @@ pub(super) async fn read(
             topic.partitions.retain(|it| it.index == partition);
         }
         let mut scan = Scan::new(cluster, &topic, query.filter.as_bytes(), limit)?;
+        scan.reserve_from(&memory);
         if let Some(decoder) = &mut decoder {
             scan.decode_with(decoder);
         }

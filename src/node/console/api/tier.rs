@@ -10,12 +10,16 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::find_topic;
-use crate::admin::tier::restore::{Restore, RestoreReport, RestoreRequest};
+use crate::admin::tier::restore::{
+    Restore, RestoreReport, RestoreRequest, RestoredSchemas, SchemasRequest,
+};
 use crate::admin::tier::{
     self, AdoptRequest, ClaimRequest, Claimed, PartitionStatus, PartitionTier, TierError,
     TierStatus, Verified, VerifyRequest, ownership,
 };
 use crate::console::{ApiError, Json, Need, Query, Session};
+use crate::registry::restoring;
+use ringmain_base::log::warn;
 use ringmain_base::text::{printable, shortened};
 use ringmain_client::Cluster;
 use ringmain_client::survey::Survey;
@@ -168,6 +172,7 @@ pub(super) async fn restore(
             image: &session.state().image(),
             defaults: &config.topic_defaults,
             request: &request,
+            schemas: &|request| restore_schemas(&session, request),
         };
         let report = block_on(restore.run())?;
         if !request.dry_run {
@@ -178,6 +183,27 @@ pub(super) async fn restore(
         Ok(report)
     })
     .await
+}
+
+/// The caller reads and writes the registry's topic.
+fn restore_schemas(
+    session: &Session,
+    request: &SchemasRequest<'_>,
+) -> Result<Option<RestoredSchemas>, TierError> {
+    let (state, unavailable) = (session.state(), |it: ApiError| {
+        TierError::Unavailable(it.message)
+    });
+    let link = link(session, Operation::Alter).map_err(unavailable)?;
+    let restored = session.kafka_here(|cluster| {
+        Ok(restoring::restore(
+            &link,
+            &state.image(),
+            cluster,
+            &session.memory(),
+            request,
+        ))
+    });
+    restored.map_err(unavailable)?
 }
 
 pub(super) async fn adopt(
@@ -196,6 +222,19 @@ pub(super) async fn adopt(
         ))?;
         let from = printable(&request.cluster_id);
         session.log_change(&format!("adopt the objects of cluster {from}"));
+        // That cluster may have registered more since the restore.
+        let schemas = SchemasRequest {
+            cluster_id: &request.cluster_id,
+            used_ids: None,
+            only_skips_ids: false,
+            dry_run: false,
+        };
+        match restore_schemas(&session, &schemas) {
+            Err(TierError::Refused(reason)) => {
+                warn!(reason, "the schemas of cluster {from} are not restored")
+            }
+            restored => _ = restored?,
+        }
         Ok(request)
     })
     .await

@@ -53,7 +53,7 @@ impl PageDecoder {
 
     fn reason(&mut self, error: &RegistryError) -> String {
         let reason = shortened_to(&error.message, REASON_BYTES_MAX).into_owned();
-        if self.problem.is_none() && matches!(error.status(), 403 | 429 | 500..) {
+        if self.problem.is_none() && matches!(error.status(), 403 | 413 | 429 | 500..) {
             self.problem = Some(reason.clone());
         }
         reason

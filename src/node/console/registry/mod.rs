@@ -5,6 +5,7 @@
 pub(super) mod decoding;
 mod outside;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -16,13 +17,15 @@ use super::{ApiError, Session};
 use crate::registry::SchemaRegistry;
 pub(super) use outside::ContextId;
 use outside::Outside;
+use ringmain_base::memory::Reservation;
 use ringmain_base::sync::lock;
 use ringmain_config::BrokerConfig;
 use ringmain_config::schema_registry::{CONSOLE_URL, LISTEN};
 use ringmain_registry::RegistryError;
-use ringmain_registry::api::Request;
+use ringmain_registry::api::{Request, parsing_memory_bytes};
 use ringmain_registry::client::{RegistryClient, Transport, UNREACHABLE};
 use ringmain_registry::service::{Caller, Response};
+use ringmain_services::admin::http_memory::Lease;
 
 /// How long one call may take. When the calls for a request have taken that long together, no further one starts.
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +92,11 @@ impl Registry {
             Kind::Outside(outside) => Box::new(outside.for_user(session, patience)),
         };
         let time_left = Mutex::new(Ok(patience.time_max()));
+        let inner = Box::new(Reserving {
+            inner,
+            memory: session.memory(),
+            reserved_bytes: AtomicUsize::new(0),
+        });
         RegistryClient(Arc::new(Impatient { inner, time_left }))
     }
 }
@@ -114,6 +122,26 @@ impl Transport for InProcess {
             .runtime
             .block_on(async { timeout(self.time_max, call).await });
         response.unwrap_or_else(|_| Err(too_slow()))
+    }
+}
+
+/// Reserves the memory to parse all that is read. The caller may keep their schemas until it drops the client.
+struct Reserving {
+    inner: Box<dyn Transport>,
+    memory: Lease,
+    reserved_bytes: AtomicUsize,
+}
+
+impl Transport for Reserving {
+    fn send(&self, request: Request) -> Response {
+        if request.method != "GET" {
+            return self.inner.send(request);
+        }
+        let response = self.inner.send(request)?;
+        let bytes = self.reserved_bytes.load(Ordering::Relaxed) + parsing_memory_bytes(&response);
+        self.memory.ensure(bytes)?;
+        self.reserved_bytes.store(bytes, Ordering::Relaxed);
+        Ok(response)
     }
 }
 
@@ -150,6 +178,7 @@ impl From<RegistryError> for ApiError {
             (_, 403) => (StatusCode::FORBIDDEN, "forbidden"),
             (_, 404) => (StatusCode::NOT_FOUND, "not_found"),
             (_, 409) => (StatusCode::CONFLICT, "incompatible_schema"),
+            (_, 413) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             (_, 504) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
             (_, 429 | 500..) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             _ => (StatusCode::BAD_REQUEST, "bad_request"),

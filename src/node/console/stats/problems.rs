@@ -84,6 +84,9 @@ pub(super) fn find(
     }
     finder.node_id = None;
     finder.check_partitions(image, cluster);
+    for shortfall in &cluster.short_internal_topics {
+        finder.push(Problem::short_internal_topic(shortfall, &finder.commands));
+    }
     let mut growing = Vec::new();
     for (id, report) in reports {
         if let Ok(report) = report {

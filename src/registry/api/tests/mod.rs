@@ -3,6 +3,7 @@
 mod access;
 mod foreign;
 mod limits;
+mod losses;
 mod routes;
 
 use std::collections::HashSet;
@@ -13,6 +14,7 @@ use super::{Request, Rights, Unrestricted, respond};
 use crate::RegistryError;
 use crate::record::{Author, Record};
 use crate::state::{Applied, State, Stored};
+use ringmain_base::memory::Unlimited;
 
 #[derive(Default)]
 struct Machine {
@@ -47,14 +49,17 @@ impl Machine {
     ) -> Result<Value, RegistryError> {
         let (method, target) = line.split_once(' ').unwrap();
         let request = Request::new(method, target, &body.to_string());
-        if !respond(&self.state, &request, rights)?.records.is_empty() {
+        if !respond(&self.state, &request, rights, &Unlimited)?
+            .records
+            .is_empty()
+        {
             while let repairs @ [_, ..] = &self.state.repairs()[..] {
                 repairs
                     .iter()
                     .for_each(|it| assert_eq!(self.append(it.clone()), Applied::Done));
             }
         }
-        let outcome = respond(&self.state, &request, rights)?;
+        let outcome = respond(&self.state, &request, rights, &Unlimited)?;
         for record in outcome.records {
             assert_eq!(self.append(record), Applied::Done);
         }

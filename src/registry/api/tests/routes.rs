@@ -2,6 +2,7 @@ use serde_json::{Value, json};
 
 use super::{Machine, record, referring, with};
 use crate::api::{IdCheck, Request, Unrestricted, respond};
+use ringmain_base::memory::Unlimited;
 use ringmain_base::schema_ids::{SchemaId, SubjectStrategy};
 
 #[test]
@@ -66,7 +67,9 @@ fn old_java_clients_get_only_the_members_that_they_know() {
             ..Request::new(method, target, r#"{"schema": "\"int\""}"#)
         };
         assert_eq!(
-            respond(&it.state, &request, &Unrestricted).unwrap().body,
+            respond(&it.state, &request, &Unrestricted, &Unlimited)
+                .unwrap()
+                .body,
             expected.to_string()
         );
     }

@@ -1,0 +1,40 @@
+//! Sets memory aside for the requests that list the node's or the cluster's state.
+
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use tokio::sync::oneshot;
+
+use super::ApiError;
+use ringmain_services::admin::AdminState;
+use ringmain_services::admin::http_memory::Use;
+use ringmain_services::tasks::spawn;
+
+const BASE_BYTES: usize = 256 << 10;
+const PARTITION_BYTES: usize = 1 << 10;
+
+pub(super) async fn reserve(
+    State(state): State<AdminState>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let path = request.uri().path();
+    // A page of records has a lease of its own, and may wait for records with it.
+    let is_listing = path == "/metrics" || path.starts_with("/v1/") && !path.ends_with("/records");
+    if !is_listing || ![Method::GET, Method::HEAD].contains(request.method()) {
+        return next.run(request).await;
+    }
+    let bytes = BASE_BYTES + PARTITION_BYTES * state.image().partition_count();
+    let lease = match state.http_memory().admit(Use::Listing, bytes).await {
+        Ok(lease) => lease,
+        Err(shortage) => return ApiError::from(shortage).into_response(),
+    };
+    // A handler's thread goes on when its client leaves, so the lease must too.
+    let (responded, response) = oneshot::channel();
+    spawn(async move { drop(responded.send((next.run(request).await, lease))) });
+    match response.await {
+        Ok((response, _lease)) => response,
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
+}
