@@ -52,7 +52,11 @@ pub(super) fn serve(
     let routes = Router::new()
         .fallback(handle)
         .layer(negotiation)
-        .with_state(Arc::new(Server { registry, access, hosts }));
+        .with_state(Arc::new(Server {
+            registry,
+            access,
+            hosts,
+        }));
     let served = axum::serve(
         listener,
         routes.into_make_service_with_connect_info::<Peer>(),
