@@ -1,6 +1,5 @@
 //! Requests to a broker's admin HTTP server, with the TLS and credentials of the profile or `--command-config`.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -14,6 +13,7 @@ use super::options::ConnectArgs;
 use super::{Failure, Target};
 use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
+use ringmain_config::endpoint::is_loopback;
 use ringmain_security::admin_token::{self, AdminToken};
 use ringmain_security::tls::Https;
 
@@ -45,10 +45,7 @@ impl AdminClient {
 
     /// The admin token of a node on this host. It never crosses the network unencrypted.
     pub fn with_token(mut self, token: Option<&AdminToken>) -> Self {
-        let host = host_of(&self.origin);
-        let is_loopback =
-            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
-        if token.is_some() && (self.has_tls() || is_loopback) {
+        if token.is_some() && (self.has_tls() || is_loopback(&host_of(&self.origin))) {
             self.token = token.cloned();
         }
         self
