@@ -464,7 +464,9 @@ impl Disk for SimDisk {
         let inode = self.open_inode(path, mode).await?;
         let mut state = self.lock();
         state.file(inode)?;
-        let descriptor = Arc::new(Arc::clone(&state.open_files));
+        let descriptor = Arc::new(Descriptor {
+            _counted: Arc::clone(&state.open_files),
+        });
         let count = Arc::strong_count(&state.open_files) - 1;
         state.open_files_peak = state.open_files_peak.max(count);
         Ok(SimFile {
@@ -621,12 +623,17 @@ impl Disk for SimDisk {
     }
 }
 
+#[derive(Debug)]
+struct Descriptor {
+    _counted: Arc<()>,
+}
+
 /// An open file of a [`SimDisk`].
 #[derive(Debug, Clone)]
 pub struct SimFile {
     disk: SimDisk,
     /// Counts as one open file, together with its clones.
-    _descriptor: Arc<Arc<()>>,
+    _descriptor: Arc<Descriptor>,
     inode: usize,
     /// Whether the handle came from an extent: what it reads may be spliced to a socket.
     is_shared: bool,

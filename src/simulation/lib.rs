@@ -10,6 +10,8 @@
 //! | [`seeds`], [`script`], [`scenarios`], [`move_scenarios`], [`operator_scenarios`], [`repair_scenarios`], [`restore_scenarios`], [`cut_off_scenarios`], [`admission_scenarios`], [`coordinator_scenarios`], [`share_scenarios`], [`tier_scenarios`], [`tier_read_scenarios`], [`mirroring`] | the tests |
 //!
 //! Deliberately absent: threads, sockets, the wire protocol and the ballast. Tests with real processes cover them.
+// A follower's future nests all layers down to the disk.
+#![recursion_limit = "256"]
 #![cfg(test)]
 
 mod admission_scenarios;

@@ -87,6 +87,8 @@ mod tests {
     use super::super::tests::environment;
     use super::*;
 
+    const PROPERTY: &str = "java.security.auth.login.config";
+
     /// The PLAIN options of the listeners A and B, and the warnings.
     fn load(text: &str, more: &[(&str, &str)]) -> ([String; 2], String) {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -206,7 +206,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             }
             state.segments.insert(at, Rc::new(segment));
             state.update_missing_below();
-            (state.integrity.damaged).take_if(|it| (base..end).contains(&*it));
             // Cached batches know their positions in the missing file.
             let cached = state.tail.partition_point(|it| it.last_offset < until);
             inner.core.tail.release(state.tail.drain(..cached));
