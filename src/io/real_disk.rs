@@ -73,13 +73,13 @@ impl RealDisk {
         self.device.as_ref()
     }
 
-    /// Runs blocking work that may change files on this disk.
+    /// Runs blocking work that may change files on this disk, and again after a [shortage].
     #[doc(hidden)]
     pub async fn run_blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+        work: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {
-        device::blocking(self.device(), Kind::Change, work).await
+        self.blocking(Kind::Change, work).await
     }
 
     async fn blocking<T: Send + 'static>(

@@ -44,7 +44,7 @@ pub trait Runtime: 'static {
     /// Runs a blocking call of the disk's [ballast](super::ballast). Without one, the result is the default.
     async fn resize_ballast<T: Default + Send + 'static>(
         disk: &Self::Disk,
-        resize: impl FnOnce() -> io::Result<T> + Send + 'static,
+        resize: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T>;
     /// Ends the process with a last line.
     fn exit(message: &str) -> !;
@@ -119,7 +119,7 @@ impl Runtime for RealRuntime {
 
     async fn resize_ballast<T: Default + Send + 'static>(
         disk: &RealDisk,
-        resize: impl FnOnce() -> io::Result<T> + Send + 'static,
+        resize: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {
         disk.run_blocking(resize).await
     }

@@ -103,7 +103,7 @@ impl Runtime for SimRuntime {
 
     async fn resize_ballast<T: Default + Send + 'static>(
         _: &SimDisk,
-        _: impl FnOnce() -> io::Result<T> + Send + 'static,
+        _: impl Fn() -> io::Result<T> + Send + Sync + 'static,
     ) -> io::Result<T> {
         Ok(T::default())
     }

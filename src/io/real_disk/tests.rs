@@ -1,4 +1,5 @@
 use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use rustix::fs::Mode;
 
@@ -12,6 +13,18 @@ fn a_probe_file_without_direct_io_is_refused() {
     on_an_executor(|_| async move {
         let error = RealDisk::new("/proc/version".as_ref()).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
+    });
+}
+
+#[test]
+fn blocking_work_is_repeated_after_a_shortage() {
+    run(|| async {
+        let has_failed = AtomicBool::new(false);
+        let work = move || match has_failed.swap(true, Relaxed) {
+            false => Err(io::Error::from(rustix::io::Errno::MFILE)),
+            true => Ok(()),
+        };
+        RealDisk::default().run_blocking(work).await.unwrap();
     });
 }
 
