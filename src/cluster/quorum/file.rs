@@ -309,7 +309,7 @@ impl<F: MetadataFiles> QuorumFile<F> {
         if std::mem::replace(&mut self.is_seal_flushed, true) {
             return Ok(());
         }
-        match self.file.sync_data() {
+        match self.file.write_durably_at(&seal(self.end), self.allocated) {
             Err(error) if !is_disk_full(&error) => Err(io_error("flush", &self.path, error)),
             _ => Ok(()),
         }

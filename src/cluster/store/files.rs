@@ -214,6 +214,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_flush_that_finds_no_memory_is_repeated_with_its_write() {
+        struct Calls(Vec<&'static str>);
+        impl MetadataFile for Calls {
+            fn write_all_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
+                self.0.push("write");
+                Ok(())
+            }
+
+            fn sync_data(&mut self) -> io::Result<()> {
+                self.0.push("flush");
+                match self.0.len() {
+                    2 => Err(rustix::io::Errno::NOMEM.into()),
+                    _ => Ok(()),
+                }
+            }
+
+            fn set_len(&mut self, _: u64) -> io::Result<()> {
+                unreachable!()
+            }
+        }
+        let mut file = Calls(Vec::new());
+        file.write_durably_at(b"a", 0).unwrap();
+        assert_eq!(file.0, ["write", "flush", "write", "flush"]);
+    }
+
+    #[test]
     fn metadata_is_created_private_and_made_private_when_opened() {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().join("metadata");
