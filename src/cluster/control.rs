@@ -141,6 +141,12 @@ impl ControlHandle {
         .await
     }
 
+    /// Due before these replicas are opened empty. Resolves as [`ControlHandle::submit`] does.
+    pub async fn give_up_sole_replicas(&self, keys: Vec<PartitionKey>) -> Answer<()> {
+        self.call(|reply| Request::GiveUpSoleReplicas(keys, reply))
+            .await
+    }
+
     /// Resolves when the reassignments have started. Without any, it resolves when the shards' image is current.
     #[doc(hidden)]
     pub async fn reassign(&self, request: Reassignments) -> Answer<ReassignErrors> {

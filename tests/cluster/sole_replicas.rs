@@ -10,7 +10,7 @@ use crate::clients;
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::requests::{NO_LEADER, sorted};
 use crate::harness::{Cluster, PATIENCE, wait_equal};
-use crate::support::calls;
+use crate::support::{calls, groups};
 
 #[test]
 #[ignore = "gate"]
@@ -58,6 +58,39 @@ fn fail_a_disk(mut cluster: Cluster) {
     cluster.run(&format!("disk forget {path} --admin {admin} --force --yes"));
     cluster.wait_state(affected, 1, &[1]);
     assert_eq!(cluster.write(affected, "again"), 0);
+}
+
+#[test]
+fn a_group_reads_a_sole_replica_from_its_start_after_its_disk_is_forgotten() {
+    let mut cluster = Cluster::configure(1, None, &[]);
+    // The offsets topic is created while there is only the first disk.
+    cluster.revive();
+    groups::find_coordinator(&mut cluster[1].wire(), "g");
+    cluster[1].stop();
+    let first = cluster[1].data_dir.clone();
+    let [second, away] = ["second", "away"].map(|it| first.with_extension(it));
+    cluster[1].set(
+        "log.dirs",
+        &format!("{},{}", first.display(), second.display()),
+    );
+    cluster.revive();
+    cluster.create("t", &[1], &[("min.insync.replicas", "1")]);
+    cluster.write("t", "lost");
+    assert!(second.join("t-0").exists());
+    wait_equal("the commit's error", 0, || {
+        groups::commit(&mut cluster[1].wire(), "g", (-1, ""), "t", (0, 1))
+    });
+
+    cluster[1].stop();
+    fs::rename(&second, &away).unwrap();
+    cluster.revive();
+    let (path, admin) = (second.display(), cluster[1].address(ADMIN_PORT));
+    cluster.run(&format!("disk forget {path} --admin {admin} --force --yes"));
+    cluster.wait_state("t", 1, &[1]);
+    assert_eq!(cluster.write("t", "new"), 0);
+    wait_equal("the group's offset", (0, 0), || {
+        groups::committed(&mut cluster[1].wire(), "g", "t", 0)
+    });
 }
 
 fn wait_leaderless(cluster: &Cluster, topic: &str) {

@@ -40,6 +40,7 @@ pub enum Request {
     Reassign(Reassignments, flume::Sender<Answer<ReassignErrors>>),
     Unregister(NodeId, flume::Sender<Answer<()>>),
     UnregisterController(NodeId, flume::Sender<Answer<()>>),
+    GiveUpSoleReplicas(Vec<PartitionKey>, flume::Sender<Answer<()>>),
     StopPermit(PermitRequest, flume::Sender<Answer<()>>),
     /// The control plane passes it to the quorum's leader.
     Quorum(QuorumRequest, flume::Sender<Answer<QuorumDescription>>),
@@ -74,6 +75,7 @@ impl Request {
             Self::Tiers(_, reply) => drop(reply.try_send(Err(error))),
             Self::Unregister(_, reply) => drop(reply.try_send(Err(error))),
             Self::UnregisterController(_, reply) => drop(reply.try_send(Err(error))),
+            Self::GiveUpSoleReplicas(_, reply) => drop(reply.try_send(Err(error))),
             Self::StopPermit(_, reply) => drop(reply.try_send(Err(error))),
             Self::AlterNamedConfigs { reply, .. } => drop(reply.try_send(Err(error))),
             Self::AlterSecurity { reply, .. } => drop(reply.try_send(Err(error))),
@@ -196,6 +198,10 @@ impl Batch {
                 let (drafts, results) =
                     elect_leaders::decide(&self.image, *kind, partitions.as_ref(), &self.reports);
                 respond(reply, self.add_drafts(drafts).map(|()| results))
+            }
+            Request::GiveUpSoleReplicas(keys, reply) => {
+                let drafts = elect_leaders::give_up_sole_replicas(&self.image, keys);
+                respond(reply, self.add_drafts(drafts))
             }
             Request::Link(name, command, reply) => {
                 let decided = links::decide(&self.image, name, command, context);

@@ -56,6 +56,23 @@ pub fn decide(
     (drafts, results)
 }
 
+/// For replicas that are about to begin again without their records. Where one is its partition's only replica, that is
+/// an unclean election of itself: the new epoch tells consumers and coordinators that its offsets are used again.
+pub fn give_up_sole_replicas(image: &MetadataImage, keys: &[PartitionKey]) -> Drafts {
+    let mut drafts = Drafts::default();
+    for &key in keys {
+        if let Some((topic, partition)) = image.partition(key)
+            && partition.replicas.len() == 1
+        {
+            let mut draft = PartitionDraft::new(image, key, topic, partition);
+            draft.replica_states.had_unclean_election = true;
+            draft.begin_epoch_after(partition.leader_epoch);
+            drafts.insert(key, draft);
+        }
+    }
+    drafts
+}
+
 fn candidate(
     image: &MetadataImage,
     kind: ElectionType,

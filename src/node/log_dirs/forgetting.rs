@@ -96,6 +96,14 @@ impl Forgetter {
             )),
             false => unchanged(reason),
         };
+        if request.force {
+            let (image, node) = (self.state.image(), self.identity.node_id);
+            let replicas = self.dirs.homes().replicas_in(index, &image, node);
+            let given_up = self.control.give_up_sole_replicas(replicas);
+            if !matches!(timeout(CONTACT_WAIT_MAX, given_up).await, Ok(Ok(()))) {
+                return Err(failed(NO_CONTROLLER));
+            }
+        }
         dir.set_lost(request.force);
         let released = timeout(RELEASE_WAIT_MAX, self.wait_for_release(index)).await;
         dir.set_lost(false);

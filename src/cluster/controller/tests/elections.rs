@@ -114,6 +114,20 @@ fn every_unclean_election_waits_for_the_running_replicas_and_takes_the_best_log(
 }
 
 #[test]
+fn only_a_sole_replica_that_is_given_up_counts_as_an_unclean_election() {
+    for (nodes, is_sole) in [(&[1][..], true), (&[1, 2], false)] {
+        let cluster = Cluster::new(nodes);
+        let former_epoch = cluster.partition().leader_epoch;
+        let drafts = elect_leaders::give_up_sole_replicas(&cluster.image, &[KEY]);
+        let image = cluster.image.with_entries(&drafts.entries()).unwrap();
+        let (topic, partition) = image.partition(KEY).unwrap();
+        assert_eq!(partition.leader, NodeId(1));
+        assert_eq!(partition.leader_epoch > former_epoch, is_sole);
+        assert_eq!(image.may_lose_committed(topic, KEY), is_sole);
+    }
+}
+
+#[test]
 fn a_crashed_eligible_replica_that_may_have_lost_records_yields_to_a_better_log() {
     for (name, value) in [
         ("unclean.leader.election.enable", "true"),
