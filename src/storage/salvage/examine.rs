@@ -248,7 +248,7 @@ impl Survey {
         let consumed = replica.consumed_below;
         if end < consumed && consumed <= end.plus(CONSUMED_AHEAD_MAX) {
             (self.causes).push(format!(
-                "a group has committed offset {consumed}, behind its end"
+                "a group has committed offset {consumed}, beyond its end"
             ));
             (self.acknowledged, self.is_end_uncertain) = (consumed, true);
         }
