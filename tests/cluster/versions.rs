@@ -14,7 +14,7 @@ fn offer(stream: &mut TcpStream, magic: &[u8], min: u8, max: u8) -> std::io::Res
     stream.write_all(&[magic, &[0, min, 0, max]].concat())?;
     let mut theirs = vec![0; magic.len() + 4];
     stream.read_exact(&mut theirs)?;
-    assert_eq!(theirs, [magic, &[0, 1, 0, 5]].concat());
+    assert_eq!(theirs, [magic, &[0, 1, 0, 6]].concat());
     Ok(())
 }
 
@@ -36,7 +36,7 @@ fn peers_need_a_common_version() {
         let mut stream = TcpStream::connect(cluster[2].address(port)).unwrap();
         offer(&mut stream, magic, 7, 9).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap(), 0);
-        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1 to 5"]);
+        cluster[2].wait_log(&[listener, "version 7 to 9 and this node version 1 to 6"]);
     }
 
     let listener = TcpListener::bind(&advertised).unwrap();
@@ -56,18 +56,18 @@ fn act_as_later_releases(cluster: &Cluster, listener: &TcpListener, magic: &[u8]
     listener.set_nonblocking(true).unwrap();
     let gets_a_frame = |min| -> std::io::Result<bool> {
         let (mut stream, _) = listener.accept()?;
-        offer(&mut stream, magic, min, 7)?;
-        if magic == CONTROLLER_MAGIC && min <= 5 {
+        offer(&mut stream, magic, min, 8)?;
+        if magic == CONTROLLER_MAGIC && min <= 6 {
             // The greeting of node 3, without a cluster id or an address.
             stream.write_all(b"G\0\x03\x06\0\0")?;
         }
         Ok(stream.read(&mut [0])? > 0)
     };
     wait_for("a complaint", || {
-        assert!(!matches!(gets_a_frame(6), Ok(true)));
+        assert!(!matches!(gets_a_frame(7), Ok(true)));
         let logs: String = cluster.up().map(|node| node.log()).collect();
         logs.lines()
-            .any(|it| it.contains(complaint) && it.contains("version 6 to 7"))
+            .any(|it| it.contains(complaint) && it.contains("version 7 to 8"))
             .then_some(())
             .ok_or(complaint)
     });
