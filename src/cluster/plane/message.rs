@@ -31,3 +31,42 @@ pub enum BrokerMessage {
     /// To a dedicated controller, before each registration request and heartbeat of a broker.
     Defaults(BrokerDefaults),
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::Overrides;
+
+    /// An empty report from a full disk.
+    const REPORT: &[u8] = &[0, 0, 1, 0, 0, 0];
+
+    fn file_in(message: &mut Message) -> &mut Option<Overrides> {
+        let Message::ToController { message, .. } = message else {
+            panic!("{message:?}");
+        };
+        match message {
+            BrokerMessage::Register(it) | BrokerMessage::RegisterController(it) => &mut it.file,
+            BrokerMessage::Heartbeat(it) => &mut it.file,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Release 0.4.0 ignores the bytes after a message.
+    #[test]
+    fn registrations_and_heartbeats_are_those_of_release_0_4_0_and_then_the_file() {
+        // The node and its incarnation, the identity, and the fields from `controller` to `probed`.
+        let identity = [1, b'd', 1, 10, 0, 1, b'h', 80, 0, 1, b'h', 81];
+        let request = [&[4, 9][..], &identity, &[0, 1, 3, 1, 10, 0], REPORT].concat();
+        let heartbeat = [&[4, 10, 7, 12, 0][..], REPORT].concat();
+        for (kind, body) in [(0, &request), (1, &heartbeat), (3, &request)] {
+            let released = [&[1, 1, b'c', kind][..], &body[..]].concat();
+            let mut message: Message = postcard::from_bytes(&released).unwrap();
+            let file = Some(Overrides::from([("k".to_owned(), "v".to_owned())]));
+            assert_eq!(std::mem::replace(file_in(&mut message), file.clone()), None);
+            let bytes = postcard::to_stdvec(&message).unwrap();
+            assert_eq!(bytes, [&released[..], &[1, 1, 1, b'k', 1, b'v']].concat());
+            let mut read: Message = postcard::from_bytes(&bytes).unwrap();
+            assert_eq!(*file_in(&mut read), file);
+        }
+    }
+}
