@@ -144,6 +144,31 @@ fn replicas_that_lack_different_segments_fill_their_gaps_from_each_other() {
 
 #[test]
 #[ignore = "gate, release"]
+fn copied_records_bring_back_the_leader_epoch_that_began_in_their_gap() {
+    let mut cluster = Cluster::start(&[]);
+    let mut values = stopped_with_segments(&mut cluster);
+    cluster.revive();
+    cluster.wait_healthy();
+    for value in ["f", "g", "h"].map(|letter| letter.repeat(600_000)) {
+        cluster.write("t", &value);
+        values.push(value);
+    }
+    cluster.end_all(libc::SIGTERM);
+    for (node, nths) in cluster.nodes.iter().zip([[0, 1], [2, 3], [4, 5]]) {
+        let segments = node.segments("t-0");
+        for nth in nths {
+            fs::remove_file(&segments[nth]).unwrap();
+        }
+    }
+    fs::remove_file(cluster[3].data_dir.join("t-0/leader-epoch-checkpoint")).unwrap();
+    cluster.revive();
+    assert_consumed(&cluster, "t", &values);
+    wait_segments(&cluster, 8);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate, release"]
 fn a_gap_is_skipped_only_as_far_as_every_replica_is_known_to_lack_it() {
     let mut cluster = Cluster::start(&[]);
     let mut values = stopped_with_segments(&mut cluster);

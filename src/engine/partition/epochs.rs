@@ -134,6 +134,16 @@ impl LeaderEpochs {
         }
     }
 
+    /// Takes a batch that fills a gap. Entries that were rebuilt from the log lack the epochs that began there.
+    pub(super) fn insert(&mut self, epoch: LeaderEpoch, start: Offset) {
+        if self.epoch_at(start) < Some(epoch) {
+            let above = self.0.partition_point(|it| it.1 <= start);
+            let later = self.0.split_off(above);
+            self.assign(epoch, start);
+            self.0.extend(later.into_iter().filter(|it| it.0 > epoch));
+        }
+    }
+
     /// The log now starts at `log_start`: forgets the epochs that ended before it, and lets the
     /// one that contains it start there. True when something changed.
     pub fn truncate_from_start(&mut self, log_start: Offset) -> bool {

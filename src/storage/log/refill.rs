@@ -171,6 +171,8 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let (inner, Range { start: base, end }) = (&self.inner, staged.offsets);
         let _segments = self.keep_missing(missing).await?;
         let _task = BackgroundTask::begin(inner);
+        // A batch counts as damaged if the file lacks its epoch.
+        self.save_epochs().await?;
         // The indexes that go may be the only sign of the gap.
         inner.find_missing().await?;
         if staged.dropped_below > base {

@@ -22,6 +22,22 @@ fn pairs(epochs: &LeaderEpochs) -> Vec<(i32, i64)> {
 }
 
 #[test]
+fn a_batch_in_a_gap_adds_its_epoch_or_moves_its_start_back() {
+    let rows: [(i32, i64, Pairs<'_>); 5] = [
+        (1, 15, &[(1, 10), (4, 20), (6, 30)]),
+        (2, 15, &[(1, 10), (2, 15), (4, 20), (6, 30)]),
+        (4, 15, &[(1, 10), (4, 15), (6, 30)]),
+        (0, 5, &[(0, 5), (1, 10), (4, 20), (6, 30)]),
+        (1, 5, &[(1, 5), (4, 20), (6, 30)]),
+    ];
+    for (epoch, start, expected) in rows {
+        let mut epochs = epochs(&[(1, 10), (4, 20), (6, 30)]);
+        epochs.insert(LeaderEpoch(epoch), Offset(start));
+        assert_eq!(pairs(&epochs), expected, "{epoch} {start}");
+    }
+}
+
+#[test]
 fn only_a_new_epoch_changes_anything() {
     let mut epochs = epochs(&[(0, 0)]);
     assert!(!epochs.assign(LeaderEpoch(0), Offset(10)));

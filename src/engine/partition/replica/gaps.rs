@@ -75,6 +75,11 @@ impl<D: Disk> Partition<D> {
         let aborted =
             (self.replayed.borrow().producers.transactions()).aborted_within(from, found.end);
         let batches = bytes_of::<D>(found.extents).await.ok()?;
+        // The peer may have no way to check an epoch. After the scan, the read corrects it.
+        if headers(&batches).any(|it| self.log.has_wrong_epoch(&it)) {
+            self.log.suspect(from);
+            return None;
+        }
         let records = PeerRecords {
             batches: batches.into(),
             gaps_below: self.log.gaps_below(),
@@ -109,6 +114,9 @@ impl<D: Disk> Partition<D> {
             are_in_sync: state.is_in_sync() && state.assignment().in_sync.contains(&peer),
         };
         let accepted = gap.accept(records)?;
+        for batch in headers(&accepted.batches.bytes).filter(|it| it.records_count() > 0) {
+            (replayed.epochs).insert(batch.leader_epoch(), batch.base_offset());
+        }
         if !accepted.removed_markers.is_empty() {
             // A consumer would wait for such a marker, and leave out the producer's later records.
             replayed.producers.forget_aborted(&accepted.removed_markers);
@@ -206,6 +214,14 @@ impl<D: Disk> Partition<D> {
         let skipped = self.skip_to(batch.last_offset().next(), epoch, now).await;
         skipped.map_err(|error| StorageError::Write(error.to_string()).into())
     }
+}
+
+fn headers(mut batches: &[u8]) -> impl Iterator<Item = BatchView<'_>> {
+    std::iter::from_fn(move || {
+        let batch = BatchView::header(batches).ok()?;
+        batches = batches.get(batch.len()..).unwrap_or_default();
+        Some(batch)
+    })
 }
 
 pub(super) fn is_gap_batch(batch: &BatchView<'_>) -> bool {
