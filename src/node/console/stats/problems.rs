@@ -253,7 +253,7 @@ impl Finder<'_> {
         }
         if symptoms.damaged_replicas > 0 {
             let count = counted(symptoms.damaged_replicas, "damaged replica");
-            let action = "The node rebuilds them from the other replicas, and logs each step. Check its disk with `journalctl -k` on its host.";
+            let action = "The node rebuilds those that have an intact replica on another node, and logs each step. Check its disk with `journalctl -k` on its host.";
             self.add(
                 Warning,
                 "damaged_replicas",
