@@ -12,6 +12,7 @@ use super::sessions::{Session, Sessions};
 use crate::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use crate::links::PROMOTED_EPOCH;
 use ringmain_base::{LeaderEpoch, NodeId};
+use ringmain_config::flush;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// How long an election by log end waits for eligible replicas that are down, after the running ones have answered.
@@ -71,6 +72,9 @@ impl Failover<'_> {
                 draft.begin_epoch_after(epoch);
             }
             self.remove_failed(key, partition, &mut draft);
+            if self.may_lack_unflushed(topic, &draft.partition) {
+                draft.replica_states.had_unclean_election = true;
+            }
             // A damaged replica cannot take over from an intact one, whatever space it has.
             let can_take_over =
                 |node: &NodeId| !self.is_full(key, *node) && !self.is_damaged(key, *node);
@@ -120,6 +124,18 @@ impl Failover<'_> {
         };
         let in_log = restart.log_epochs.get(&key).copied().filter(is_plausible);
         in_log.or((restart.has_crashed && partition.leader == node).then_some(current))
+    }
+
+    /// Whether a crash may have cost the next leader committed records, and the settings no longer show that, because a
+    /// node has come back with a file that ends relaxed flushing.
+    fn may_lack_unflushed(&self, topic: &TopicImage, partition: &PartitionImage) -> bool {
+        let has_lost = |node: &NodeId| {
+            (self.restarts.get(node)).is_some_and(|it| it.has_crashed && it.had_relaxed_flushing)
+        };
+        (partition.isr.is_empty() || partition.replicas.len() == 1)
+            && partition.replicas.iter().any(has_lost)
+            && !topic.overrides.contains_key(flush::TOPIC_KEY)
+            && !self.image.has_relaxed_flushing(topic)
     }
 
     fn is_healthy(&self, key: PartitionKey, partition: &PartitionImage) -> bool {

@@ -27,6 +27,17 @@ pub(super) fn stored_file(defaults: &Overrides, node: NodeId) -> Option<Override
     serde_json::from_str(defaults.get(&format!("{KEY_PREFIX}{node}"))?).ok()
 }
 
+/// Whether the node's last process may have acknowledged records without an fsync, because of the files.
+pub(super) fn had_relaxed_flushing(image: &MetadataImage, node: NodeId) -> bool {
+    let is_dynamic = (image.broker_default_overrides()).contains_key(FLUSH_MESSAGES);
+    let Some(defaults) = image.election_defaults().filter(|_| !is_dynamic) else {
+        return false;
+    };
+    let file = stored_file(defaults, node);
+    let text = file.as_ref().unwrap_or(defaults).get(FLUSH_MESSAGES);
+    text.is_some_and(|it| it.trim().parse::<u64>() != Ok(1))
+}
+
 /// `stored` with the files of the image's nodes, and the values that follow from them. `file_of` is `None` if unknown.
 pub(super) fn merge(
     image: &MetadataImage,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::node_files;
 use crate::entries::MetadataEntry;
 use crate::image::{BrokerImage, MetadataImage, Overrides, Registration};
 use crate::records::MetadataRecord;
@@ -86,6 +87,8 @@ pub enum RegistrationReply {
 pub(super) struct Restart {
     pub has_new_directory: bool,
     pub has_crashed: bool,
+    /// By its former file, which this registration replaces.
+    pub had_relaxed_flushing: bool,
     pub offline: BTreeSet<PartitionKey>,
     pub lost: BTreeSet<PartitionKey>,
     /// The last leader epochs of the logs that are ahead of the node's metadata.
@@ -115,6 +118,7 @@ impl RegistrationRequest {
         let restart = Restart {
             has_new_directory: !is_single_node && self.has_new_directory(image),
             has_crashed: identity.previous_epoch != self.replaces,
+            had_relaxed_flushing: node_files::had_relaxed_flushing(image, self.node),
             offline: self.report.offline.iter().copied().collect_compact(),
             lost: self.report.lost.iter().copied().collect_compact(),
             log_epochs: (self.report.log_ends.iter())

@@ -75,7 +75,7 @@ pub struct ReplicaStates {
     pub emptied: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reassignment: Option<Reassignment>,
-    /// From then on, a damaged copy may hold records that no replica has.
+    /// From then on, a damaged copy may hold records that no replica has. Also set for a crash that ends relaxed flushing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_unclean_election: bool,
 }

@@ -75,6 +75,32 @@ fn a_file_counts_under_a_new_controller_and_until_its_node_is_unregistered() {
 }
 
 #[test]
+fn a_file_that_ends_relaxed_flushing_does_not_hide_what_a_crash_has_lost() {
+    for (flush, has_crashed, may_lose) in [
+        ("1000", true, true),
+        ("1000", false, false),
+        ("1", true, false),
+    ] {
+        let mut cluster = Cluster::new(&[1, 2, 3]);
+        for node in 1..=3 {
+            cluster.heartbeat(node, |it| it.file = file([flush, "2", ""]));
+        }
+        for node in [3, 2, 1] {
+            cluster.kill(node);
+        }
+        cluster.start(2, |it| {
+            it.file = file(["", "2", ""]);
+            it.identity.previous_epoch = it.replaces.filter(|_| !has_crashed);
+        });
+        let (topic, _) = cluster.image.partition(KEY).unwrap();
+        let row = format!("{flush} {has_crashed}");
+        assert!(!cluster.image.has_relaxed_flushing(topic), "{row}");
+        let found = cluster.image.may_lose_committed(topic, KEY);
+        assert_eq!(found, may_lose, "{row}");
+    }
+}
+
+#[test]
 fn stored_files_are_read_and_written_alike() {
     let stored = include_str!("../../../../tests/fixtures/node-files-entries.json");
     let mut cluster = Cluster::new(&[1, 2, 3]);
