@@ -44,6 +44,8 @@ pub struct PrintedRecord<'a> {
     key_schema: Option<Option<&'a SchemaTag>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_schema: Option<Option<&'a SchemaTag>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    maybe_aborted: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -76,7 +78,14 @@ impl<'a> PrintedRecord<'a> {
             headers: headers.collect(),
             key_schema: None,
             value_schema: None,
+            maybe_aborted: false,
         }
+    }
+
+    /// For a record of a transaction whose outcome the reader does not know. A copy would store it as committed.
+    pub fn maybe_aborted(mut self, maybe_aborted: bool) -> Self {
+        self.maybe_aborted = maybe_aborted;
+        self
     }
 
     pub fn show_decoded(&mut self, decoded: &'a DecodedRecord) {
@@ -110,6 +119,9 @@ pub struct ReadRecord<'a> {
     pub key_schema: Option<Option<SchemaTag>>,
     #[serde(default, deserialize_with = "present")]
     pub value_schema: Option<Option<SchemaTag>>,
+    /// See [`PrintedRecord::maybe_aborted`].
+    #[serde(default)]
+    pub maybe_aborted: bool,
     /// Where it was read from, which does not count.
     #[serde(default, rename = "topic")]
     _topic: serde::de::IgnoredAny,

@@ -63,8 +63,7 @@ unless --from or its share.auto.offset.reset says otherwise. Without --follow, t
 all records of its partitions are finished, or none has come for five seconds.
 
 In JSON, data that is not valid UTF-8 is printed as {\"base64\":\"...\"}. `ringmain produce --json`
-accepts the same format. For such a copy, give --read-committed: aborted records would otherwise
-become committed ones.")]
+accepts the same format. It refuses records of transactions that were read without --read-committed.")]
 pub struct ConsumeArgs {
     /// Topics to read, separated by spaces or commas
     #[arg(required = true, value_name = "TOPIC")]

@@ -84,7 +84,7 @@ fn following_a_topic_includes_the_partitions_that_are_added() {
 }
 
 #[test]
-fn a_copy_leaves_out_aborted_records_or_warns() {
+fn a_copy_leaves_out_aborted_records_or_is_refused() {
     const TRANSACTIONAL: i16 = 1 << 4;
     let broker = Broker::start();
     let (at, wire) = (broker.bootstrap(), &mut broker.wire());
@@ -110,6 +110,22 @@ fn a_copy_leaves_out_aborted_records_or_warns() {
     let all = run(&at, &["consume", &source, "--json"], b"");
     assert_eq!((all.code, all.text().lines().count()), (Some(0), 3));
     assert_eq!(all.stderr.matches("--read-committed").count(), 1);
+    let is_marked = |line: &str| line.contains(r#""maybe_aborted":true"#);
+    assert_eq!(
+        Vec::from_iter(all.text().lines().map(is_marked)),
+        [true, true, false]
+    );
+    let refused = run(&at, &["produce", &copy, "--json"], &all.stdout);
+    assert_eq!(refused.code, Some(1));
+    assert!(
+        refused.stderr.contains("--read-committed"),
+        "{}",
+        refused.stderr
+    );
+    assert_eq!(
+        run(&at, &["consume", &source], b"").ok().text(),
+        "aborted\naborted\nkept\n"
+    );
 
     let committed = || {
         run(

@@ -647,6 +647,25 @@ fn write_in_transaction(wire: &mut Wire, session: transactions::Session, sequenc
 }
 
 #[test]
+fn the_command_marks_records_of_transactions_unless_the_group_reads_committed() {
+    let queue = Queue::empty("", &[]);
+    let wire = &mut queue.broker.wire();
+    transactions::find_coordinator(wire, "writer");
+    let session = transactions::producer(wire, "writer");
+    write_in_transaction(wire, session, 0);
+    let end = transactions::end(wire, 3, "writer", session, true);
+    assert_eq!(end.error_code, 0);
+    for (level, is_marked) in [("read_uncommitted", true), ("read_committed", false)] {
+        find_coordinator(wire, level);
+        queue.configure(level, &[("share.isolation.level", Some(level))]);
+        let line = queue.run(&format!(
+            "consume {TOPIC} --share-group {level} --from start -f -n 1 --json"
+        ));
+        assert_eq!(line.contains("maybe_aborted"), is_marked, "{line}");
+    }
+}
+
+#[test]
 fn read_committed_skips_aborted_records() {
     let queue = Queue::start("", &[("share.isolation.level", Some("read_committed"))]);
     assert_eq!(queue.reset(4), 0);

@@ -44,6 +44,7 @@ pub(super) fn read(line: &[u8]) -> serde_json::Result<ReadRecord<'static>> {
         timestamp: record.ts,
         key_schema: None,
         value_schema: None,
+        maybe_aborted: false,
         _topic: IgnoredAny,
         _offset: IgnoredAny,
     })

@@ -187,10 +187,12 @@ impl Printer {
         partition: i32,
         record: &RecordContents<'_>,
         decoded: Option<&DecodedRecord>,
+        maybe_aborted: bool,
     ) {
         match &self.format {
             RecordFormat::Json => {
-                let mut printed = PrintedRecord::new(&self.topic, partition, record);
+                let mut printed =
+                    PrintedRecord::new(&self.topic, partition, record).maybe_aborted(maybe_aborted);
                 if let Some(decoded) = decoded {
                     printed.show_decoded(decoded);
                 }
@@ -289,7 +291,7 @@ mod tests {
         };
         let printer = Printer::new("orders", parse_format(format).unwrap(), is_terminal);
         let mut out = Vec::new();
-        printer.print(&mut out, 3, &record, None);
+        printer.print(&mut out, 3, &record, None, false);
         String::from_utf8_lossy(&out).into_owned()
     }
 

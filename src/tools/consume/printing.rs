@@ -23,8 +23,8 @@ use ringmain_protocol::contents::{BatchContents, ContentsError, RecordContents};
 /// How long to wait for records before looking around: for Ctrl-C, and for a closed pipe.
 const LOOK_AROUND: Duration = Duration::from_millis(100);
 
-const UNCOMMITTED_WARNING: &str = "these records may include aborted or open transactions, which a copy would store as \
-    committed; add --read-committed to leave them out";
+const UNCOMMITTED_WARNING: &str = "these records may include aborted or open transactions, so `ringmain produce` would \
+    refuse them; for a copy, add --read-committed";
 
 pub struct Printing {
     /// One for each topic, in the order in which the consumer has them.
@@ -33,6 +33,8 @@ pub struct Printing {
     decoding: Option<Decoding>,
     output: Output,
     is_terminal: bool,
+    /// Whether the records of aborted and open transactions are left out.
+    pub reads_committed: bool,
     /// Whether the next transactional batch gets [`UNCOMMITTED_WARNING`].
     warns_of_transactions: bool,
     /// How many more are wanted.
@@ -69,6 +71,7 @@ impl Printing {
             decoding,
             output: Output::new(),
             is_terminal,
+            reads_committed,
             warns_of_transactions: !reads_committed
                 && !is_terminal
                 && *format == RecordFormat::Json,
@@ -152,6 +155,7 @@ impl Printing {
         };
         for batch in whole_batches(delivery.records.clone()) {
             let batch = BatchContents::read(&batch).map_err(unreadable)?;
+            let is_transactional = batch.header.attributes.is_transactional();
             // Kafka acquires transaction markers too.
             for record in batch
                 .records()
@@ -159,7 +163,12 @@ impl Printing {
             {
                 let record = record.map_err(unreadable)?;
                 if delivery.has(record.offset) {
-                    self.print_record(delivery.topic_index, delivery.partition, &record)?;
+                    self.print_record(
+                        delivery.topic_index,
+                        delivery.partition,
+                        &record,
+                        is_transactional,
+                    )?;
                 }
             }
         }
@@ -208,7 +217,12 @@ impl Printing {
                     batch.next_offset()
                 ))
             })?;
-            self.print_record(topic_index, batch.partition, &record)?;
+            self.print_record(
+                topic_index,
+                batch.partition,
+                &record,
+                batch.is_transactional(),
+            )?;
             let next = record.offset.next().0;
             self.positions.insert((topic_index, batch.partition), next);
             if self.left == 0 {
@@ -227,6 +241,7 @@ impl Printing {
         topic_index: usize,
         partition: i32,
         record: &RecordContents<'_>,
+        is_transactional: bool,
     ) -> Result<(), Failure> {
         let printer = &self.printers[topic_index];
         let warn = |warning: &str| self.bar.suspend(|| tell(warning));
@@ -234,7 +249,14 @@ impl Printing {
             Some(decoding) => Some(decoding.decode(printer.topic(), partition, record, warn)?),
             None => None,
         };
-        printer.print(self.output.buffer(), partition, record, decoded.as_ref());
+        let maybe_aborted = is_transactional && !self.reads_committed;
+        printer.print(
+            self.output.buffer(),
+            partition,
+            record,
+            decoded.as_ref(),
+            maybe_aborted,
+        );
         self.output.write_if_full()?;
         self.printed += 1;
         self.left = self.left.saturating_sub(1);

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError::NonEmptyGroup;
 
+use super::format::RecordFormat;
 use super::printing::Printing;
 use super::{ConsumeArgs, stretches_of};
 use crate::command::{Failure, tell};
+use ringmain_client::configs::Resource;
 use ringmain_client::groups::GroupOffsets;
 use ringmain_client::retry::Retry;
 use ringmain_client::share_member::ShareMember;
@@ -29,6 +31,9 @@ pub fn read_in_share_group(
     if args.from.is_some() {
         set_missing_offsets(args, group, cluster, &topics)?;
     }
+    if args.format() == RecordFormat::Json {
+        printing.reads_committed = reads_committed(cluster, group);
+    }
     let names: Vec<String> = topics.iter().map(|it| it.name.clone()).collect();
     let mut member = ShareMember::new(group, topics);
     let end = work(args, cluster, &mut member, printing);
@@ -45,6 +50,16 @@ pub fn read_in_share_group(
     printing.finish(&format!(
         "nothing to do for share group `{group}`; --follow waits for records, and `ringmain group reset-offsets` goes back"
     ))
+}
+
+/// False also if the group's settings cannot be read, which a worker needs no right to do.
+fn reads_committed(cluster: &mut Cluster, group: &str) -> bool {
+    const NAME: &str = "share.isolation.level";
+    let configs = cluster
+        .home()
+        .describe_configs(Resource::Group(group), Some(&[NAME]));
+    (configs.unwrap_or_default().iter())
+        .any(|it| it.name == NAME && it.value.as_deref() == Some("read_committed"))
 }
 
 fn set_missing_offsets(

@@ -33,8 +33,8 @@ use ringmain_storage::salvage::ASIDE_PREFIX;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Also reads Apache Kafka's files. An active segment may end in preallocated space. Records
-that are in the backlog of the segment's data directory are read from there. Records of aborted
-transactions are printed too, so the last example would store them as committed.
+that are in the backlog of the segment's data directory are read from there. In JSON, records of
+transactions have `maybe_aborted`, and `ringmain produce` refuses them until that field is removed.
 
 Examples:
   ringmain log dump orders-0/00000000000000000000.log
@@ -246,11 +246,13 @@ impl SegmentDump<'_> {
         };
         let marker = marker(&contents);
         if self.args.json {
+            let is_transactional = contents.header.attributes.is_transactional();
             let printed = records
                 .iter()
                 // A marker is no record that anyone could produce.
                 .filter(|_| marker.is_none())
-                .map(|record| PrintedRecord::new(&self.topic, self.partition, record));
+                .map(|record| PrintedRecord::new(&self.topic, self.partition, record))
+                .map(|record| record.maybe_aborted(is_transactional));
             let mut batch = printed_batch(position, &contents.header, marker);
             batch.records = (!self.args.batches).then(|| printed.collect());
             append_json(self.output.buffer(), &batch).map_err(Failure::run)?;

@@ -19,6 +19,9 @@ const LIKELY_SECONDS: Range<i64> = 100_000_000..100_000_000_000;
 
 const ENCODING_ADVICE: &str = "to convert text, give its --encoding, such as windows-1252";
 
+const MAYBE_ABORTED: &str = "it may be part of an aborted or open transaction; copy with `ringmain consume --read-committed`, \
+    or remove `maybe_aborted` from the line to store it as committed";
+
 /// What every record gets unless its line says otherwise.
 #[derive(Debug, Default)]
 pub struct Defaults {
@@ -141,6 +144,9 @@ fn send_line(
         LineFormat::Json { repartition } => {
             let mut record =
                 ReadRecord::parse(line).map_err(|error| wrong(json_reason(line, &error)))?;
+            if record.maybe_aborted {
+                return Err(wrong(MAYBE_ABORTED.to_owned()));
+            }
             if let Some(encoders) = encoders {
                 encoders
                     .encode_record(line, &mut record, default_key)
