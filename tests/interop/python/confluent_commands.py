@@ -64,7 +64,9 @@ TRIP_FILE = """
 """
 TRIP_TEXT = """
     syntax = "proto3";
-    message Trip { map<string, string> tags = 1; message Stop { string city = 1; } message Leg { int32 km = 1; } }
+    message Trip {
+        map<string, string> tags = 1; message Stop { string city = 1; } message Leg { int32 km = 1; }
+    }
 """
 
 
@@ -131,11 +133,13 @@ def protobuf() -> None:
     check("unknown fields", context.topic, data, {})
 
     for kind, value in ((stop, {"city": "Oslo"}), (leg, {"km": 7})):
-        context = new_topic()
-        CLIENT.register_schema(f"{context.topic}-value", Schema(TRIP_TEXT, "PROTOBUF"))
-        settings = {"auto.register.schemas": False, "use.latest.version": True}
-        data = ProtobufSerializer(kind, CLIENT, settings)(kind(**value), context)
-        check(f"{kind.DESCRIPTOR.name} after a map", context.topic, data, value)
+        name, context = kind.DESCRIPTOR.name, new_topic()
+        data = ProtobufSerializer(kind, CLIENT)(kind(**value), context)
+        check(f"{name} in a descriptor", context.topic, data, value)
+        # Go's serializer writes the same indexes, but registers the text, which has no message for the map.
+        topic = new_topic().topic
+        text_id = CLIENT.register_schema(f"{topic}-value", Schema(TRIP_TEXT, "PROTOBUF"))
+        check(f"{name} after a map", topic, b"\0" + text_id.to_bytes(4, "big") + data[5:], value)
 
 
 if __name__ == "__main__":
