@@ -19,6 +19,7 @@ use ringmain_client::reassignments::Reassignments;
 use ringmain_client::{ClusterInfo, TopicInfo};
 use ringmain_config::flush::RelaxedFlush;
 use ringmain_config::io::IO_BACKEND;
+use ringmain_config::secrets::HIDDEN;
 use ringmain_config::{flush, zookeeper};
 use ringmain_services::admin::cluster::{BrokerRow, why_leaderless, why_sole_replica_is_offline};
 use ringmain_services::admin::disk_problems::DiskProblem;
@@ -268,7 +269,11 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     report.warnings.extend(registry_warnings);
     report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
     if let Some(mut replication) = replication {
-        replication.name_topics(&info);
+        replication.name_topics(&info, || {
+            let client = availability::connect_apart(&cluster, &home);
+            let found = client.map(|mut it| availability::under_min_isr(&mut it, &info));
+            found.unwrap_or_default()
+        });
         report.add_replication(replication);
     }
     let unreachable = disks::add_failed(&cluster, &info.brokers, &mut disk_problems);
@@ -321,7 +326,19 @@ fn report(
             (format!("{topic}-{}", partition.index), reason)
         })
         .collect_compact();
-    offline.extend(told.into_iter().map(|it| (it.partition, it.reason)));
+    let (unnamed, told): (Vec<_>, Vec<_>) = told.into_iter().partition(|it| it.partition == HIDDEN);
+    for AdminOffline { partition, reason } in told {
+        if reason != HIDDEN || !offline.contains_key(&partition) {
+            offline.insert(partition, reason);
+        }
+    }
+    // As many of those without a name may be listed already.
+    let unnamed = unnamed.into_iter().skip(offline.len());
+    let offline: Vec<Trouble> = offline
+        .into_iter()
+        .chain(unnamed.map(|it| (it.partition, it.reason)))
+        .map(|(partition, reason)| Trouble { partition, reason })
+        .collect();
     let under_replicated: Vec<Trouble> = partitions()
         .filter(|(_, partition)| partition.leader.is_some())
         .filter_map(|(topic, partition)| {
@@ -358,10 +375,7 @@ fn report(
         brokers: brokers.collect(),
         topic_count: info.topics.len(),
         partition_count: partitions().count(),
-        offline_partitions: offline
-            .into_iter()
-            .map(|(partition, reason)| Trouble { partition, reason })
-            .collect(),
+        offline_partitions: offline,
         disk_problems: Vec::new(),
         remote_problems: Vec::new(),
         missing_records: Vec::new(),
@@ -474,6 +488,33 @@ mod tests {
         );
         assert_eq!(report.is_healthy, Some(false));
         assert_eq!((report.brokers[0].leads, report.brokers[0].holds), (3, 5));
+    }
+
+    #[test]
+    fn offline_partitions_whose_names_are_hidden_count_once() {
+        let leaderless = TopicInfo {
+            name: "t".to_owned(),
+            partitions: vec![PartitionInfo::default()],
+            ..TopicInfo::default()
+        };
+        for (topics, told, expected) in [
+            (vec![], &[HIDDEN, HIDDEN][..], &[HIDDEN, HIDDEN][..]),
+            (vec![leaderless.clone()], &[HIDDEN][..], &["t-0"][..]),
+            (vec![leaderless], &["t-0"][..], &["t-0"][..]),
+        ] {
+            let info = ClusterInfo {
+                topics,
+                ..ClusterInfo::default()
+            };
+            let told = told.iter().map(|it| AdminOffline {
+                partition: (*it).to_owned(),
+                reason: HIDDEN.to_owned(),
+            });
+            let offline = report(&info, None, told.collect(), None).offline_partitions;
+            let names: Vec<&str> = offline.iter().map(|it| &*it.partition).collect();
+            assert_eq!(names, expected);
+            assert_eq!(offline[0].reason == HIDDEN, expected[0] == HIDDEN);
+        }
     }
 
     #[test]

@@ -147,7 +147,7 @@ fn reason(error: &ClientError) -> String {
 }
 
 /// Leaves out the topics whose settings the user may not describe.
-fn under_min_isr(client: &mut Client, info: &ClusterInfo) -> Vec<String> {
+pub(super) fn under_min_isr(client: &mut Client, info: &ClusterInfo) -> Vec<String> {
     let lacking = |topic: &TopicInfo| -> Vec<(i32, usize)> {
         let led = topic.partitions.iter().filter(|it| it.leader.is_some());
         let lacking = led.filter(|it| it.in_sync.len() < it.replicas.len());

@@ -40,19 +40,15 @@ impl Replication {
         }
     }
 
-    /// Takes the names that admin HTTP has hidden from Metadata, as far as that shows them.
-    pub fn name_topics(&mut self, info: &ClusterInfo) {
-        let known: BTreeSet<String> = self.single_copy_topics.iter().cloned().collect();
-        let names = (info.topics.iter())
-            .filter(|it| it.partitions.iter().any(|it| it.replicas.len() == 1))
-            .filter(|it| !known.contains(&it.name));
-        let hidden = self
-            .single_copy_topics
-            .iter_mut()
-            .filter(|it| *it == HIDDEN);
-        for (hidden, topic) in hidden.zip(names) {
-            hidden.clone_from(&topic.name);
-        }
+    /// Fills in the names that admin HTTP has hidden, as far as Kafka's protocol shows them.
+    pub fn name_topics(&mut self, info: &ClusterInfo, under_min_isr: impl FnOnce() -> Vec<String>) {
+        fill_hidden(&mut self.single_copy_topics, || {
+            (info.topics.iter())
+                .filter(|it| it.partitions.iter().any(|it| it.replicas.len() == 1))
+                .map(|it| it.name.clone())
+                .collect()
+        });
+        fill_hidden(&mut self.under_min_isr_partitions, under_min_isr);
     }
 
     pub fn has_trouble(&self) -> bool {
@@ -62,5 +58,34 @@ impl Replication {
         self.quorum.controller.is_none()
             || !self.short_internal_topics.is_empty()
             || fenced.chain(&self.fenced_brokers).any(is_voter)
+    }
+}
+
+fn fill_hidden(names: &mut [String], find: impl FnOnce() -> Vec<String>) {
+    let known: BTreeSet<String> = names.iter().cloned().collect();
+    if !known.contains(HIDDEN) {
+        return;
+    }
+    let found = find().into_iter().filter(|it| !known.contains(it));
+    let hidden = names.iter_mut().filter(|it| it.as_str() == HIDDEN);
+    for (hidden, name) in hidden.zip(found) {
+        *hidden = name;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hidden_partitions_below_min_isr_get_the_names_that_are_known() {
+        let names = |list: &[&str]| list.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
+        let status = ClusterStatus {
+            under_min_isr_partitions: names(&[HIDDEN, "b-0", HIDDEN]),
+            ..ClusterStatus::default()
+        };
+        let mut replication = Replication::new(status, Vec::new());
+        replication.name_topics(&ClusterInfo::default(), || names(&["b-0", "c-0"]));
+        assert_eq!(replication.under_min_isr_partitions, ["c-0", "b-0", HIDDEN]);
     }
 }

@@ -11,6 +11,7 @@ use crate::cluster::admin::StatusPages;
 use crate::cluster::find_admin;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
+use ringmain_config::secrets::HIDDEN;
 use ringmain_services::admin::forget::{ForgetPlan, ForgetRequest};
 use ringmain_tools::command::progress::poll_until_done;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure, tell};
@@ -190,7 +191,9 @@ fn wait_in_sync(admin: &AdminClient, plan: &ForgetPlan, timeout: Duration) -> Re
     poll_until_done(|| {
         let cluster = admin.status(timeout)?.cluster.unwrap_or_default();
         let behind = cluster.own_replicas_out_of_sync.iter();
-        let behind = behind.filter(|it| rebuilt.contains(it)).count();
+        // A replica whose name this user may not see could be one of them.
+        let behind = behind.filter(|it| rebuilt.contains(it) || it.as_str() == HIDDEN);
+        let behind = behind.count();
         let is_due = told.is_none_or(|(count, at)| match count == behind {
             true => at.elapsed() >= PROGRESS_INTERVAL_MAX,
             false => at.elapsed() >= PROGRESS_INTERVAL_MIN || behind == 0,

@@ -9,8 +9,9 @@ use ringmain_config::secrets::HIDDEN;
 use ringmain_observability::audience::Audience;
 use ringmain_security::node::without_principals;
 
-/// These are public with all that they contain. The stop checks were made for the same audience.
-const PUBLIC: [&str; 14] = [
+/// These are public with all that they contain. The stop checks were made for the same audience, and internal
+/// topics have the same names everywhere.
+const PUBLIC: [&str; 15] = [
     "address",
     "cluster_id",
     "cores_in_use",
@@ -21,6 +22,7 @@ const PUBLIC: [&str; 14] = [
     "path",
     "pools",
     "rack",
+    "short_internal_topics",
     "state",
     "stop_checks",
     "url",
@@ -92,6 +94,7 @@ mod tests {
                 "not_ready": {"quorum": format!("refused: User:{user} lacks ClusterAction")},
                 "offline_partitions": [offline("own-0", "damaged"), offline(partition, reason)],
                 "cluster": {"leaderless_partitions": ["own-0", partition], "term": 3},
+                "short_internal_topics": [{"topic": "_schemas"}],
                 "new_field": reason,
             })
         };
