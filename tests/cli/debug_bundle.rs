@@ -236,6 +236,12 @@ fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
     let (admin, data_dir) = (&broker.ready().admin, broker.data_dir());
     let missing = desk.bundle(&format!("--admin {admin}")).missing();
     assert!(missing["nodes/1/events.json"].contains("log-in"));
+    let missing = desk.bundle("--command-config admin").missing();
+    let advice = format!("give --admin http://{admin}");
+    assert!(
+        missing["nodes/1/events.json"].contains(&advice),
+        "{missing:?}"
+    );
 
     // As release 0.4.0 logged it.
     desk.write(

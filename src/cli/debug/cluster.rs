@@ -20,7 +20,6 @@ use ringmain_config::broker::ADMIN_LISTENER;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_security::admin_token::AdminToken;
 use ringmain_security::node::ADMIN_LISTENER as SECURITY_LISTENER;
-use ringmain_tools::command::http_credentials::PLAINTEXT_CREDENTIALS;
 use ringmain_tools::command::{AdminClient, ConnectArgs, Failure};
 
 /// Files and their routes, beside the status.
@@ -261,8 +260,7 @@ impl Admin {
         let scheme = if is_secured { "" } else { "http://" };
         let ask = |address: &str| {
             let client = AdminClient::guessed(&format!("{scheme}{address}"), connect);
-            let admin = Self::ask(client.map_err(reason)?.with_token(token), false, timeout);
-            admin.map_err(|it| with_login_advice(it, address))
+            Self::ask(client.map_err(reason)?.with_token(token), false, timeout)
         };
         match ask(address) {
             Err(error) if error.contains("not valid for name") => match by_name_of(node, address) {
@@ -401,7 +399,7 @@ impl Round<'_> {
         let get = |name: &str, route: &str| {
             let client = client.as_ref().map_err(String::clone)?;
             let body = client.get(route, self.time_left());
-            let body = body.map_err(|it| page_failure(it, &client.address))?;
+            let body = body.map_err(page_failure)?;
             match name.ends_with(".json") {
                 true => serde_json::from_slice(&body)
                     .map(Content::Json)
@@ -454,7 +452,7 @@ impl Round<'_> {
 }
 
 /// `error` is from [`AdminClient::get`].
-fn page_failure(error: String, address: &str) -> String {
+fn page_failure(error: String) -> String {
     let has_no_route = ["no such path", "serves only", "status: 404"]
         .iter()
         .any(|it| error.contains(it));
@@ -462,17 +460,7 @@ fn page_failure(error: String, address: &str) -> String {
         return "the node lacks this route: it runs an earlier release, or is still starting"
             .to_owned();
     }
-    let error = error.replacen("no status from", "no response from", 1);
-    with_login_advice(error, address)
-}
-
-fn with_login_advice(error: String, address: &str) -> String {
-    match error.contains("not sent over plain HTTP") {
-        true => format!(
-            "it requires a log-in, and has no TLS; to send it the credentials unencrypted, give --admin http://{address}, and for another host set {PLAINTEXT_CREDENTIALS}=true in --command-config"
-        ),
-        false => error,
-    }
+    error.replacen("no status from", "no response from", 1)
 }
 
 fn own_settings(configs: &[DescribedConfig]) -> Value {

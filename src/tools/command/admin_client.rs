@@ -30,6 +30,7 @@ pub struct AdminClient {
     config: CommandConfigArgs,
     connector: Connector,
     may_send_credentials: bool,
+    is_guessed: bool,
     token: Option<AdminToken>,
 }
 
@@ -67,6 +68,7 @@ impl AdminClient {
             address: address.to_owned(),
             tls: tls.transpose().map_err(Failure::usage)?,
             may_send_credentials: may_travel_to(&origin, &config),
+            is_guessed: false,
             origin,
             token: None,
             config,
@@ -78,6 +80,7 @@ impl AdminClient {
     pub fn guessed(address: &str, connect: &ConnectArgs) -> Result<Self, Failure> {
         let mut client = Self::with(address, connect.config.clone())?;
         client.may_send_credentials = client.has_tls();
+        client.is_guessed = true;
         Ok(client)
     }
 
@@ -195,7 +198,13 @@ impl AdminClient {
     }
 
     fn explain(&self, error: &ureq::Error) -> String {
-        let withheld = format!("it requires a log-in, and {}", withheld_advice());
+        let withheld = match self.is_guessed {
+            true => format!(
+                "it requires a log-in, and credentials go over plain HTTP only to an address that you name; give --admin {}",
+                self.origin
+            ),
+            false => format!("it requires a log-in, and {}", withheld_advice()),
+        };
         let advice = match error {
             ureq::Error::StatusCode(401) if self.connector.sasl().is_none() => {
                 "it requires a log-in; give --command-config FILE with SASL credentials"
