@@ -12,6 +12,7 @@ use super::config::surprises::warn_of_topic_settings;
 use super::reassign::MoveArgs;
 use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::memory::Unlimited;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
 use ringmain_client::configs::{ConfigChange, ConfigEntry};
@@ -497,7 +498,7 @@ fn question(cluster: &mut Cluster, topics: &[TopicInfo]) -> String {
         let records = match ranges(cluster, topic, &indexes, false).and_then(all_of) {
             Ok(ranges) => {
                 let offsets = ranges.into_iter().map(|(index, it)| (index, it.0..it.1));
-                let counts = count_records(cluster, topic, &offsets.collect_compact());
+                let counts = count_records(cluster, topic, &offsets.collect_compact(), &Unlimited);
                 counts.into_values().sum::<RecordCount>().to_string()
             }
             Err(_) => "all its records".to_owned(),

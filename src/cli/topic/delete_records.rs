@@ -7,6 +7,7 @@ use clap::Args;
 use serde::Serialize;
 
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::memory::Unlimited;
 use ringmain_client::scan::{RecordCount, count_records};
 use ringmain_client::topics::all_of;
 use ringmain_client::{Cluster, TopicInfo};
@@ -79,7 +80,7 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         .iter()
         .map(|(index, it)| (*index, it.end))
         .collect_compact();
-    let counts = count_records(&mut cluster, &topic, &offsets);
+    let counts = count_records(&mut cluster, &topic, &offsets, &Unlimited);
     let (mut result, mut starts) = (Ok(()), BTreeMap::new());
     if !args.dry_run && !before.is_empty() {
         let question = || {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::{PARTITIONS_PER_ROUND_MAX, Scan, Span, Visitor};
 use crate::{ClientError, Cluster, TopicInfo};
 use ringmain_base::compact::CollectCompact;
+use ringmain_base::memory::Reservation;
 use ringmain_base::text::counted;
 use ringmain_protocol::contents::RecordContents;
 
@@ -49,8 +50,12 @@ pub fn count_records(
     cluster: &mut Cluster,
     topic: &TopicInfo,
     offsets: &BTreeMap<i32, Range<i64>>,
+    memory: &dyn Reservation,
 ) -> BTreeMap<i32, RecordCount> {
-    let read = Scan::new(cluster, topic, b"", 1).and_then(|it| it.count(offsets));
+    let read = Scan::new(cluster, topic, b"", 1).and_then(|mut scan| {
+        scan.reserve_from(memory);
+        scan.count(offsets)
+    });
     let read = read.unwrap_or_default();
     let counts = offsets.iter().map(|(partition, range)| {
         let (records, next) = read.get(partition).copied().unwrap_or((0, range.start));

@@ -153,9 +153,8 @@ impl Session {
             let message = "this node is starting or stopping; /readyz says what it waits for";
             return Err(ApiError::unavailable(message));
         }
-        let memory = self.state().http_memory();
         let lease = match need {
-            Need::Records => Some(memory.admit(Use::Records, RECORD_CALL_BYTES).await?),
+            Need::Records => Some(self.admit_scan().await?),
             _ => None,
         };
         let permits = async {
@@ -188,6 +187,12 @@ impl Session {
                 message,
             ))
         })
+    }
+
+    /// Waits for the usual memory of a call that reads records.
+    pub async fn admit_scan(&self) -> Result<Lease, ApiError> {
+        let memory = self.state().http_memory();
+        Ok(memory.admit(Use::Records, RECORD_CALL_BYTES).await?)
     }
 
     /// For what a call finds that it needs beyond the usual.

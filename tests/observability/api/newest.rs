@@ -7,9 +7,9 @@ use super::{column, create, values};
 use crate::clients;
 use crate::harness::PATIENCE;
 use crate::http::Http;
-use crate::support::Broker;
-use crate::support::batch::{Batch, now_ms};
+use crate::support::batch::{Batch, ZSTD, now_ms};
 use crate::support::calls::produce_ok;
+use crate::support::{Broker, Settings};
 
 fn start(partitions: i32) -> (Broker, Http) {
     let broker = Broker::start();
@@ -115,5 +115,19 @@ fn emptying_a_topic_counts_its_committed_records() {
     assert_eq!(
         http.delete("/v1/topics/t/records").ok(),
         json!({"name": "t", "deleted": 2, "is_exact": true})
+    );
+}
+
+#[test]
+fn emptying_a_topic_expands_no_batch_beyond_the_memory_of_requests() {
+    let config = format!("ringmain.memory.bytes = {}\nringmain.shards = 1", 256 << 20);
+    let broker = Settings::default().config(&config).start();
+    let http = Http::of_broker(&broker);
+    create(&http, json!({"name": "t", "partitions": 1}));
+    let batch = Batch::sized(200, 100_000).compression(ZSTD).build();
+    produce_ok(&mut broker.wire(), "t", 0, batch);
+    assert_eq!(
+        http.delete("/v1/topics/t/records").ok(),
+        json!({"name": "t", "deleted": 200, "is_exact": false})
     );
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::{CHANGE_TIMEOUT_MS, check_topic_name, find_topic, internal_topics};
 use crate::console::{ApiError, Json, Need, Path, Session};
+use ringmain_base::memory::Reservation;
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_base::text::{counted, listed};
 use ringmain_client::scan::{RecordCount, count_records};
@@ -45,7 +46,10 @@ pub(super) async fn empty(
     let is_mirror =
         (image.topic(&name)).is_some_and(|it| image.links().unpromoted(it.id).is_some());
     let need = Need::Change(format!("delete records of topic {name}"));
+    // Counting the records reads them.
+    let (lease, memory) = (session.admit_scan().await?, session.memory());
     let empty = move |cluster: &mut Cluster| -> Result<_, ApiError> {
+        let _lease = lease;
         let topic = find_topic(cluster, &name)?;
         if topic.is_internal {
             return Err(internal_topics::refusal(&name, "empty"));
@@ -55,7 +59,7 @@ pub(super) async fn empty(
                 "cannot empty `{name}`: a link copies it from another cluster; delete the records there, or promote the link first"
             )));
         }
-        let outcome = delete_all(cluster, &topic)?;
+        let outcome = delete_all(cluster, &topic, &memory)?;
         match outcome.failure {
             Some(error) if !outcome.has_deleted && !outcome.is_uncertain => Err(error),
             // The audit log must have a partial deletion too, and a possible one.
@@ -107,7 +111,11 @@ struct Outcome {
 }
 
 /// Goes on without the partitions that are offline.
-fn delete_all(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Outcome, ApiError> {
+fn delete_all(
+    cluster: &mut Cluster,
+    topic: &TopicInfo,
+    memory: &dyn Reservation,
+) -> Result<Outcome, ApiError> {
     let found = Survey::new(cluster)?.ranges(slice::from_ref(topic), false);
     let ranges: Vec<_> = found.into_values().flatten().collect();
     let (mut offsets, mut starts) = (BTreeMap::new(), BTreeMap::new());
@@ -115,7 +123,7 @@ fn delete_all(cluster: &mut Cluster, topic: &TopicInfo) -> Result<Outcome, ApiEr
         let filled = range.iter().filter(|it| it.0 < it.1);
         offsets.extend(filled.map(|it| (*partition, it.0..it.1)));
     }
-    let counts = count_records(cluster, topic, &offsets);
+    let counts = count_records(cluster, topic, &offsets, memory);
     let ends: BTreeMap<i32, i64> = offsets.iter().map(|(index, it)| (*index, it.end)).collect();
     let result = cluster.delete_records(topic, &ends, CHANGE_TIMEOUT_MS, &mut starts);
     let mut outcome = Outcome {
