@@ -67,6 +67,15 @@ pub(crate) fn restore(
     for name in &index.batches {
         restored.versions += missing(name)?.versions;
     }
+    // The ids that this cluster has given out after a restore are higher.
+    let uncertain = index.used_ids.saturating_add(1)..UNCOUNTED_IDS;
+    if !restored.is_complete && uncertain.contains(&target.used_ids()) {
+        return Err(TierError::Refused(format!(
+            "the object store lacks schemas of that cluster, and this cluster's `{TOPIC}` may have others under their ids; \
+             restore into a cluster without schemas or, if the records have no ids or you have imported their schemas, \
+             give --without-schemas"
+        )));
+    }
     if request.dry_run {
         return Ok(Some(restored));
     }

@@ -80,6 +80,29 @@ fn a_restore_is_refused_where_an_id_has_another_schema() {
     assert!(cluster[1].registry().register("own", &schema("new")) > 3);
 }
 
+#[test]
+fn schemas_that_the_store_lacks_are_not_replaced_by_those_of_the_new_cluster() {
+    let store = ObjectStore::directory();
+    // Without a registry of this release, nothing copies the topic.
+    let mut former = start_on(configure(1), &store);
+    former.create("_schemas", &[1], &[("cleanup.policy", "compact")]);
+    former.create("t", &[1], TIERED);
+    wait_catalog(&store, "t");
+    former[1].kill();
+
+    let used = with_registry(&store);
+    assert_eq!(used[1].registry().register("own", &schema("own")), 1);
+    let refusal = failure_of(&used, "tier restore --all");
+    assert!(refusal.contains("lacks schemas"), "{refusal}");
+
+    let empty = with_registry(&store);
+    let report = empty.json("tier restore --all");
+    assert_eq!(report["schemas"]["is_complete"], false, "{report}");
+    assert!(empty[1].registry().register("own", &schema("own")) > 1000);
+    let former_id = report["cluster_id"].as_str().unwrap();
+    empty.run(&format!("tier restore --all --from-cluster={former_id}"));
+}
+
 /// `tests/fixtures/tier/README.md` says what it holds.
 fn fixture() -> ObjectStore {
     let store = ObjectStore::directory();
