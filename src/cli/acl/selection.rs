@@ -237,6 +237,11 @@ mod tests {
             ("--operation write --group g", "no operation Write"),
             ("--operation read --topic a,b", "no topic can match"),
             ("--operation read --topic t*", "no wildcard"),
+            (
+                "--operation read --topic t --deny User:app-*",
+                "no wildcard",
+            ),
+            ("--operation read --topic t --deny Group:a", "no client has"),
             ("--operation read --topic * --prefix", "no wildcard"),
             (
                 "--operation read --topic t --host example.com",

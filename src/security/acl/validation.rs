@@ -115,7 +115,15 @@ pub fn parse_new_principal(text: &str) -> Result<String, String> {
     {
         check_edges(what, part)?;
     }
-    Ok(principal)
+    match text.strip_prefix("User:") {
+        None => Err(format!(
+            "no client has the principal `{text}`; write it as User:NAME"
+        )),
+        Some(name) if name != WILDCARD && name.ends_with('*') => Err(format!(
+            "the `*` of `{text}` is no wildcard; give 'User:*' for all users, or each name in full"
+        )),
+        Some(_) => Ok(principal),
+    }
 }
 
 /// Also takes what [`parse_new_principal`] refuses, so that such ACLs can be found and removed.
