@@ -269,6 +269,18 @@ mod tests {
     }
 
     #[test]
+    fn a_principal_without_a_keytab_takes_only_its_own_tickets() {
+        let text = "security.protocol=sasl_plaintext\nsasl.kerberos.principal=a@R";
+        let settings = ClientProperties::parse(text).unwrap().security_settings();
+        let expected = TicketSource::Cache {
+            principal: Some("a@R".to_owned()),
+            name: None,
+        };
+        let login = KerberosLogin::load(&settings).unwrap().unwrap();
+        assert_eq!(login.source, expected);
+    }
+
+    #[test]
     fn a_backslash_in_a_password_of_librdkafka_is_no_escape() {
         let text = "sasl.password=a\\user\\\r\nsecurity.protocol=sasl_ssl\nsasl.username=b";
         let properties = ClientProperties::parse(text).unwrap();

@@ -130,8 +130,9 @@ fn login(entries: &Entries) -> Result<Option<String>, String> {
                 ("principal", principal),
             ],
             (Some(_), None) => return Err(format!("`{KEYTAB}` needs `{PRINCIPAL}`")),
-            // librdkafka gives the principal only to kinit.
-            (None, _) => vec![("useTicketCache", "true")],
+            // librdkafka gives the principal only to kinit, and then acts as whoever has a ticket.
+            (None, Some(principal)) => vec![("useTicketCache", "true"), ("principal", principal)],
+            (None, None) => vec![("useTicketCache", "true")],
         };
         let options = options.into_iter().map(|it| (it.0.to_owned(), it.1));
         return Ok(Some(jaas_entry(KERBEROS_MODULE, options)));
