@@ -62,6 +62,7 @@ impl World {
             folder: self.folder(key),
             peers: Peers::None,
             skipped_offsets: SEGMENT_OFFSETS_MAX,
+            leader_epoch: self.partition(key).leader_epoch,
             consumed_below: Offset::ZERO,
             uploaded_below: Offset::ZERO,
             copies: Vec::new(),
@@ -236,10 +237,12 @@ impl Script {
     /// Three replicas with at least four segments.
     fn with_segments() -> Self {
         let script = Self::start(plan(3, 2, Cleanup::Never));
-        while (1..=3)
-            .any(|node| script.replica(node).log().last_checkpoint().segment_base == Offset::ZERO)
-            || script.replica(1).log().segments().len() < 4
-        {
+        let has_closed_three = |node| {
+            let replica = script.replica(node);
+            let fourth = replica.log().segments().get(3).map(|it| it.base);
+            fourth.is_some_and(|it| it <= replica.log().last_checkpoint().segment_base)
+        };
+        while !(1..=3).all(has_closed_three) {
             script.commit(script.random_batch());
         }
         script

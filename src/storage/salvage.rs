@@ -30,7 +30,7 @@ use crate::partition_files::replace_file;
 use crate::truncation::{PENDING_TRUNCATION, STAGED_SUFFIX, Truncation};
 use evidence::Evidence;
 use rewrite::Layout;
-use ringmain_base::{Offset, PartitionKey};
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey};
 use ringmain_io::disk::Disk;
 pub use transactions::{ReadSnapshot, SnapshotTransactions};
 
@@ -49,6 +49,8 @@ pub struct Replica {
     pub peers: Peers,
     /// If its last records may be lost without a trace, the next one comes so many offsets behind the last known one.
     pub skipped_offsets: i64,
+    /// As in the metadata.
+    pub leader_epoch: LeaderEpoch,
     /// A group has read up to here.
     pub consumed_below: Offset,
     /// The object store has the records below it.

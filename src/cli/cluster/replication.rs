@@ -80,10 +80,8 @@ mod tests {
     #[test]
     fn hidden_partitions_below_min_isr_get_the_names_that_are_known() {
         let names = |list: &[&str]| list.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
-        let status = ClusterStatus {
-            under_min_isr_partitions: names(&[HIDDEN, "b-0", HIDDEN]),
-            ..ClusterStatus::default()
-        };
+        let mut status = ClusterStatus::default();
+        status.under_min_isr_partitions = names(&[HIDDEN, "b-0", HIDDEN]);
         let mut replication = Replication::new(status, Vec::new());
         replication.name_topics(&ClusterInfo::default(), || names(&["b-0", "c-0"]));
         assert_eq!(replication.under_min_isr_partitions, ["c-0", "b-0", HIDDEN]);

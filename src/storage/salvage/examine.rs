@@ -16,7 +16,7 @@ use crate::high_watermarks::SavedOffset;
 use crate::names::{FileKind, file_name, parse_file_name, parse_gap_name};
 use crate::partition_files::{COMPACTION_CHECKPOINT, CompactionMark, encode_compaction_mark};
 use crate::truncation::COUNT_MAX;
-use ringmain_base::Offset;
+use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::Disk;
 
 /// No log has more. Empty batches for so many offsets take 8,192 segments.
@@ -33,7 +33,7 @@ impl<D: Disk> Salvage<D> {
         };
         let high_watermark = self.evidence.high_watermarks.get(&replica.key);
         survey.check_segments();
-        survey.correct_epochs(high_watermark);
+        survey.correct_epochs(high_watermark, replica.leader_epoch);
         survey.check_end(
             replica,
             high_watermark,
@@ -204,7 +204,7 @@ impl Survey {
     }
 
     /// Checks the leader epochs in the segments, as far as those are flushed.
-    fn correct_epochs(&mut self, high_watermark: Option<&SavedOffset>) {
+    fn correct_epochs(&mut self, high_watermark: Option<&SavedOffset>, current: LeaderEpoch) {
         let flushed = self.checkpoint.as_ref().map(|it| it.flushed_offset);
         let in_segments = (self.pieces).partition_point(|it| it.source < self.segments.len());
         let pieces = &mut self.pieces[..in_segments];
@@ -213,8 +213,9 @@ impl Survey {
             let (piece, end) = (&pieces[nth], pieces[nth].offsets.end);
             let before = nth.checked_sub(1).map(|it| pieces[it].epoch);
             let saved = high_watermark.filter(|it| it.offset >= end);
-            let after =
-                (pieces.get(nth + 1).map(|it| it.epoch)).or(saved.map(|it| it.epoch_before));
+            let after = (pieces.get(nth + 1).map(|it| it.epoch))
+                .or(saved.map(|it| it.epoch_before))
+                .or((piece.epoch > current).then_some(current));
             let correction = self.epochs.correction(piece, before, after);
             let Some(epoch) = correction.filter(|_| Some(end) <= flushed) else {
                 continue;

@@ -76,7 +76,8 @@ pub(crate) fn find_replicas(
     let copies = copies.iter().map(|it| Ok((key_of(it, &image)?, it)));
     let copies: Vec<_> = copies.collect::<Result<_, Failure>>()?;
     let replica_of = |topic: &TopicImage, key: PartitionKey| {
-        let nodes = &topic.partition(key.partition)?.replicas;
+        let partition = topic.partition(key.partition)?;
+        let nodes = &partition.replicas;
         let folder = format!("{}-{}", topic.name, key.partition);
         let own_copies = copies.iter().filter(|it| it.0 == key);
         nodes.contains(&own.node_id).then(|| Replica {
@@ -87,6 +88,7 @@ pub(crate) fn find_replicas(
                 false => Peers::MayBeWhole,
             },
             skipped_offsets: skipped_offsets(&image, topic),
+            leader_epoch: partition.leader_epoch,
             consumed_below: Offset::ZERO,
             uploaded_below: image.tier(key).map(|it| it.end.offset).unwrap_or_default(),
             copies: own_copies.map(|it| it.1.clone()).collect(),

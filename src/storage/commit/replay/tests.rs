@@ -408,7 +408,7 @@ fn a_gap_at_or_below_a_flushed_sequence_is_damage_with_file_and_position() {
     let rows = [
         ((1, 2), (1, 2 * BLOCK)),
         ((1, 3), (1, 3 * BLOCK)),
-        ((2, 1), (1, 4 * BLOCK)),
+        ((2, 1), (2, BLOCK)),
     ];
     for ((number, block), (named, position)) in rows {
         // At the front of the group, in its header, and in its entry.

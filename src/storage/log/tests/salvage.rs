@@ -44,6 +44,7 @@ fn replicas() -> Vec<Replica> {
         folder: folder(partition),
         peers: Peers::None,
         skipped_offsets: SEGMENT_OFFSETS_MAX,
+        leader_epoch: LeaderEpoch(i32::MAX),
         consumed_below: Offset::ZERO,
         uploaded_below: Offset::ZERO,
         copies: Vec::new(),
