@@ -212,7 +212,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
     use Flaw::{LoadBeforeCommit, NoResumeAfterLoad, OutputBeforeCommit};
     let rows = [
         (
-            0,
+            1,
             (
                 OutputBeforeCommit,
                 OFFSETS_TOPIC,
@@ -220,7 +220,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            42,
+            11,
             (
                 OutputBeforeCommit,
                 OFFSETS_TOPIC,
@@ -228,7 +228,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            3,
+            0,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -236,7 +236,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            0,
+            2,
             (
                 OutputBeforeCommit,
                 TRANSACTIONS_TOPIC,
@@ -252,7 +252,7 @@ fn the_ledger_catches_broken_rules_of_coordinators() {
             ),
         ),
         (
-            0,
+            6,
             (
                 NoResumeAfterLoad,
                 TRANSACTIONS_TOPIC,

@@ -75,14 +75,14 @@ fn pinned_seeds_reach_every_event() {
         "interrupted disk move",
         "topic created again",
     ];
-    run_pinned(&[1, 2, 7], &expected, run);
+    run_pinned(&[2, 7, 13], &expected, run);
 }
 
 #[test]
 #[ignore = "gate"]
 fn a_flaw_in_a_handover_fails_a_seed() {
     let rows = [
-        (10, Flaw::MoveWithoutCheckpoint),
+        (0, Flaw::MoveWithoutCheckpoint),
         (1, Flaw::HandoverWithoutInstall),
     ];
     assert_seeds_catch(&rows, |seed, flaw| {

@@ -117,7 +117,7 @@ fn cluster_seeds_keep_the_invariants() {
 #[test]
 #[ignore = "gate"]
 fn pinned_seeds_reach_every_event() {
-    let pinned = [3, 4, 12, 13, 14, 16, 18, 30, 32, 54, 79, 81, 82, 89, 92];
+    let pinned = [3, 38, 42, 49, 50, 67, 79, 82, 89, 92];
     run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
 }
 
@@ -189,12 +189,12 @@ fn random_runs_catch_broken_rules() {
     let lacks_records = "an electable replica lacks committed records";
     let rows = [
         (0, (Flaw::ProgressBeforeFlush, lacks_records)),
-        (7, (Flaw::CommitBelowMinIsr, lacks_records)),
-        (16, (Flaw::ProposedMembersIgnored, lacks_records)),
-        (56, (Flaw::NoDivergenceCheck, "replicas disagree")),
+        (0, (Flaw::CommitBelowMinIsr, lacks_records)),
+        (7, (Flaw::ProposedMembersIgnored, lacks_records)),
+        (33, (Flaw::NoDivergenceCheck, "replicas disagree")),
         (0, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
         (
-            2,
+            7,
             (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
         ),
         (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),

@@ -223,7 +223,11 @@ plugin.api.key = "@@-plugin"
         assert!(bundle.missing()[path].contains("DescribeConfigs"));
     }
     let missing = desk.bundle("--command-config admin").missing();
-    assert!(missing["nodes/1/status.json"].contains(&format!("give --admin {admin}")));
+    let reason = &missing["nodes/1/status.json"];
+    assert!(
+        reason.contains(&format!("give --admin {admin}")),
+        "{reason}"
+    );
 }
 
 #[test]

@@ -302,8 +302,9 @@ fn login(
     );
     let (host, may_travel) = (host_of(url), may_travel_to(url, config));
     let mut brokers = bootstrap_addresses(bootstrap).into_iter();
-    let is_broker =
-        url.starts_with("https:") && brokers.any(|it| host_of(it).eq_ignore_ascii_case(&host));
+    let is_broker = brokers.any(|it| host_of(it).eq_ignore_ascii_case(&host));
+    // A profile applies only to its own servers, and to one that is named together with it.
+    let is_of_cluster = url.starts_with("https:") && (is_broker || config.profile().is_some());
     let get = |key: &str| {
         let prefixed = properties.get(&format!("schema.registry.{key}"));
         prefixed.or(properties.get(key)).map(str::trim)
@@ -328,7 +329,7 @@ fn login(
         (None, Some(token)) => own(TOKEN, format!("Bearer {token}")),
         (None, None) if connector.sasl().is_none() => Ok((Login::None, None)),
         (None, None) if !may_travel => Ok((Login::Withheld, None)),
-        (None, None) if !(inherits || is_broker || is_ticket(config)) => {
+        (None, None) if !(inherits || is_of_cluster || is_ticket(config)) => {
             Ok((Login::Unrelated, None))
         }
         (None, None) => {
