@@ -97,6 +97,13 @@ impl ChangeFlag {
             self.logs.mark(self.key);
         }
     }
+
+    /// For a change that may come to all logs at once, and that only the readers which yield depend on.
+    pub fn mark_settings(&self) {
+        for reader in [Reader::Replication, Reader::Snapshots] {
+            self.logs.keep(reader, [self.key]);
+        }
+    }
 }
 
 #[cfg(test)]

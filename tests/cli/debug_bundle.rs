@@ -225,7 +225,7 @@ plugin.api.key = "@@-plugin"
     let missing = desk.bundle("--command-config admin").missing();
     let reason = &missing["nodes/1/status.json"];
     assert!(
-        reason.contains(&format!("give --admin {admin}")),
+        reason.contains(&format!("give --admin http://{admin}")),
         "{reason}"
     );
 }

@@ -129,8 +129,13 @@ impl Replication {
     }
 
     pub fn wake_all(&self) {
+        self.changed.mark();
+        self.wake_waiting();
+    }
+
+    fn wake_waiting(&self) {
         self.waiters.wake_all();
-        self.wake_watchers();
+        self.watchers.take().into_iter().for_each(Waker::wake);
         if !flaw!(RoleNotNotified) {
             self.consumers.notify_all();
         }
@@ -252,6 +257,7 @@ impl<D: Disk> Partition<D> {
             in_sync: partition.isr.iter().copied().collect(),
         };
         let mut state = self.state.borrow_mut();
+        let is_reassigned = *state.assignment() != assignment;
         state.set_min_in_sync(image.min_in_sync(key));
         let mut moved = state.reassigned(assignment, TimestampMs::NONE);
         if let Role::Leader(leadership) = &mut replication.role {
@@ -261,7 +267,11 @@ impl<D: Disk> Partition<D> {
         }
         drop((state, replication));
         self.replication.committed(moved);
-        self.replication.wake_all();
+        match is_new_epoch || is_reassigned {
+            true => self.replication.changed.mark(),
+            false => self.replication.changed.mark_settings(),
+        }
+        self.replication.wake_waiting();
         is_new_epoch
     }
 
