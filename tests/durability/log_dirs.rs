@@ -41,8 +41,13 @@ pub fn write(broker: &Broker, topic: &str, round: usize) {
 
 pub fn check(broker: &Broker, topic: &str, rounds: usize) {
     let consumer = clients::consumer(&broker.bootstrap(), topic, PARTITIONS);
+    let mut counts = [0; PARTITIONS as usize];
     clients::consume(&consumer, rounds * PARTITIONS as usize, PATIENCE, |it| {
-        assert_eq!(it.payload(), Some(it.offset().to_string().as_bytes()));
+        let round = &mut counts[it.partition() as usize];
+        assert_eq!(it.payload(), Some(round.to_string().as_bytes()));
+        // A salvage that cannot tell where a log ended skips so many offsets.
+        assert_eq!(it.offset() % i64::from(i32::MAX), *round);
+        *round += 1;
     });
 }
 

@@ -632,7 +632,8 @@ fn no_offset_is_used_again_that_a_damaged_batch_or_a_copy_tells_of() {
     fs::rename(absurd, snapshot).unwrap();
     assert_eq!(salvage(data, &from), [(2 + SKIPPED, 4 + SKIPPED)]);
     broker.start_again();
-    assert_serves(&broker, &[(0, "aa")], 5 + SKIPPED);
+    // The copy has lost its last records too, and there is still no checkpoint.
+    assert_serves(&broker, &[(0, "aa")], 5 + 2 * SKIPPED);
 }
 
 /// Removes the files of `t-0` whose names have this text.

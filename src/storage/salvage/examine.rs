@@ -168,10 +168,12 @@ impl Survey {
             causes.push(format!("{} is missing", file_name(base, FileKind::Log)));
             self.has_damaged_end |= self.folder.logs.range(base..).next().is_none();
         }
+        let uncopied = (self.pieces.iter()).filter(|it| it.source < self.first_copied_source);
+        let (_, lost) = merge(uncopied, self.log_start..self.acknowledged);
+        self.has_damaged_end |= lost.last().is_some_and(|it| it.end == self.acknowledged)
+            && (self.segments.last()).is_none_or(|it| it.base < self.acknowledged);
         let own = &self.pieces[..self.own_piece_count];
         let (_, holes) = merge(own.iter(), self.log_start..self.acknowledged);
-        self.has_damaged_end |= holes.last().is_some_and(|it| it.end == self.acknowledged)
-            && (self.segments.last()).is_none_or(|it| it.base < self.acknowledged);
         let (parts, _) = merge(self.pieces.iter(), self.log_start..Offset(i64::MAX));
         let own_sources = own.last().map_or(0, |it| it.source + 1);
         if parts.iter().any(|it| it.source >= own_sources) {
