@@ -203,6 +203,7 @@ fn run_node(config: &BrokerConfig) -> Result<(), Failure> {
             Some(warning) => warn!("{warning}"),
             None => info!("using the {io_backend} I/O backend"),
         }
+        ringmain_io::allocator::fit_to(fitted.config.memory_bytes().unwrap_or(u64::MAX));
         ringmain_io::splice::configure(fitted.config.is_splice_enabled());
         ringmain_io::scheduler::configure(fitted.config.io_shares());
         node.run(open_files)

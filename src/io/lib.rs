@@ -3,6 +3,7 @@
 //!
 //! Nothing above this module names glommio.
 
+pub mod allocator;
 pub mod backend;
 pub mod ballast;
 pub mod bench_disk;

@@ -1,0 +1,21 @@
+//! How long the allocator keeps freed memory.
+#![allow(unsafe_code)]
+
+use std::ffi::c_long;
+
+use libmimalloc_sys::{mi_option_set, mi_option_t};
+
+/// `mi_option_purge_delay` of mimalloc.h, which the bindings do not name.
+const PURGE_DELAY: mi_option_t = 15;
+
+/// By default freed memory is kept for a second, in which a burst of large requests frees over 100 MiB.
+const SMALL_NODE_PURGE_DELAY_MS: c_long = 10;
+const SMALL_NODE_BYTES: u64 = 2 << 30;
+
+/// On a small node, has freed memory returned to the kernel soon. A large one saves the page faults.
+pub fn fit_to(memory_bytes: u64) {
+    if memory_bytes < SMALL_NODE_BYTES {
+        // SAFETY: it stores a number that is valid for this option, and that others read anew at each use.
+        unsafe { mi_option_set(PURGE_DELAY, SMALL_NODE_PURGE_DELAY_MS) };
+    }
+}
