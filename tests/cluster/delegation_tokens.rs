@@ -139,7 +139,7 @@ fn a_dedicated_controller_removes_expired_tokens_without_the_secret() {
 
 #[test]
 #[ignore = "long: upgrade"] // It needs the released binary.
-fn tokens_are_refused_until_the_last_node_is_upgraded() {
+fn tokens_are_refused_only_while_a_node_runs_a_release_without_them() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::TlsAndScram);
     cluster[1].set(SECRET_KEY, "first");
@@ -151,6 +151,13 @@ fn tokens_are_refused_until_the_last_node_is_upgraded() {
         let request = CreateDelegationTokenRequest::default();
         node.wire_as(APP).call(3, &request).error_code
     };
+    // Tokens came with 0.4.0.
+    let version = std::process::Command::new(&cluster[3].binary)
+        .arg("--version")
+        .output();
+    if !version.unwrap().stdout.starts_with(b"ringmain 0.3.") {
+        return wait_equal("the creation", 0, || create(&cluster[1]));
+    }
     assert_eq!(create(&cluster[1]), UnsupportedVersion.code());
     let describe = kafka_protocol::messages::DescribeDelegationTokenRequest::default();
     let described = cluster[1].wire_as(APP).call(3, &describe);
