@@ -64,3 +64,34 @@ pub struct ClassUsage {
     /// The time in which it had a piece waiting.
     pub waited: Duration,
 }
+
+/// What a volume limits, per second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resource {
+    Bytes,
+    Operations,
+}
+
+impl Resource {
+    pub const ALL: [Self; 2] = [Self::Bytes, Self::Operations];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Bytes => "bytes",
+            Self::Operations => "operations",
+        }
+    }
+}
+
+/// A disk's writes per second, in the order of [`Resource::ALL`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct VolumeUse {
+    /// In about the last second.
+    pub rates: [u64; 2],
+    /// Learnt from stalls, or stated by a setting.
+    pub limits: [Option<u64>; 2],
+    /// The rate that is at or near its limit.
+    pub bottleneck: Option<Resource>,
+    /// Each core writes at most one small commit group in this time. Zero while the disk has enough to spare.
+    pub group_interval: Duration,
+}

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::BrokerConfig;
 use super::layers::{Entries, Reader};
-use ringmain_base::io_class::{IoClass, Shares};
+use ringmain_base::io_class::{IoClass, Resource, Shares};
 
 pub const IO_BACKEND: &str = "ringmain.io.backend";
 
@@ -50,6 +50,14 @@ impl BrokerConfig {
         let reader = Reader(|name: &str| self.settings.value(name));
         let key = |class: IoClass| format!("ringmain.io.share.{}", class.name().replace('_', "."));
         Shares(IoClass::ALL.map(|it| reader.unsigned(&key(it))))
+    }
+
+    /// The bytes and operations a second that settings state for each data directory.
+    pub fn disk_limits(&self) -> [Option<u64>; 2] {
+        let reader = Reader(|name: &str| self.settings.value(name));
+        let limit =
+            |it: Resource| reader.unsigned(&format!("ringmain.disk.{}.per.second", it.name()));
+        Resource::ALL.map(|it| Some(limit(it)).filter(|it| *it > 0))
     }
 
     /// `None` for `auto`, until the broker has chosen.

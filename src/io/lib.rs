@@ -7,6 +7,7 @@ pub mod allocator;
 pub mod backend;
 pub mod ballast;
 pub mod bench_disk;
+pub mod block_device;
 pub mod blocks;
 pub mod cgroup;
 pub mod device;

@@ -3,28 +3,39 @@
 //! Commits bypass it, and report how long they took. Background work asks for a [`Turn`] for each piece of I/O, and holds
 //! it until that is complete. Without small commits, every turn begins at once. Beside them, [`window`] decides how much
 //! may be in flight, and [`rules`] whose turn it is. Urgent work, which somebody waits for, is only counted.
+//!
+//! It also learns the limits of a cloud [`volume`] from the stalls of appends, and advises the commit logs.
 
 mod rules;
 #[cfg(test)]
 mod tests;
+mod volume;
 mod window;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use tokio::sync::Notify;
 
+use super::block_device::BlockCounters;
 use super::device::Device;
 use super::executor;
 use super::ring::across_threads;
-pub use ringmain_base::io_class::{ClassUsage, IoClass, Shares};
+pub use ringmain_base::io_class::{ClassUsage, IoClass, Shares, VolumeUse};
 use rules::{Piece, Rules, Running, Start, Ticket};
+pub use volume::{Advice, Append};
 pub use window::PIECE_BYTES;
 
 /// How often a waiting piece asks whether it has become urgent.
 const URGENCY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A thread reads its clocks for appends at most once in this time.
+const AWAKE_TIME_AGE_MAX: Duration = Duration::from_millis(1);
 
 /// That of a node with one disk, which has no [`Device`].
 static ONLY_DISK: LazyLock<Shared> = LazyLock::new(Shared::default);
@@ -39,12 +50,29 @@ pub fn configure(shares: Shares) {
 pub(crate) struct Shared {
     origin: Instant,
     state: Mutex<State>,
+    /// The current [`Advice`], which is read without the lock.
+    is_limited: AtomicBool,
+    writes_once: AtomicBool,
+    group_interval_ns: AtomicU64,
+    /// Whether an append was slow in this sample or the last. Only then are the threads' clocks read.
+    is_alert: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     rules: Rules,
     bells: BTreeMap<Ticket, Arc<Notify>>,
+    device: Option<BlockCounters>,
+    /// This process's bytes and writes, which stand in for the counters of a device.
+    written: [u64; 2],
+    had_slow_append: bool,
+}
+
+impl State {
+    fn counted(&self) -> [u64; 2] {
+        let counts = self.device.as_ref().and_then(BlockCounters::read);
+        counts.map_or(self.written, |it| [it.written_bytes, it.writes])
+    }
 }
 
 impl Default for Shared {
@@ -52,6 +80,10 @@ impl Default for Shared {
         Self {
             origin: Instant::now(),
             state: Mutex::default(),
+            is_limited: AtomicBool::new(false),
+            writes_once: AtomicBool::new(false),
+            group_interval_ns: AtomicU64::new(0),
+            is_alert: AtomicBool::new(false),
         }
     }
 }
@@ -74,10 +106,70 @@ impl Shared {
     }
 
     /// An append never waits for the lock: if another core has it, one event is not counted.
-    fn tell(&self, event: impl FnOnce(&mut Rules, Duration)) {
+    fn tell(&self, event: impl FnOnce(&mut State, Duration)) {
         if let Ok(mut state) = self.state.try_lock() {
-            event(&mut state.rules, self.origin.elapsed());
+            event(&mut state, self.origin.elapsed());
         }
+    }
+
+    fn sample_if_due(&self, state: &mut State, now: Duration) {
+        if !state.rules.volume.is_sample_due(now) {
+            return;
+        }
+        let counted = state.counted();
+        state.rules.volume.end_sample(now, counted);
+        let advice = state.rules.volume.advice();
+        if advice.is_limited {
+            eprintln!("XV {:?} {:?}", state.rules.volume.usage(), advice);
+        }
+        self.is_limited.store(advice.is_limited, Relaxed);
+        self.writes_once.store(advice.writes_once, Relaxed);
+        (self.group_interval_ns).store(advice.group_interval.as_nanos() as u64, Relaxed);
+        (self.is_alert).store(std::mem::take(&mut state.had_slow_append), Relaxed);
+    }
+}
+
+/// For how long this thread has run or waited for a CPU.
+fn awake_time() -> Duration {
+    thread_local! {
+        static LAST: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    }
+    let now = Instant::now();
+    let recent = LAST.get().filter(|it| now < it.0 + AWAKE_TIME_AGE_MAX);
+    let read = || (now, executor::thread_cpu_time() + executor::thread_delay());
+    let reading = recent.unwrap_or_else(read);
+    LAST.set(Some(reading));
+    reading.1
+}
+
+/// An append in flight. A thread that is short of CPU sees it end late, which says nothing about the disk.
+#[must_use]
+pub struct AppendWatch {
+    scheduler: Scheduler,
+    awake: Option<Duration>,
+}
+
+impl AppendWatch {
+    /// So many bytes, with records in them, took so long. For a group, that includes its fsync.
+    pub fn end(self, append: Append, bytes: usize, took: Duration) {
+        let Some(shared) = self.scheduler.shared() else {
+            return;
+        };
+        shared.tell(|state, now| {
+            let mut waited = Duration::ZERO;
+            if state.rules.volume.is_slow(bytes, took) {
+                state.had_slow_append = true;
+                shared.is_alert.store(true, Relaxed);
+                if let Some(before) = self.awake {
+                    waited = took.saturating_sub(awake_time().saturating_sub(before));
+                }
+            }
+            (state.rules.volume).note_append(now, (append, bytes), took, waited);
+            if append == Append::Group {
+                state.rules.note_commit(now, bytes, took);
+            }
+            shared.sample_if_due(state, now);
+        });
     }
 }
 
@@ -105,7 +197,8 @@ impl Scheduler {
         Self(device.cloned().map_or(Kind::OnlyDisk, Kind::Device))
     }
 
-    /// One that makes nobody wait and reads no clock. With `piece_bytes`, it behaves as if small commits never ended.
+    /// One that makes nobody wait and reads no clock. With `piece_bytes`, it behaves as a limited volume on which small
+    /// commits never end.
     pub fn fixed(piece_bytes: Option<usize>) -> Self {
         Self(Kind::Fixed(piece_bytes))
     }
@@ -118,18 +211,72 @@ impl Scheduler {
         }
     }
 
-    /// A commit group of so many bytes, with records in it, took so long with its fsync.
-    pub fn note_commit(&self, bytes: usize, took: Duration) {
+    /// Has it read the counters of the device below `dir`. `limits` are those that settings state.
+    pub fn attach(&self, dir: &Path, limits: [Option<u64>; 2]) {
         if let Some(shared) = self.shared() {
-            shared.tell(|rules, now| rules.note_commit(now, bytes, took));
+            let (device, mut state) = (BlockCounters::below(dir), shared.lock());
+            state.device = device;
+            let (now, counted) = (shared.origin.elapsed(), state.counted());
+            state.rules.volume.restart_sample(now, counted);
+            state.rules.volume.state_limits(limits);
+        }
+    }
+
+    pub fn begin_append(&self) -> AppendWatch {
+        let is_alert = self.shared().is_some_and(|it| it.is_alert.load(Relaxed));
+        AppendWatch {
+            scheduler: self.clone(),
+            awake: is_alert.then(awake_time),
         }
     }
 
     /// For all writes to the disk, scheduled or not.
     pub fn note_written(&self, bytes: usize) {
         if let Some(shared) = self.shared() {
-            shared.tell(|rules, _| rules.note_written(bytes));
+            shared.tell(|state, _| {
+                state.written = [state.written[0] + bytes as u64, state.written[1] + 1];
+                state.rules.note_written(bytes);
+            });
         }
+    }
+
+    /// Due once a second, so that the advice follows a load that has ended.
+    pub fn tick(&self) {
+        if let Some(shared) = self.shared() {
+            shared.tell(|state, now| shared.sample_if_due(state, now));
+        }
+    }
+
+    pub fn advice(&self) -> Advice {
+        match self.shared() {
+            Some(it) => Advice {
+                is_limited: it.is_limited.load(Relaxed),
+                writes_once: it.writes_once.load(Relaxed),
+                group_interval: Duration::from_nanos(it.group_interval_ns.load(Relaxed)),
+            },
+            None => Advice {
+                is_limited: self.piece_bytes().is_some(),
+                ..Advice::default()
+            },
+        }
+    }
+
+    /// Resolves when a lane may write a small group, with the time to be passed for its next one.
+    pub async fn group_turn(&self, last: Duration) -> Duration {
+        let interval = self.advice().group_interval;
+        let Some(shared) = self.shared().filter(|_| !interval.is_zero()) else {
+            return Duration::ZERO;
+        };
+        let (now, due) = (
+            shared.origin.elapsed(),
+            volume::next_group_at(last, interval),
+        );
+        executor::sleep(due.saturating_sub(now)).await;
+        now.max(due)
+    }
+
+    pub fn volume_use(&self) -> VolumeUse {
+        (self.shared()).map_or_else(VolumeUse::default, |it| it.lock().rules.volume.usage())
     }
 
     /// The most that one background write should have, in whole blocks. `None` without small commits.

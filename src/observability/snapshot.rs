@@ -139,6 +139,7 @@ pub struct SchedulerSnapshot {
     /// In the order of [`IoClass::ALL`](ringmain_base::io_class::IoClass::ALL).
     pub classes: Vec<ringmain_base::io_class::ClassUsage>,
     pub peak_write_bytes: u64,
+    pub volume: ringmain_base::io_class::VolumeUse,
 }
 
 /// Writes of records, to the commit log, the backlog and segments.

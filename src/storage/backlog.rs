@@ -1,5 +1,5 @@
 //! The backlog: batches whose only copy is in a core's sequential log. While the disk is the bottleneck, a core writes
-//! large runs of batches to *backlog files* instead of its commit log, and does not write them to their segments.
+//! runs of batches to *backlog files* instead of its commit log, and does not write them to their segments.
 //!
 //! ```text
 //!   segment file   [== written ==][....... hole .......][= direct =][... hole
@@ -12,7 +12,7 @@
 //! - A segment with runs has a *marker* beside it, an empty file whose name has the random id that its runs carry. Removing
 //!   the marker voids them, so deletion, truncation and compaction never change a backlog file.
 //! - Reads take from the runs what they have, and the rest from the segment's file ([`segment`]). [`write_back`] fills the
-//!   holes.
+//!   holes. It reads small runs as large [`blocks`], and takes a file first if readers [`demand`] it.
 //!
 //! Invariants:
 //! - A run on disk whose marker exists has the right bytes for its position, as far as its segment reaches.
@@ -21,6 +21,8 @@
 //!   until the next startup.
 //! - No log opens with a hole that no span fills ([`missing`]), and no run is released for being [`unclaimed`].
 
+pub(crate) mod blocks;
+pub(crate) mod demand;
 mod expired;
 mod files;
 pub mod missing;
@@ -131,11 +133,25 @@ pub struct BacklogFile {
     entry: OnceLock<InventoryEntry>,
     expired_bytes: AtomicU64,
     table: Mutex<Table>,
+    blocks: Mutex<blocks::Blocks>,
+    is_from_earlier_run: bool,
+    /// The small runs that readers have wanted since its last write-back.
+    small_reads: AtomicU64,
+    /// Readers do not wait for another attempt.
+    has_failed_write_back: AtomicBool,
 }
 
 impl BacklogFile {
-    fn new(number: u64, id: u64, size_bytes: u64, table: Table) -> Arc<Self> {
+    /// One that startup has found.
+    fn found(number: u64, id: u64, size_bytes: u64) -> Arc<Self> {
         Arc::new(Self {
+            is_from_earlier_run: true,
+            ..Self::new(number, id, size_bytes)
+        })
+    }
+
+    fn new(number: u64, id: u64, size_bytes: u64) -> Self {
+        Self {
             number,
             id,
             size_bytes: AtomicU64::new(size_bytes),
@@ -144,8 +160,20 @@ impl BacklogFile {
             is_pinned: AtomicBool::new(false),
             entry: OnceLock::new(),
             expired_bytes: AtomicU64::new(0),
-            table: Mutex::new(table),
-        })
+            table: Mutex::new(Table::new()),
+            blocks: Mutex::default(),
+            is_from_earlier_run: false,
+            small_reads: AtomicU64::new(0),
+            has_failed_write_back: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.size_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_failed_write_back(&self) {
+        self.has_failed_write_back.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn name(&self) -> String {
@@ -218,6 +246,10 @@ pub struct Backlog {
     spans: AtomicUsize,
     /// Files up to this number are written back whatever the load.
     due_through: AtomicU64,
+    /// Of all cores since startup: the bytes of runs, and those that fetches have read from the disk for segments with runs.
+    deferred_bytes: AtomicU64,
+    read_bytes: AtomicU64,
+    recovery_blocks: Mutex<blocks::RecoveryBlocks>,
     state: Mutex<State>,
 }
 
@@ -247,6 +279,9 @@ impl Backlog {
             data_dir: data_dir.to_owned(),
             spans: AtomicUsize::new(0),
             due_through: AtomicU64::new(0),
+            deferred_bytes: AtomicU64::new(0),
+            read_bytes: AtomicU64::new(0),
+            recovery_blocks: Mutex::default(),
             state: Mutex::default(),
         }
     }
@@ -272,6 +307,11 @@ impl Backlog {
         }
     }
 
+    /// Of all cores since startup, as of their last ticks.
+    pub(crate) fn deferred_bytes(&self) -> u64 {
+        self.deferred_bytes.load(Ordering::Relaxed)
+    }
+
     /// Counts a new file, whose one user is the caller. `None` at the limit.
     fn begin_file(&self, setup: &BacklogSetup) -> Option<Arc<BacklogFile>> {
         let mut state = self.state();
@@ -287,7 +327,7 @@ impl Backlog {
         state.files += 1;
         let (number, id) = (state.last_number, rand::random());
         state.in_use.insert(number);
-        Some(BacklogFile::new(number, id, setup.file_bytes, Table::new()))
+        Some(Arc::new(BacklogFile::new(number, id, setup.file_bytes)))
     }
 
     /// Takes over the caller's use of a file that gets no more groups, until it is sealed.

@@ -16,7 +16,7 @@
 //!   and flushes it, which makes it durable. The commit log takes a reference within a second: a start
 //!   then knows damage from a torn tail.
 //!
-//! While the disk is overloaded, a log with large inline appends [defers](deferring) them: the backlog keeps them, and they
+//! While the disk is overloaded, a log [defers](deferring) its inline appends: the backlog keeps them, and they
 //! count as written and flushed. They are [written back](write_back) later, or never.
 //!
 //! The durable offset is what acknowledgements and reads go by. A log without a commit log, or one
@@ -26,6 +26,7 @@
 
 mod announce;
 mod append;
+mod backlog_reads;
 mod carried;
 mod compaction;
 mod compat;
@@ -120,6 +121,7 @@ pub use space::RESERVE_PART;
 pub use times::TimestampedOffset;
 pub use truncate::Cut;
 pub use write_back::Cursor;
+pub(crate) use write_back::{Copying, SegmentCopy};
 
 const BLOCK: u64 = DISK_BLOCK_BYTES as u64;
 
@@ -324,6 +326,9 @@ impl<D: Disk> CoreStorage<D> {
     #[doc(hidden)]
     pub fn capacity_change(&self, unwritten_bytes_max: usize) -> Notified {
         self.awaited_bytes.set(unwritten_bytes_max);
+        if let Some(commit_log) = self.commit_log() {
+            commit_log.stage_all_queued();
+        }
         self.capacity_changed.notified()
     }
 
@@ -404,13 +409,15 @@ impl Default for LogConfig {
     }
 }
 
-/// Whom a log tells; both are called on its core, outside of any borrow.
+/// Whom a log tells; all are called on its core, outside of any borrow.
 pub struct LogEvents {
     /// The durable offset moved to the given one.
     pub on_durable: Box<dyn Fn(Offset)>,
     /// A write or a flush failed: nothing is acknowledged any more, and the disk must not be
     /// written until the recovery of the next startup has decided what is on it.
     pub on_failed: Box<dyn Fn(&str)>,
+    /// Reads that were [loading](ReadOutcome::is_loading) may find their batches now.
+    pub on_loaded: Box<dyn Fn()>,
 }
 
 impl Default for LogEvents {
@@ -418,6 +425,7 @@ impl Default for LogEvents {
         Self {
             on_durable: Box::new(|_| {}),
             on_failed: Box::new(|_| {}),
+            on_loaded: Box::new(|| {}),
         }
     }
 }
@@ -539,6 +547,10 @@ struct CommitState {
     has_unlogged_writes: bool,
     /// Staging takes the last block too, however little is in it.
     stages_all: bool,
+    /// It waits in the commit log's queue for its turn to stage.
+    is_queued: bool,
+    /// With relaxed flushing: its batches are so large that its writes bypass the page cache.
+    has_large_batches: bool,
     /// Acknowledgements that the commit log owes, and before them those for records from before a truncation.
     due_acks: u16,
     stale_acks: u16,

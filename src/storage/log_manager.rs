@@ -278,6 +278,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         self.tick_backlog(now);
         self.tick_awaited();
         if let Some(commit_log) = self.storage.commit_log() {
+            commit_log.tick_pace();
             commit_log.retry();
             commit_log.seal();
         }

@@ -23,7 +23,8 @@ pub fn written(bytes: usize) {
 /// A write of so many bytes took so long with its flush.
 #[deprecated(note = "each disk has its own scheduler")]
 pub fn flushed(bytes: usize, took: Duration) {
-    Scheduler::default().note_commit(bytes, took);
+    let watch = Scheduler::default().begin_append();
+    watch.end(ringmain_io::scheduler::Append::Group, bytes, took);
 }
 
 #[derive(Debug, thiserror::Error)]

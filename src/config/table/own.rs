@@ -42,6 +42,10 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.direct.bytes", Long, "131072", AtLeast(4096), Low, ClusterWide, Effective,
       "Pending write size at which a partition bypasses the commit log and writes directly to \
        its segment, in bytes. It is four times as much while the partition writes to the backlog. `ringmain tune profile` recommends a value."],
+    ["ringmain.disk.bytes.per.second", Long, "0", AtLeast(0), Low, ReadOnly, Effective,
+      "The write throughput that each data directory's volume allows. With 0, the broker learns it from the first stalls."],
+    ["ringmain.disk.operations.per.second", Long, "0", AtLeast(0), Low, ReadOnly, Effective,
+      "The write IOPS that each data directory's volume allows. With 0, the broker learns them from the first stalls."],
     ["ringmain.initial.topics", String, null, Any, Low, ReadOnly, Effective,
       "Topics that the broker creates at each startup unless they exist, as NAME:PARTITIONS:REPLICAS with an optional \
        :CLEANUP_POLICY, separated by commas."],

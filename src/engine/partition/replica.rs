@@ -131,7 +131,7 @@ pub struct PartitionRead<S> {
 pub struct CountedRead<S> {
     pub read: PartitionRead<S>,
     pub records: u64,
-    /// The records are on their way from the object store.
+    /// The records are on their way from the object store or the backlog.
     pub is_loading: bool,
     /// Since when, by the monotonic clock, if a fetch is to wait for them even though it has other records.
     pub awaited_since: Option<std::time::Duration>,
@@ -394,17 +394,23 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
         first: FirstBatch,
     ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
+        let range = self.leader_range(offset, leader_epoch, isolation)?;
+        let recheck = || self.check_leadership(leader_epoch);
+        self.read_range(range, isolation, bytes_max, (first, true), recheck)
+            .await
+    }
+
+    fn leader_range(
+        &self,
+        offset: Offset,
+        leader_epoch: LeaderEpoch,
+        isolation: Isolation,
+    ) -> Result<FetchRange, PartitionError> {
         // The consumer may come from a later leader, and must not reset its offset.
         if self.is_cut_off() && offset > self.log_end() {
-            return Err(PartitionError::NotLeader.into());
+            return Err(PartitionError::NotLeader);
         }
-        let range = self
-            .state
-            .borrow()
-            .fetch_range(leader_epoch, offset, isolation)?;
-        let recheck = || self.check_leadership(leader_epoch);
-        self.read_range(range, isolation, bytes_max, first, recheck)
-            .await
+        (self.state.borrow()).fetch_range(leader_epoch, offset, isolation)
     }
 
     /// `recheck` says whether the replica may still serve what was read.
@@ -413,7 +419,7 @@ impl<D: Disk> Partition<D> {
         range: FetchRange,
         isolation: Isolation,
         bytes_max: usize,
-        first: FirstBatch,
+        (first, may_load): (FirstBatch, bool),
         recheck: impl Fn() -> Result<(), PartitionError>,
     ) -> Result<CountedRead<SharedFile<D>>, ReplicaError> {
         let info = ReadInfo::of(&range);
@@ -431,7 +437,7 @@ impl<D: Disk> Partition<D> {
         }
         let found = self
             .log
-            .read_records(from, bytes_max as u64, range.until, first)
+            .read_records(from, bytes_max as u64, range.until, first, may_load)
             .await;
         // A former leader may have truncated meanwhile, and a move takes the aborted transactions along.
         recheck()?;
@@ -456,7 +462,7 @@ impl<D: Disk> Partition<D> {
         Ok(CountedRead {
             read,
             records,
-            is_loading: false,
+            is_loading: found.is_loading,
             awaited_since: None,
             needed_bytes: 0,
             diverging_epoch: None,
@@ -474,12 +480,15 @@ impl<D: Disk> Partition<D> {
         bytes_max: usize,
     ) -> Result<Bytes, ReplicaError> {
         let isolation = Isolation::HighWatermark;
-        let read = self.read_on_leader(
-            offset,
-            LeaderEpoch::UNKNOWN,
+        let epoch = LeaderEpoch::UNKNOWN;
+        let range = self.leader_range(offset, epoch, isolation)?;
+        let recheck = || self.check_leadership(epoch);
+        let read = self.read_range(
+            range,
             isolation,
             bytes_max,
-            FirstBatch::AnySize,
+            (FirstBatch::AnySize, false),
+            recheck,
         );
         let bytes = bytes_of::<D>(read.await?.read.extents).await;
         bytes.map_err(|error| StorageError::Read(error.to_string()).into())
@@ -819,7 +828,9 @@ fn log_events(
     on_failed: Box<dyn Fn(&str)>,
 ) -> LogEvents {
     let (state, replication) = (Rc::clone(state), Rc::clone(replication));
+    let readers = Rc::clone(&replication);
     LogEvents {
+        on_loaded: Box::new(move || readers.wake_all()),
         on_durable: Box::new(move |durable| {
             replication.flush_times.flushed(durable);
             let moved = state.borrow_mut().flushed(durable);

@@ -137,6 +137,7 @@ impl<R: Runtime> ReplicaManager<R> {
                 dir: store.path.to_string_lossy().into_owned(),
                 classes: scheduler.usage(),
                 peak_write_bytes: scheduler.peak_write_bytes(),
+                volume: scheduler.volume_use(),
             }
         });
         snapshots.collect()
@@ -170,7 +171,8 @@ impl<R: Runtime> ReplicaManager<R> {
             if let Some(log) = storage.commit_log() {
                 let usage = log.usage();
                 all.log_full_time += log.full_time();
-                all.is_overloaded |= log.is_overloaded();
+                // Further cores would only divide a volume's limit among more groups.
+                all.is_overloaded |= log.is_overloaded() && !log.is_limited();
                 all.commits += usage.groups;
                 all.widths += usage.widths;
                 all.recyclings += usage.entry_bytes as f64 / usage.recycled_bytes as f64;

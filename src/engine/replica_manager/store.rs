@@ -113,6 +113,9 @@ impl<R: Runtime> Store<R> {
             yield_point: || Box::pin(R::yield_if_needed()),
         };
         let reserve_bytes = setup.reserve_bytes;
+        if position == ShardId(0) {
+            (storage.disk.scheduler()).attach(&path, config.disk_limits());
+        }
         let logs = LogManager::new(Rc::clone(&storage), setup);
         Rc::new(Self {
             dir,

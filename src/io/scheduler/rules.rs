@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::volume::Volume;
 use super::window::{PIECE_BYTES, Window};
 use ringmain_base::io_class::{ClassUsage, IoClass, Shares};
 use ringmain_base::limits::PIPE_BYTES;
@@ -28,6 +29,10 @@ impl Piece {
             true => PIECE_BYTES,
             false => self.bytes,
         }
+    }
+
+    fn is_write_back(self) -> bool {
+        self.is_write && self.class == IoClass::WriteBack
     }
 
     fn write_weight(self) -> usize {
@@ -83,6 +88,9 @@ impl Class {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     window: Window,
+    pub(super) volume: Volume,
+    /// When write-back may write again.
+    write_back_at: Duration,
     classes: [Class; IoClass::ALL.len()],
     ticket_count: u64,
     /// Of the class that was served last.
@@ -124,7 +132,8 @@ impl Rules {
     pub(super) fn note_commit(&mut self, now: Duration, bytes: usize, took: Duration) {
         let is_idle = self.classes.iter().all(|it| it.running_count == 0);
         let was_alone = is_idle && self.last_end + took <= now;
-        self.window.note_commit(now, bytes, took, was_alone);
+        let is_limited = self.volume.advice().is_limited;
+        (self.window).note_commit(now, bytes, took, was_alone, is_limited);
     }
 
     pub(super) fn note_written(&mut self, bytes: usize) {
@@ -159,6 +168,12 @@ impl Rules {
             (self.told, self.window.interval.was_limiting) = (Some(ticket), true);
             return Start::After(self.resume_at - now);
         }
+        let first = self.classes[ticket.0 as usize].waiting.front();
+        let is_paced = is_contended && first.is_some_and(|it| it.1.is_write_back());
+        if is_paced && now < self.write_back_at {
+            self.told = Some(ticket);
+            return Start::After(self.write_back_at - now);
+        }
         let Some(piece) = self.dequeue(now, ticket) else {
             return Start::Behind;
         };
@@ -168,6 +183,13 @@ impl Rules {
             self.virtual_time = self.classes[piece.class as usize].virtual_time;
             if self.in_flight == 0 {
                 self.burst = (now, 0);
+            }
+            if is_paced {
+                // Charged too, so that other classes pass it during its pause.
+                let time = self.volume.write_back_time(piece.bytes);
+                let class = &mut self.classes[piece.class as usize];
+                class.virtual_time += time / class.share.max(1);
+                self.write_back_at = now + time;
             }
             self.burst.1 += piece.weight();
             self.in_flight += piece.weight();
@@ -182,6 +204,9 @@ impl Rules {
         let (class, bytes) = (self.class(now, piece.class), piece.bytes as u64);
         class.running_count += 1;
         class.usage.bytes += bytes;
+        if piece.is_write_back() {
+            self.volume.note_write_back(piece.bytes);
+        }
         let interval = &mut self.window.interval;
         let (is_deletion, weight) = (piece.class == IoClass::Deletion, piece.weight() as u64);
         interval.scheduled_write_bytes += bytes * u64::from(piece.is_write && !is_deletion);

@@ -29,7 +29,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A commit is late by what it takes beyond twice the usual time.
 const LATE_MAX: Duration = Duration::from_millis(10);
 
-/// What a moment counts at most, because shared disks pause now and then, whatever they are asked.
+/// What a moment counts at most, because shared disks pause now and then, whatever they are asked. On a disk with a known
+/// limit, long stalls come from that limit and count in full.
 const MOMENT: Duration = Duration::from_millis(100);
 const LATE_IN_MOMENT_MAX: Duration = Duration::from_millis(4);
 
@@ -106,6 +107,7 @@ impl Window {
         bytes: usize,
         took: Duration,
         was_alone: bool,
+        is_limited: bool,
     ) {
         if bytes > SMALL_COMMIT_BYTES_MAX {
             return;
@@ -126,7 +128,12 @@ impl Window {
         if now > interval.moment + MOMENT {
             (interval.moment, interval.late_in_moment) = (now, Duration::ZERO);
         }
-        let counted = late.min(LATE_IN_MOMENT_MAX.saturating_sub(interval.late_in_moment));
+        let late_max = if is_limited {
+            MOMENT
+        } else {
+            LATE_IN_MOMENT_MAX
+        };
+        let counted = late.min(late_max.saturating_sub(interval.late_in_moment));
         interval.late_in_moment += counted;
         interval.late += counted;
         self.adapt(now);

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::demand::Demand;
 use super::reading::OpenFiles;
 use super::table::Table;
 use super::{Backlog, BacklogFile, BacklogSetup};
@@ -25,6 +26,8 @@ const REMOVED_AT_STOP_MAX: usize = 4;
 const CALM_TICKS_MIN: u32 = 3;
 /// In one tick.
 const BUSY_BYTES_MIN: u64 = 64 << 20;
+/// The same for reads on a volume, where a reader and write-back together may get less.
+const BUSY_VOLUME_BYTES_MIN: u64 = 16 << 20;
 
 pub struct CoreBacklog<D: Disk> {
     pub(super) disk: D,
@@ -38,12 +41,14 @@ pub struct CoreBacklog<D: Disk> {
     upkeep_failed: Cell<bool>,
     pub is_stopping: Cell<bool>,
     pub(super) open_files: OpenFiles<D::File>,
+    pub(super) demand: Demand,
     /// Whether a log of this core may have a marker.
     pub has_markers: Cell<bool>,
     /// Since the last overload.
     calm_ticks: Cell<u32>,
-    /// Written to segments by appends and fetched from the backlog: up to the last tick, and in it.
-    moved_bytes: Cell<(u64, u64)>,
+    /// At the last tick: the bytes of the core's writers and of its runs, and those that the node's fetches have read.
+    at_tick: Cell<[u64; 3]>,
+    is_busy: Cell<bool>,
     /// Since startup: bytes of runs, those that fetches found there, and those that were written back.
     pub deferred_bytes: Cell<u64>,
     pub fetched_bytes: Cell<u64>,
@@ -62,9 +67,11 @@ impl<D: Disk> CoreBacklog<D> {
             upkeep_failed: Cell::new(false),
             is_stopping: Cell::new(false),
             open_files: OpenFiles::default(),
+            demand: Demand::default(),
             has_markers: Cell::new(false),
             calm_ticks: Cell::new(0),
-            moved_bytes: Cell::default(),
+            at_tick: Cell::default(),
+            is_busy: Cell::new(false),
             deferred_bytes: Cell::new(0),
             fetched_bytes: Cell::new(0),
             written_back_bytes: Cell::new(0),
@@ -142,8 +149,21 @@ impl<D: Disk> CoreBacklog<D> {
         node.tick(now, setup.expired_ms_max);
         self.open_files.close_idle();
         (self.calm_ticks).update(|it| it.saturating_add(1) * u32::from(!is_overloaded));
-        let moved_bytes = written_bytes + self.fetched_bytes.get();
-        (self.moved_bytes).update(|(before, _)| (moved_bytes, moved_bytes - before));
+        let read_bytes = node.read_bytes.load(Ordering::Relaxed);
+        let totals = [written_bytes, self.deferred_bytes.get(), read_bytes];
+        let before = self.at_tick.replace(totals);
+        let [written, deferred, read] = [0, 1, 2].map(|it| totals[it] - before[it]);
+        node.deferred_bytes.fetch_add(deferred, Ordering::Relaxed);
+        let is_limited = self.disk.scheduler().advice().is_limited;
+        (self.is_busy)
+            .set(written + read > BUSY_BYTES_MIN || (is_limited && read > BUSY_VOLUME_BYTES_MIN));
+    }
+
+    /// A fetch reads so much of a segment with runs from the disk, whether from those or from the segment's file.
+    pub fn note_read(&self, bytes: u64) {
+        if let Some(node) = self.node() {
+            node.read_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
     }
 
     /// Whether write-back is worthwhile. During an overload, the backlog would only take other records for these.
@@ -153,7 +173,7 @@ impl<D: Disk> CoreBacklog<D> {
 
     /// Whether large appends or fetches keep the disk busy, which its scheduler does not see.
     pub fn is_busy(&self) -> bool {
-        self.moved_bytes.get().1 > BUSY_BYTES_MIN
+        self.is_busy.get()
     }
 
     /// For a failed disk, which gets no more ticks.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared, WeakShared};
 
+use super::blocks::Place;
 use super::segment::{FindRuns, Piece};
 use super::table::{RunTable, Table};
 use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
@@ -98,9 +99,9 @@ impl<F: DiskFile> OpenBacklogFile<F> {
 }
 
 /// Keeps the files of spans that may be written back while they are read.
-struct Reading<D: Disk> {
+pub(crate) struct Reading<D: Disk> {
     core: Rc<CoreBacklog<D>>,
-    spans: Vec<Span>,
+    pub(super) spans: Vec<Span>,
 }
 
 impl<D: Disk> Drop for Reading<D> {
@@ -118,8 +119,7 @@ impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
         spans: Vec<Span>,
         range: Range<u64>,
     ) -> LocalResult<Vec<Piece<D::File>>> {
-        spans.iter().for_each(|it| it.file.add_user());
-        let reading = Reading { core: self, spans };
+        let reading = self.keep_files_of(spans);
         Box::pin(async move {
             let Reading { core, spans } = &reading;
             let (mut at, mut pieces) = (range.start, Vec::new());
@@ -131,8 +131,11 @@ impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
                 pieces.extend(Piece::in_segment(at..start));
                 let part = start as u32..end as u32;
                 let (file, places) = core.locate(id, &span.file, part).await?;
+                if let Some(node) = core.node() {
+                    node.load_for_recovery(&span.file, &*file, &places).await;
+                }
                 pieces.extend(places.into_iter().map(|(position, len)| Piece {
-                    backlog_file: Some(Rc::clone(&file)),
+                    backlog_file: Some((Rc::clone(&file), Arc::clone(&span.file))),
                     position,
                     len,
                 }));
@@ -144,10 +147,18 @@ impl<D: Disk> FindRuns<D::File> for CoreBacklog<D> {
     }
 }
 
-type Located<F> = (Rc<F>, Vec<(u64, u64)>);
+type Located<F> = (Rc<F>, Vec<Place>);
 
 impl<D: Disk> CoreBacklog<D> {
-    async fn locate(
+    /// The spans are a segment's at the time of the call.
+    pub(crate) fn keep_files_of(self: &Rc<Self>, spans: Vec<Span>) -> Reading<D> {
+        spans.iter().for_each(|it| it.file.add_user());
+        let core = Rc::clone(self);
+        Reading { core, spans }
+    }
+
+    /// Where a range of a span is in its file, run by run.
+    pub(crate) async fn locate(
         self: &Rc<Self>,
         id: MarkerId,
         file: &Arc<BacklogFile>,

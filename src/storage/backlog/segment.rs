@@ -59,6 +59,9 @@ pub struct SegmentBacklog {
     pub marker: Cell<Marker>,
     /// Disjoint, in the order of position.
     pub spans: RefCell<Vec<Span>>,
+    pub last_block: Cell<Option<super::write_back::LastBlock>>,
+    /// The value of the node's deferred bytes at which the segment's index is to be saved.
+    pub index_due_at: Cell<Option<u64>>,
 }
 
 impl SegmentBacklog {
@@ -75,6 +78,7 @@ impl SegmentBacklog {
         Self {
             marker: Cell::new(Marker::Present(id)),
             spans: RefCell::new(spans),
+            ..Self::default()
         }
     }
 
@@ -132,12 +136,25 @@ impl SegmentBacklog {
 /// Consecutive bytes of a segment in one file.
 pub struct Piece<F: DiskFile> {
     /// `None` is the segment's own.
-    pub backlog_file: Option<Rc<F>>,
+    pub backlog_file: Option<(Rc<F>, Arc<BacklogFile>)>,
     pub position: u64,
     pub len: u64,
 }
 
 impl<F: DiskFile> Piece<F> {
+    fn file<'a>(&'a self, own: &'a F) -> &'a F {
+        self.backlog_file.as_ref().map_or(own, |it| &it.0)
+    }
+
+    fn is_loaded(&self) -> bool {
+        (self.backlog_file.as_ref()).is_some_and(|it| it.1.is_loaded((self.position, self.len)))
+    }
+
+    fn copy_loaded(&self, into: &mut Vec<u8>) -> bool {
+        let place = (self.position, self.len);
+        (self.backlog_file.as_ref()).is_some_and(|it| it.1.copy_loaded(place, into))
+    }
+
     pub fn in_segment(range: Range<u64>) -> Option<Self> {
         (!range.is_empty()).then(|| Self {
             backlog_file: None,
@@ -164,6 +181,15 @@ pub enum ReadBytes<F: DiskFile> {
     Joined(Vec<u8>),
 }
 
+impl<F: DiskFile> ReadBytes<F> {
+    pub fn into_vec(self) -> Vec<u8> {
+        match self {
+            Self::Whole(bytes) => bytes.to_vec(),
+            Self::Joined(bytes) => bytes,
+        }
+    }
+}
+
 impl<F: DiskFile> Deref for ReadBytes<F> {
     type Target = [u8];
 
@@ -180,16 +206,31 @@ pub struct OpenFile<F: DiskFile> {
     own: F,
     backlog: Rc<SegmentBacklog>,
     runs: Rc<dyn FindRuns<F>>,
+    run_reads: Cell<u64>,
 }
 
 impl<F: DiskFile> OpenFile<F> {
     pub fn new(own: F, backlog: Rc<SegmentBacklog>, runs: Rc<dyn FindRuns<F>>) -> Self {
-        Self { own, backlog, runs }
+        Self {
+            own,
+            backlog,
+            runs,
+            run_reads: Cell::new(0),
+        }
+    }
+
+    /// How many runs [`read_at`](Self::read_at) has visited since the last call.
+    pub fn take_run_reads(&self) -> u64 {
+        self.run_reads.take()
     }
 
     /// The segment's own file, for writes.
     pub fn file(&self) -> &F {
         &self.own
+    }
+
+    pub(super) fn backlog(&self) -> &SegmentBacklog {
+        &self.backlog
     }
 
     /// Without one, no byte that is written by now will ever be in a run.
@@ -216,15 +257,30 @@ impl<F: DiskFile> OpenFile<F> {
             let bytes = self.file().read_at(position, len).await?;
             return Ok(ReadBytes::Whole(bytes));
         };
+        self.run_reads.update(|it| it + pieces.len() as u64);
         let mut joined = Vec::with_capacity(len);
+        let read = async |it: &Piece<F>| {
+            it.file(&self.own)
+                .read_at(it.position, it.len as usize)
+                .await
+        };
         let (mut unread, mut reads) = (pieces.iter(), VecDeque::new());
         for piece in &pieces {
             for next in unread.by_ref().take(READS_AT_A_TIME - reads.len()) {
-                let file = next.backlog_file.as_deref().unwrap_or(&self.own);
-                reads.push_back(begin(file.read_at(next.position, next.len as usize)).await);
+                reads.push_back(match next.is_loaded() {
+                    true => None,
+                    false => Some(begin(read(next)).await),
+                });
             }
-            let Some(read) = reads.pop_front() else { break };
-            let bytes = read.await?;
+            let bytes = match reads.pop_front().flatten() {
+                Some(begun) => begun.await?,
+                None if piece.copy_loaded(&mut joined) => continue,
+                // Its block has left the memory meanwhile. The reads behind it hold the ring's permits until they are polled.
+                None => {
+                    reads.iter_mut().for_each(|it| *it = None);
+                    read(piece).await?
+                }
+            };
             joined.extend_from_slice(&bytes);
             if bytes.len() < piece.len as usize {
                 break;
@@ -241,7 +297,7 @@ impl<F: DiskFile> OpenFile<F> {
         let mut extents = Vec::with_capacity(pieces.len());
         for piece in pieces {
             let Piece { position, len, .. } = piece;
-            let file = piece.backlog_file.as_deref().unwrap_or(&self.own);
+            let file = piece.file(&self.own);
             extents.push(match file.share() {
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                     let bytes = file.read_at(position, len as usize).await?;

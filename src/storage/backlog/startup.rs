@@ -84,7 +84,7 @@ impl BacklogReader {
         };
         let files = names.into_iter().filter_map(|(name, size_bytes)| {
             let (number, id) = BacklogFile::parse_name(&name)?;
-            let file = BacklogFile::new(number, id, size_bytes, Table::new());
+            let file = BacklogFile::found(number, id, size_bytes);
             Some((
                 (number, id),
                 Listed {
@@ -111,7 +111,7 @@ impl BacklogReader {
                 listed.file.list(entry.generation, size_bytes);
                 listed.size_bytes_min = size_bytes;
             } else {
-                let file = BacklogFile::new(number, id, size_bytes, Table::new());
+                let file = BacklogFile::found(number, id, size_bytes);
                 file.list(entry.generation, size_bytes);
                 state.last_number = state.last_number.max(number);
                 state.mismatches.absent.push(file);

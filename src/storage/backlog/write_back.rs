@@ -34,6 +34,16 @@ pub struct Target<'a, D: Disk> {
     pub last_block: &'a Semaphore,
     pub pool: &'a BlockPool,
     pub account: Account<'a>,
+    /// The runs are in memory, so reading them takes no turn.
+    pub is_loaded: bool,
+}
+
+/// The rest of the block in which a copy has ended. It was written too, so the next copy need not read or write that block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LastBlock {
+    start: u64,
+    /// The bytes were not verified when they were written.
+    checksum: u32,
 }
 
 impl<D: Disk> Target<'_, D> {
@@ -47,10 +57,36 @@ impl<D: Disk> Target<'_, D> {
     ) -> io::Result<u64> {
         let mut position = range.start - range.start % BLOCK;
         let end = range.end.next_multiple_of(BLOCK).min(self.written_bytes);
+        let last_block = &self.open.backlog().last_block;
+        let remember = |position: u64, bytes: &[u8]| {
+            let rest = bytes
+                .get((range.end - position) as usize..)
+                .unwrap_or_default();
+            last_block.set(
+                (!rest.is_empty() && end.is_multiple_of(BLOCK)).then(|| LastBlock {
+                    start: range.end,
+                    checksum: crc32c::crc32c(rest),
+                }),
+            );
+        };
+        if let Some(known) = last_block.take().filter(|it| it.start == range.start) {
+            let len = (position + BLOCK - known.start) as usize;
+            let bytes = self.open.read_at(known.start, len).await?;
+            if crc32c::crc32c(&bytes) == known.checksum && bytes.len() == len {
+                check(known.start, &bytes)?;
+                position += BLOCK;
+                if position == end {
+                    remember(known.start, &bytes);
+                }
+            }
+        }
         while position < end {
             let piece_bytes = self.account.piece_bytes().map(|it| it as u64);
             let len = (end - position).min(piece_bytes.unwrap_or(PIECE_BYTES)) as usize;
-            let turn = self.account.read(len).await;
+            let turn = match self.is_loaded {
+                true => None,
+                false => Some(self.account.read(len).await),
+            };
             let bytes = self.open.read_at(position, len).await?;
             drop(turn);
             let bytes = bytes.get(..len).ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -60,6 +96,9 @@ impl<D: Disk> Target<'_, D> {
             if let Some(blocks) = self.pool.padded(blocks) {
                 let file = self.open.file();
                 file.write_pieces_at(vec![blocks], position).await?;
+            }
+            if position + len as u64 == end && position <= range.end {
+                remember(position, bytes);
             }
             position += len as u64;
             if !rest.is_empty() {
@@ -168,6 +207,7 @@ impl<D: Disk> CoreBacklog<D> {
             last_block: &Semaphore::new(1),
             pool: &BlockPool::new(2 * PIECE_BYTES as usize),
             account: Account::unscheduled(),
+            is_loaded: false,
         };
         let mut result = Ok(());
         for span in spans {

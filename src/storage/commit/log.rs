@@ -1,5 +1,5 @@
 //! The running commit log: members submit themselves to a lane, and are told when what they put into a group is flushed.
-//! [`writing`] writes the groups, [`recycling`] frees the commit files, and [`backlog_files`] provides those of the backlog.
+//! [`writing`] writes the groups, [`recycling`] frees the commit files, [`pacing`] spreads the writes to segments, and [`backlog_files`] provides those of the backlog.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,13 +16,16 @@ use crate::backlog::table::Run;
 use crate::backlog::{BacklogFile, MarkerId};
 use crate::compat::DirectTicket;
 use backlog_files::BacklogFiles;
+use pacing::Pace;
 use ringmain_base::Offset;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::disk::{Disk, DiskFile, Spawn};
 use ringmain_io::local::{Gate, Notify, OneshotSender, oneshot};
+use ringmain_io::scheduler::Advice;
 use writing::{LaneState, Seal};
 
 mod backlog_files;
+mod pacing;
 mod recycling;
 #[cfg(test)]
 mod tests;
@@ -51,6 +54,8 @@ pub trait CommitMember {
     fn no_room(self: Rc<Self>);
     /// Resolves when no entry of the file `number`, or of one before it, is needed any more.
     fn release(self: Rc<Self>, number: u64) -> LocalResult<()>;
+    /// It is its turn to write what it has logged to its segment. Returns how many bytes that is.
+    fn stage(self: Rc<Self>) -> usize;
     /// A run that it put into a group of the backlog lane is flushed.
     #[doc(hidden)]
     fn run_committed(self: Rc<Self>, _file: &Arc<BacklogFile>, _run: LoggedRun) {}
@@ -185,6 +190,13 @@ struct State<D: Disk> {
     /// Of the commit lane, oldest first; the last one is written.
     files: VecDeque<FileInUse>,
     backlog: BacklogFiles<D>,
+    /// Of the disk's scheduler, as of the last group or tick.
+    advice: Advice,
+    pace: Pace,
+    /// Since the commit lane has changed its file.
+    ticks_in_file: u32,
+    /// The full files are emptied in step with the commits, instead of at once.
+    is_release_spread: bool,
     /// Tasks that form or write a group.
     writers: usize,
     /// In which groups have waited for a free file.
@@ -243,6 +255,8 @@ pub struct CommitLog<D: Disk> {
     buffers: RefCell<Vec<Rc<Buffer<D>>>>,
     /// Rings when a file became free, or a write that found no space is to be tried again.
     freed: Notify,
+    /// Rings after each group and tick, and when a release must not wait for those.
+    advanced: Notify,
     /// Open while there is nothing to write.
     idle: Gate,
     counters: Counters,
@@ -301,6 +315,10 @@ impl<D: Disk> CommitLog<D> {
                     members: Vec::new(),
                 }]),
                 backlog: BacklogFiles::new(),
+                advice: Advice::default(),
+                pace: Pace::default(),
+                ticks_in_file: 0,
+                is_release_spread: false,
                 writers: 0,
                 full_time: Duration::ZERO,
                 entry_bytes: 0,
@@ -315,6 +333,7 @@ impl<D: Disk> CommitLog<D> {
             }),
             buffers: RefCell::default(),
             freed: Notify::new(),
+            advanced: Notify::new(),
             idle: Gate::opened(),
             counters: Counters::default(),
         }))
@@ -428,10 +447,12 @@ impl<D: Disk> CommitLog<D> {
             {
                 let mut state = self.state.borrow_mut();
                 state.is_stopping = true;
+                state.pace.clear();
                 if !state.is_releasing {
                     break;
                 }
             }
+            self.advanced.notify_all();
             ended.await;
         }
         // A group may wait for room.

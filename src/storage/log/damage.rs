@@ -90,7 +90,21 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> Result<(Bytes, Offset), ReadError> {
         let len = (range.end - range.start) as usize;
         let read = open.read_at(range.start, len).await;
-        let mut bytes = self.looked_at(segment, read)?.to_vec();
+        let mut bytes = self.looked_at(segment, read)?.into_vec();
+        // What a shortened file lacks is damage.
+        bytes.resize(len, 0);
+        self.check_batches(segment, range.start, bytes, end)
+    }
+
+    /// The same for bytes that were read at `position`.
+    pub(super) fn check_batches(
+        &self,
+        segment: &Segment<D::File>,
+        position: u64,
+        mut bytes: Vec<u8>,
+        end: Offset,
+    ) -> Result<(Bytes, Offset), ReadError> {
+        let len = bytes.len();
         let gaps_below = self.possible_gaps_below();
         let (mut at, mut next) = (0, None::<Offset>);
         while at < len {
@@ -105,7 +119,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             });
             let batch = match (checked, next) {
                 (Ok(batch), _) => batch,
-                (Err(fault), None) => return Err(self.corrupt(segment, range.start, fault)),
+                (Err(fault), None) => return Err(self.corrupt(segment, position, fault)),
                 (Err(_), Some(next)) => {
                     self.suspect(segment.base);
                     bytes.truncate(at);

@@ -26,7 +26,7 @@ use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
 
 /// Runs are deferred from this part of a segment write on, by default 8 KiB, and until they are half of that. Smaller ones
-/// would be slow to read.
+/// must be written back before they are cheap to read, which only a volume at its limit is worth.
 const RUN_PART: usize = 16;
 
 /// A log that defers writes directly only from so many times `direct_bytes_min` on: both routes write once, and a run
@@ -92,7 +92,7 @@ impl<F: DiskFile> LogState<F> {
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// Whether the log's runs belong in the backlog, and that takes them.
     fn wants_runs(state: &LogState<D::File>, commit_log: &Rc<CommitLog<D>>) -> bool {
-        state.commit.deferring.has_large_runs
+        (state.commit.deferring.has_large_runs || commit_log.is_limited())
             && !state.config.is_compacted
             && state.is_strict()
             && commit_log.takes_runs()
@@ -117,8 +117,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
 
     /// From so many unlogged bytes on, the log writes directly.
     pub(super) fn direct_bytes_min(&self, state: &LogState<D::File>) -> usize {
-        let defers = state.commit.deferring.has_large_runs
-            && (state.active().backlog.has_marker() || state.commit.deferring.is_rolling)
+        let defers = (state.active().backlog.has_marker() || state.commit.deferring.is_rolling)
             && (self.core.commit_log()).is_some_and(|it| Self::wants_runs(state, &it));
         let factor = if defers { DIRECT_FACTOR } else { 1 };
         state.config.direct_bytes_min.saturating_mul(factor)

@@ -26,7 +26,7 @@ const SNAPSHOTS_KEPT: usize = 2;
 
 /// The active segment's index files are brought up to date at a checkpoint when they are so many
 /// bytes of log behind: recovery then reads no more than that to mend them.
-const INDEX_BEHIND_BYTES_MAX: u64 = 8 << 20;
+pub(super) const INDEX_BEHIND_BYTES_MAX: u64 = 8 << 20;
 
 /// The same of a segment with runs, whose checkpoints are frequent: each fsyncs both files.
 const DEFERRED_INDEX_BEHIND_BYTES_MAX: u64 = 32 << 20;

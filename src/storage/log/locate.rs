@@ -12,7 +12,7 @@ use crate::backlog::segment::OpenFile;
 use crate::index::search::{Hit, Search, Target};
 use crate::{BatchFault, DerivedState, ReadError};
 use ringmain_base::Offset;
-use ringmain_io::disk::Disk;
+use ringmain_io::disk::{Disk, DiskFile};
 
 /// Headers that a read looks at to fill up what the index left of its limit.
 const HEADERS_LOOKED_AT_MAX: usize = 64;
@@ -64,11 +64,38 @@ impl Bookmarks {
             .copied()
     }
 
+    /// For a read of `offset` that will be repeated.
+    pub fn add_batch(&self, offset: Offset, batch: Located) {
+        self.add(Boundary {
+            position: batch.start,
+            offset,
+            next: Some(batch),
+        });
+    }
+
+    pub fn add_end(&self, position: u64, offset: Offset) {
+        self.add(Boundary {
+            position,
+            offset,
+            next: None,
+        });
+    }
+
     fn add(&self, boundary: Boundary) {
         let mut all = self.0.borrow_mut();
         all.retain(|it| it.offset != boundary.offset);
         all.truncate(BOOKMARKS_MAX - 1);
         all.push_front(boundary);
+    }
+}
+
+impl<F: DiskFile> Segment<F> {
+    /// Where the batch with this offset is likely to begin, as far as that is known without a read.
+    pub(super) fn known_position(&self, offset: Offset) -> Option<u64> {
+        match offset <= self.base {
+            true => Some(0),
+            false => self.bookmarks.get(offset).map(|it| it.position),
+        }
     }
 }
 
@@ -126,11 +153,18 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
             self.scanner.expect_one_header(0);
             return Ok(self.batch_at(0).await?);
         }
-        if let Some(bookmark) = self.segment.bookmarks.get(offset)
-            && let Some(batch) = self.batch_behind(bookmark).await?
-            && batch.base_offset == offset
-        {
-            return Ok(Some(batch));
+        if let Some(bookmark) = self.segment.bookmarks.get(offset) {
+            if self.segment.backlog.end() > 0 {
+                // The rest of its block may be in several runs.
+                self.scanner.expect_one_header(bookmark.position);
+            }
+            let is_known = |it: &Located| {
+                bookmark.next.is_some() && (it.base_offset..=it.last_offset).contains(&offset)
+            };
+            let batch = self.batch_behind(bookmark).await?;
+            if batch.is_some_and(|it| it.base_offset == offset || is_known(&it)) {
+                return Ok(batch);
+            }
         }
         let search = self.search(Target::Offset(offset)).await?;
         let from = self.segment.position_behind_damage(offset);

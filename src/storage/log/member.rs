@@ -297,6 +297,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             state.is_closed() || state.flushed.offset >= end || is_again
         })
         .await?;
+        if self
+            .core
+            .commit_log()
+            .is_some_and(|it| it.is_release_spread())
+        {
+            self.save_index_early().await;
+        }
         let mut state = self.state.borrow_mut();
         state.commit.stages_all = false;
         while state
@@ -333,6 +340,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 return Ok(());
             }
             state.commit.stage_through = Some(end);
+            if let Some(commit_log) = self.core.commit_log() {
+                commit_log.charge_staging(state.pending_bytes);
+            }
         }
         self.wake_writer();
         self.wait_for(|state| {
@@ -417,9 +427,24 @@ impl<D: Disk, S: DerivedState> CommitMember for LogInner<D, S> {
             self.durable_waiters.wake_through(end.0);
             (self.events.on_durable)(end);
         }
-        if stages || matches!(ack, Ack::LoggedAgain { .. }) {
+        if matches!(ack, Ack::LoggedAgain { .. }) {
             self.wake_writer();
+        } else if stages {
+            self.stage_in_turn();
         }
+    }
+
+    fn stage(self: Rc<Self>) -> usize {
+        let bytes = {
+            let state = &mut *self.state.borrow_mut();
+            state.commit.is_queued = false;
+            if !self.needs_staging(state) {
+                return 0;
+            }
+            state.pending_bytes - state.commit.unlogged_bytes
+        };
+        self.wake_writer();
+        bytes
     }
 
     fn out_of_space(&self) {
@@ -474,6 +499,8 @@ impl CommitState {
             stage_through: None,
             deferring: Deferring::default(),
             stages_all: false,
+            is_queued: false,
+            has_large_batches: false,
             due_acks: 0,
             stale_acks: 0,
             has_unlogged_writes: false,

@@ -38,6 +38,9 @@ pub struct ReadOutcome<S> {
     pub end: Offset,
     /// Visible batches follow that a limit or the end of a segment left out; the last few may not count.
     pub has_more: bool,
+    /// Nothing was found, because the batches are being read from the backlog. [`LogEvents`](super::LogEvents) says when
+    /// to ask again.
+    pub is_loading: bool,
 }
 
 impl<S> Default for ReadOutcome<S> {
@@ -47,11 +50,19 @@ impl<S> Default for ReadOutcome<S> {
             len: 0,
             end: Offset::ZERO,
             has_more: false,
+            is_loading: false,
         }
     }
 }
 
 impl<S> ReadOutcome<S> {
+    fn loading() -> Self {
+        Self {
+            is_loading: true,
+            ..Self::cut_short()
+        }
+    }
+
     /// Nothing, because of the limit.
     fn cut_short() -> Self {
         Self {
@@ -94,7 +105,24 @@ struct ReadLimits {
     /// A range of a file up to this size is read and [checked](super::damage).
     checked_bytes_max: u64,
     prefers_file: bool,
+    /// The result may be [loading](ReadOutcome::is_loading).
+    may_load: bool,
     take: TakeBytes,
+}
+
+impl ReadLimits {
+    fn of_copy(max_bytes: u64, visible_end: Offset, minimum_one_batch: bool) -> Self {
+        Self {
+            max_bytes,
+            visible_end,
+            minimum_one_batch,
+            skips_empty: false,
+            checked_bytes_max: 0,
+            prefers_file: false,
+            may_load: false,
+            take: Chunk::share,
+        }
+    }
 }
 
 /// How bytes leave the tail cache. Followers share its chunks; consumers get copies of small parts, because slow
@@ -119,21 +147,46 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         visible_end: Offset,
         minimum_one_batch: bool,
     ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        let limits = ReadLimits::of_copy(max_bytes, visible_end, minimum_one_batch);
+        self.read_within(offset, limits).await
+    }
+
+    /// As [`read`](Self::read) with at least one batch, for a reader that goes on and on. It may be
+    /// [loading](ReadOutcome::is_loading).
+    pub async fn read_or_load(
+        &self,
+        offset: Offset,
+        max_bytes: u64,
+        visible_end: Offset,
+    ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
         let limits = ReadLimits {
-            max_bytes,
-            visible_end,
-            minimum_one_batch,
-            skips_empty: false,
-            checked_bytes_max: 0,
-            prefers_file: false,
-            take: Chunk::share,
+            may_load: true,
+            ..ReadLimits::of_copy(max_bytes, visible_end, true)
         };
         self.read_within(offset, limits).await
     }
 
+    /// The same, but it waits for the load. The caller must hold nothing that write-back needs.
+    pub async fn read_after_load(
+        &self,
+        offset: Offset,
+        max_bytes: u64,
+        visible_end: Offset,
+    ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
+        loop {
+            let woken = self.inner.core.backlog.readers_woken();
+            let found = self.read_or_load(offset, max_bytes, visible_end).await?;
+            if !found.is_loading {
+                return Ok(found);
+            }
+            woken.await;
+        }
+    }
+
     /// As [`read`](Self::read), for consumers: starts at the first batch that has records. Compaction leaves
     /// empty batches, and some clients never advance past a response without a record. Where only empty batches
-    /// are visible the last one is returned, which takes the other clients to `visible_end`.
+    /// are visible the last one is returned, which takes the other clients to `visible_end`. With `may_load`, it may be
+    /// [loading](ReadOutcome::is_loading).
     #[doc(hidden)]
     pub async fn read_records(
         &self,
@@ -141,12 +194,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         max_bytes: u64,
         visible_end: Offset,
         first: FirstBatch,
+        may_load: bool,
     ) -> Result<ReadOutcome<Shared<D>>, ReadError> {
         let limits = ReadLimits {
             max_bytes,
             visible_end,
             minimum_one_batch: first != FirstBatch::WithinLimit,
             prefers_file: first == FirstBatch::FromFile,
+            may_load: may_load && first != FirstBatch::FromFile,
             skips_empty: true,
             checked_bytes_max: match first {
                 FirstBatch::FromFile => 0,
@@ -380,7 +435,7 @@ fn collect<'a, S>(
 
 impl<D: Disk, S: DerivedState> LogInner<D, S> {
     async fn read_file(
-        &self,
+        self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
         offset: Offset,
         limits: ReadLimits,
@@ -416,6 +471,19 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         let open = self.open_for_reading(segment).await?;
         let (limit, limit_offset) = (segment.written_bytes.get(), self.written_end(segment));
+        let reach_from = |start: u64| {
+            let end_max = start.saturating_add(max_bytes).min(limit).min(position_max);
+            end_max.min(segment.backlog.fetch_end_max(start))
+        };
+        let may_load = limits.may_load && segment.backlog.end() > 0;
+        // Before the first header is read, which would take an operation each time.
+        let mut readable = None;
+        if may_load && let Some(start) = segment.known_position(offset) {
+            match self.readable(segment, start..reach_from(start)).await? {
+                Some(found) => readable = Some((start, found)),
+                None => return Ok(Break(ReadOutcome::loading())),
+            }
+        }
         let mut locator = Locator::new(self, segment, &open);
         let (mut found, mut due) = (locator.find(offset).await?, offset);
         while skips_empty
@@ -455,8 +523,30 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if first.end - start > max_bytes && !minimum_one_batch {
             return Ok(Break(ReadOutcome::cut_short()));
         }
-        let end_max = start.saturating_add(max_bytes).min(limit).min(position_max);
-        let end_max = end_max.min(segment.backlog.fetch_end_max(start));
+        let mut end_max = reach_from(start);
+        if may_load {
+            let known = readable.filter(|it| it.0 == start).map(|it| it.1);
+            let found = match known {
+                None => self.readable(segment, start..end_max).await?,
+                known => known,
+            };
+            let Some(found) = found else {
+                segment.bookmarks.add_batch(offset, first);
+                return Ok(Break(ReadOutcome::loading()));
+            };
+            end_max = found.end;
+            if found.has_loaded {
+                let (range, below) = (start..end_max.max(first.end), visible_end.min(limit_offset));
+                let (bytes, end) = self.read_loaded(segment, &open, range, below).await?;
+                return Ok(Break(ReadOutcome {
+                    end,
+                    has_more: end < limits.visible_end,
+                    len: bytes.len() as u64,
+                    extents: vec![Extent::Memory(bytes)],
+                    is_loading: false,
+                }));
+            }
+        }
         let (end, end_offset) = if end_max == limit && visible_end >= limit_offset {
             (limit, limit_offset)
         } else {
@@ -479,7 +569,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             (self.looked_at(segment, extents)?, end_offset)
         };
         (self.core.backlog.fetched_bytes).update(|bytes| bytes + backlog_bytes);
+        if segment.backlog.has_marker() {
+            self.core.backlog.note_read(end - start);
+        }
         Ok(Break(ReadOutcome {
+            is_loading: false,
             end: end_offset,
             has_more: end_offset < limits.visible_end,
             len: extents.iter().map(Extent::len).sum(),

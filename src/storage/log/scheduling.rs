@@ -1,6 +1,7 @@
 //! When a log's background I/O waits for the [disk's scheduler](ringmain_io::scheduler), and when it is urgent.
 
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::task::Poll;
 
 use futures_lite::future::or;
@@ -42,6 +43,26 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             || self.core.capacity_changed.waiters() > 0
             || commit_log.is_some_and(|it| it.is_recycling_urgent())
             || self.is_awaited()
+    }
+
+    /// Has the writer stage what is logged, in its turn if the commit log paces that.
+    pub(super) fn stage_in_turn(self: &Rc<Self>) {
+        if let Some(commit_log) = self.core.commit_log().filter(|it| it.is_paced()) {
+            let state = &mut *self.state.borrow_mut();
+            let cannot_wait = state.written.segment_base != state.active().base
+                || state.pending_bytes > PENDING_WRITES_MAX * state.config.stage_bytes_min
+                || self.core.capacity_changed.waiters() > 0;
+            if !cannot_wait {
+                if !state.writer_runs && !std::mem::replace(&mut state.commit.is_queued, true) {
+                    commit_log.queue_for_staging(self.clone());
+                }
+                return;
+            }
+            if !state.writer_runs {
+                commit_log.charge_staging(state.pending_bytes);
+            }
+        }
+        self.wake_writer();
     }
 
     /// Many logs have enough to stage at the same moment. Unless the scheduler paces them, they go a few at a time, so that

@@ -21,6 +21,9 @@ use ringmain_io::scheduler::IoClass;
 /// A scan pauses after so many bytes, and a smaller segment counts as this large.
 const STEP_BYTES: u64 = 128 << 10;
 
+/// Each read of a run in the backlog counts as so many bytes at least, since a volume allows few operations.
+const RUN_READ_BYTES: u64 = 32 << 10;
+
 /// A segment with so many damaged places counts as unreadable from the next one on.
 const DAMAGES_MAX: usize = 1024;
 
@@ -283,6 +286,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let is_urgent = || self.is_awaited();
         let account = (self.core.disk.scheduler()).account(IoClass::Scrubbing, &is_urgent);
         let mut scanner = open.walk(scan.end.position).scheduled(account);
+        open.take_run_reads();
         let (mut paced, mut epoch) = (scan.at.position, LeaderEpoch::UNKNOWN);
         // Where the last batch begins, if only a gap explains its base offset.
         let mut unconfirmed = None;
@@ -327,7 +331,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 scan.at = behind;
             }
             if behind.position - paced >= STEP_BYTES {
-                pace(behind.position - paced).await;
+                pace((behind.position - paced).max(open.take_run_reads() * RUN_READ_BYTES)).await;
                 paced = behind.position;
             }
         }

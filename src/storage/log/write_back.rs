@@ -1,4 +1,8 @@
 //! Brings a log's runs from the backlog into its segments, and removes the markers that are left without runs.
+//!
+//! Most of that is done [for all logs of a file together](by_file). The steps here are for a log that cannot wait for those.
+
+mod by_file;
 
 use std::io;
 use std::ops::Range;
@@ -14,6 +18,7 @@ use crate::backlog::{Release, Span};
 use crate::batch_view::BatchFault;
 use crate::derived::DerivedState;
 use crate::error::{SALVAGE_ADVICE, is_full};
+pub(crate) use by_file::SegmentCopy;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_io::scheduler::IoClass;
@@ -27,6 +32,22 @@ const SPANS_OUT_OF_ORDER_MAX: usize = 16;
 /// How far a pass over a log has come: a segment's base and a position. What failed is behind it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(Offset, u32);
+
+/// How spans are copied.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Copying {
+    pub class: IoClass,
+    /// No span is cut within a batch.
+    pub has_whole_runs: bool,
+    /// Small runs are in memory.
+    pub is_loaded: bool,
+}
+
+const STEP: Copying = Copying {
+    class: IoClass::WriteBack,
+    has_whole_runs: false,
+    is_loaded: false,
+};
 
 /// What a step does.
 struct Step<F: DiskFile> {
@@ -49,16 +70,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         state.segments.iter().any(|it| it.backlog.has_marker())
     }
 
-    /// The number of the backlog file that the next step begins with, if that is at most `through`. It is 0 for a step
-    /// that is always due.
-    pub(crate) fn next_write_back(&self, cursor: Cursor, through: u64) -> Option<u64> {
-        let step = self.inner.next_step(cursor, through, None)?;
-        let goes_first = self.inner.goes_first();
-        let first = step.spans.first().filter(|_| !goes_first);
-        Some(first.map_or(0, |span| span.file.number))
+    /// Whether [`write_back`](Self::write_back) has a step to take.
+    pub(crate) fn has_write_back_step(&self, cursor: Cursor, through: u64) -> bool {
+        self.inner.next_step(cursor, through, None).is_some()
     }
 
-    /// Takes that step, or only about its first `bytes_max`. The returned cursor is behind it even if it failed.
+    /// Takes a step with the files up to `through`, or all if compaction waits, and of about `bytes_max` at most. The
+    /// returned cursor is behind it even if it failed.
     pub(crate) async fn write_back(
         &self,
         cursor: Cursor,
@@ -164,23 +182,43 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         spans: &[Span],
         progress: &mut Progress,
     ) -> io::Result<()> {
-        let mut copied = Ok(());
+        let (mut copied, mut ranges) = (Ok(()), Vec::new());
         if let Some(first) = spans.first() {
             let open = self.open_for_reading(segment).await;
             let open = open.map_err(io::Error::other)?;
-            copied = self.copy_spans(segment, &open, spans, progress).await;
+            copied = self.copy_spans(segment, &open, spans, STEP, progress).await;
             if progress.copied_end <= first.start
                 || (copied.is_err() && progress.damaged_at.is_none())
             {
                 return copied;
             }
-            self.flush_copied(segment, &open).await?;
+            self.flush_copied(segment, &open, STEP).await?;
+            let end = |it: &Span| progress.copied_end.clamp(it.start, it.end);
+            // The last one may have been cut within a batch, which was then copied whole.
+            ranges.extend(spans.iter().map(|it| it.start..end(it)));
+            ranges
+                .last_mut()
+                .into_iter()
+                .for_each(|it| it.end = it.end.max(progress.copied_end));
+        }
+        copied.and(self.release_copied(segment, &ranges).await)
+    }
+
+    /// Gives up the beginnings of spans that are in these flushed ranges, which are in order.
+    async fn release_copied(
+        &self,
+        segment: &Segment<D::File>,
+        ranges: &[Range<u32>],
+    ) -> io::Result<()> {
+        for range in ranges {
             let all = &mut *segment.backlog.spans.borrow_mut();
-            let first = all.partition_point(|span| span.start < first.start);
-            for (span, planned) in all[first..].iter_mut().zip(spans) {
-                debug_assert_eq!(span.start, planned.start);
-                span.start = progress.copied_end.clamp(span.start, span.end);
-                let len = u64::from(span.start - planned.start);
+            let first = all.partition_point(|span| span.start < range.start);
+            for span in all[first..]
+                .iter_mut()
+                .take_while(|it| it.start < range.end)
+            {
+                let start = std::mem::replace(&mut span.start, range.end.min(span.end));
+                let len = u64::from(span.start - start);
                 (self.core.backlog.written_back_bytes).update(|bytes| bytes + len);
             }
         }
@@ -193,7 +231,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if let Some(node) = self.core.backlog.node() {
             node.release(done, Release::WrittenBack);
         }
-        copied.and(removed)
+        removed
     }
 
     /// Stops at the first bad batch, which stays in the backlog.
@@ -202,6 +240,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment: &Segment<D::File>,
         open: &OpenFile<D::File>,
         spans: &[Span],
+        copying: Copying,
         progress: &mut Progress,
     ) -> io::Result<()> {
         let core = &self.core;
@@ -217,7 +256,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             written_bytes: segment.written_bytes.get(),
             last_block: &self.last_block,
             pool: core.tail.pool(),
-            account: (core.disk.scheduler()).account(IoClass::WriteBack, &is_urgent),
+            account: (core.disk.scheduler()).account(copying.class, &is_urgent),
+            is_loaded: copying.is_loaded,
         };
         for adjacent in spans.chunk_by(|one, next| one.end == next.start) {
             let range = adjacent[0].start..adjacent[adjacent.len() - 1].end;
@@ -227,7 +267,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 target.copy(whole, &mut |_, _| Ok(())).await?;
                 progress.copied_end = range.end;
             } else {
-                self.copy_verified(segment, &target, range, progress)
+                self.copy_verified(segment, &target, range, copying, progress)
                     .await?;
             }
         }
@@ -240,11 +280,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment: &Segment<D::File>,
         target: &Target<'_, D>,
         range: Range<u32>,
+        copying: Copying,
         progress: &mut Progress,
     ) -> io::Result<()> {
         let (start, mut end) = (u64::from(range.start), u64::from(range.end));
         // The range may end inside a batch, but the span that it was cut from does not.
         let uncut = segment.backlog.spans_in(&(end - 1..end)).pop();
+        let uncut = uncut.filter(|_| !copying.has_whole_runs);
         let batches_end = uncut.map_or(end, |it| target.written_bytes.min(it.end.into()));
         let gaps_below = self.state.borrow().compaction.gaps_below;
         let mut verifier = Verifier::new(start..batches_end, gaps_below);
@@ -291,13 +333,14 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         &self,
         segment: &Segment<D::File>,
         open: &OpenFile<D::File>,
+        copying: Copying,
     ) -> io::Result<()> {
         #[cfg(test)]
         if self.core.flaw.get() == super::Flaw::WriteBackWithoutFlush {
             return Ok(());
         }
         let is_urgent = || self.is_write_back_urgent();
-        let account = (self.core.disk.scheduler()).account(IoClass::WriteBack, &is_urgent);
+        let account = (self.core.disk.scheduler()).account(copying.class, &is_urgent);
         let _turn = account.flush().await;
         // The kernel may have dropped the writer's blocks too, and reports that only once.
         let flushed = open.file().sync_data().await;

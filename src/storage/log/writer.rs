@@ -32,14 +32,18 @@ use crate::backlog::segment::OpenFile;
 use crate::commit::format::{EntryPlace, Reference};
 use crate::derived::DerivedState;
 use crate::error::is_full;
-use crate::tail::Chunk;
+use crate::tail::{Chunk, TailBatch};
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::Permit;
-use ringmain_io::scheduler::Turn;
+use ringmain_io::scheduler::{Append, Turn};
 
 /// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
 const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
+
+/// On a volume, all do unless a log's batches are so large, and then until they are half of it. Each direct write takes an
+/// operation, and one more for the cached block before it.
+const LARGE_BATCH_BYTES: u64 = 128 << 10;
 
 /// Writes and flushes until nothing is pending.
 pub(super) async fn run_writer<D: Disk, S: DerivedState>(inner: Rc<LogInner<D, S>>) {
@@ -339,10 +343,15 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let (pieces, last_block) = blocks.ok_or(io::ErrorKind::InvalidData)?;
         #[cfg(test)]
         let pieces = self.leave_out(group, pieces);
-        if is_relaxed && group.end - group.start < CACHED_BYTES_MAX {
+        let is_awaited = turn.is_none();
+        let watch = is_awaited.then(|| (self.core.disk.scheduler().begin_append(), Instant::now()));
+        if is_relaxed && self.uses_page_cache(group) {
             file.file().write_cached_at(pieces, first_block).await?;
         } else {
             file.file().write_pieces_at(pieces, first_block).await?;
+        }
+        if let Some((watch, started)) = watch {
+            watch.end(Append::Direct, write_bytes, started.elapsed());
         }
         self.core.segment_writes.borrow_mut().bytes += write_bytes as u64;
         if end_block > segment.allocated_bytes.get() {
@@ -350,6 +359,23 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
         self.state.borrow_mut().tail_block = Some(last_block);
         Ok(file)
+    }
+
+    /// For a write with relaxed flushing.
+    fn uses_page_cache(&self, group: &Group<D::File>) -> bool {
+        let bytes = group.end - group.start;
+        if !self.core.disk.scheduler().advice().is_limited && std::env::var_os("X_CACHED").is_none()
+        {
+            return bytes < CACHED_BYTES_MAX;
+        }
+        let state = &mut *self.state.borrow_mut();
+        let in_group = |it: &&TailBatch| {
+            it.chunk.segment_base == group.segment.base && it.position < group.end
+        };
+        let mean_bytes = bytes / state.pending().take_while(in_group).count().max(1) as u64;
+        let are_large = &mut state.commit.has_large_batches;
+        *are_large = mean_bytes >= LARGE_BATCH_BYTES >> u8::from(*are_large);
+        !*are_large
     }
 
     /// The pieces, with zeros for the batches that a direct write leaves out.

@@ -54,6 +54,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     {
         let has_all = found.checkpoints.generation > 0 && found.checkpoints.damaged.is_empty();
         self.storage.found_all_checkpoints.set(has_all);
+        self.allow_recovery_blocks();
         let openings = logs.map(|(key, folder, open)| {
             let id = (key.topic_id, key.partition);
             let checkpoint = found.checkpoints.partitions.get(&id).cloned();
@@ -241,6 +242,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         storage.backlog.generation.set(setup.generation);
         storage.backlog.start(setup.backlog, setup.reserve_bytes);
         commit_log.use_backlog(Rc::clone(&storage.backlog));
+        self.start_backlog();
         storage.set_commit_log(Rc::clone(&commit_log));
         storage.share_reserve(setup.reserve_bytes, setup.shard_count);
         storage.check_space(&setup.data_dir, 0).await;

@@ -1,45 +1,58 @@
-//! Decides when a core writes its backlog back, and does so oldest file first, so that files become free one by one.
+//! Decides when a core writes its backlog back. It does so oldest file first, so that files become free one by one.
 //!
 //! | when | which files |
 //! |---|---|
-//! | the disk is not overloaded, or is short of space | all; beside large appends or fetches, one step per tick |
+//! | readers wait for small runs | theirs, before any other |
+//! | the disk is not overloaded, or is short of space | all; beside large appends or fetches, 8 MiB a second |
 //! | less than half of the reserve is free | only the node's oldest |
 //! | otherwise | those up to the last one with records of a deleted partition, or with expired records that are old or many |
+
+mod pass;
 
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
 use super::{LogManager, ManagedLog};
-use crate::backlog::Backlog;
+use crate::backlog::{Backlog, BacklogFile};
 use crate::error::is_full;
 use crate::log::Cursor;
+use pass::Pass;
 use ringmain_base::TimestampMs;
 use ringmain_io::disk::{Disk, local_task};
 use ringmain_io::local::join_all;
-
-/// Logs that are written back at the same time.
-const LOGS_AT_A_TIME: usize = 2;
+use ringmain_io::scheduler::IoClass;
 
 /// Beside small commits, whose fsyncs would wait behind a larger step's.
 const SCHEDULED_STEP_BYTES: u32 = 1 << 20;
 
-/// A log writes and fsyncs once for its runs in so many files of each core.
-const FILES_AT_A_TIME: u64 = 4;
+/// In each tick, beside large appends or fetches.
+const BUSY_BYTES_MAX: u64 = 8 << 20;
 
-/// A pass ends after so many rounds, so that the next one takes in the logs that got markers meanwhile.
-const ROUNDS_MAX: usize = 256;
-
-/// After a crash, startup scans the runs behind the last checkpoint. One is due after so many files.
+/// After a crash, startup scans the runs behind the last checkpoint. One is due after so many files of the core.
 const FILES_PER_CHECKPOINT: u64 = 4;
+
+/// On a volume, checkpoints and indexes are saved within so many files of the node. Recovery has memory for two more.
+const FILES_PER_VOLUME_CHECKPOINT: u64 = 2;
+const FILES_PER_VOLUME_INDEX: u64 = 3;
+const RECOVERY_FILES: u64 = FILES_PER_VOLUME_INDEX + 2;
+
+/// Logs whose indexes or markers are handled together, so that they share the commits of the file system's journal.
+const LOGS_AT_A_TIME: usize = 16;
+
+/// What the save of an index writes, as measured on ext4.
+const INDEX_SAVE_BYTES: usize = 12 << 10;
 
 #[derive(Default)]
 pub(super) struct WriteBack {
     runs: Cell<bool>,
     has_failed: Cell<bool>,
+    /// What may be written back although the disk is busy.
+    allowed_bytes: Cell<u64>,
     checkpoint_runs: Cell<bool>,
-    /// The core's deferred bytes at the last checkpoint for their sake.
-    checkpointed_bytes: Cell<u64>,
+    /// The deferred bytes of the core and of the node at the last checkpoint for their sake.
+    checkpointed_bytes: Cell<[u64; 2]>,
+    saves_indexes: Cell<bool>,
 }
 
 impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
@@ -48,6 +61,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         let (Some(commit_log), backlog) = (storage.commit_log(), &storage.backlog) else {
             return;
         };
+        storage.disk.scheduler().tick();
         backlog.tick(
             now,
             commit_log.is_overloaded(),
@@ -58,11 +72,55 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             let backlog = Rc::clone(backlog);
             (storage.spawn)(local_task(async move { backlog.keep_up().await }));
         }
-        let unchecked_bytes = backlog.deferred_bytes.get() - own.checkpointed_bytes.get();
-        if unchecked_bytes > FILES_PER_CHECKPOINT * backlog.file_bytes()
-            && !own.checkpoint_runs.replace(true)
+        (own.allowed_bytes).update(|it| (it + BUSY_BYTES_MAX).min(backlog.file_bytes()));
+        self.bound_recovery(commit_log.is_limited());
+        if backlog.has_markers.get() {
+            self.start_write_back();
+        }
+    }
+
+    /// Due before the core opens its logs.
+    pub(super) fn allow_recovery_blocks(&self) {
+        // The first core brings the memory for the files that all share.
+        let files = if self.setup.shard.0 == 0 {
+            RECOVERY_FILES
+        } else {
+            1
+        };
+        if let Some(node) = self
+            .storage
+            .backlog
+            .node()
+            .filter(|_| self.storage.commit_log().is_none())
         {
-            own.checkpointed_bytes.set(backlog.deferred_bytes.get());
+            node.allow_recovery_bytes(files * self.setup.backlog.file_bytes);
+        }
+    }
+
+    /// Due when all cores have opened their logs.
+    pub(super) fn start_backlog(self: &Rc<Self>) {
+        let (backlog, this) = (&self.storage.backlog, Rc::downgrade(self));
+        backlog.node().inspect(|it| it.end_recovery());
+        backlog.on_demand(Box::new(move || {
+            this.upgrade().inspect(Self::start_write_back);
+        }));
+    }
+
+    /// Saves checkpoints and indexes, so that few runs are left for a startup to scan.
+    fn bound_recovery(self: &Rc<Self>, is_limited: bool) {
+        let (storage, own) = (&self.storage, &self.write_back);
+        let backlog = &storage.backlog;
+        let totals = [
+            backlog.deferred_bytes.get(),
+            backlog.node().map_or(0, Backlog::deferred_bytes),
+        ];
+        let [of_core, of_node] = [0, 1].map(|it| totals[it] - own.checkpointed_bytes.get()[it]);
+        let is_due = of_core > FILES_PER_CHECKPOINT * backlog.file_bytes()
+            || (is_limited
+                && of_core > 0
+                && of_node > FILES_PER_VOLUME_CHECKPOINT * backlog.file_bytes());
+        if is_due && !own.checkpoint_runs.replace(true) {
+            own.checkpointed_bytes.set(totals);
             let this = Rc::clone(self);
             (storage.spawn)(local_task(async move {
                 // The periodic checkpoint reports failures.
@@ -70,8 +128,32 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
                 this.write_back.checkpoint_runs.set(false);
             }));
         }
-        if backlog.has_markers.get() && !own.runs.replace(true) {
-            (storage.spawn)(local_task(Rc::clone(self).run_write_back()));
+        if is_limited && backlog.has_markers.get() && !own.saves_indexes.replace(true) {
+            (storage.spawn)(local_task(Rc::clone(self).save_due_indexes(totals[1])));
+        }
+    }
+
+    async fn save_due_indexes(self: Rc<Self>, deferred_bytes: u64) {
+        let period_bytes = FILES_PER_VOLUME_INDEX * self.storage.backlog.file_bytes();
+        let logs = self.online().into_iter();
+        let saves = logs.filter_map(|it| it.1.log().due_index_save(deferred_bytes, period_bytes));
+        let mut saves = saves.collect::<Vec<_>>().into_iter();
+        let account = (self.storage.disk.scheduler()).account(IoClass::WriteBack, &|| false);
+        while saves.len() > 0 {
+            // Not held: a save may wait for a rebuild, which takes turns.
+            drop(
+                account
+                    .write(saves.len().min(LOGS_AT_A_TIME) * INDEX_SAVE_BYTES)
+                    .await,
+            );
+            join_all(saves.by_ref().take(LOGS_AT_A_TIME)).await;
+        }
+        self.write_back.saves_indexes.set(false);
+    }
+
+    fn start_write_back(self: &Rc<Self>) {
+        if !self.write_back.runs.replace(true) {
+            (self.storage.spawn)(local_task(Rc::clone(self).run_write_back()));
         }
     }
 
@@ -102,71 +184,62 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             .unwrap_or_else(|| self.due_through())
     }
 
+    /// Whether the core's oldest file is to be written back now. If so, that is charged.
+    fn take_if_due(&self, file: &BacklogFile) -> bool {
+        if file.number > self.writable_through() {
+            return false;
+        }
+        let is_scheduled = self.storage.disk.scheduler().piece_bytes().is_some();
+        if file.number <= self.forced_through() || is_scheduled || !self.storage.backlog.is_busy() {
+            return true;
+        }
+        let allowed_bytes = &self.write_back.allowed_bytes;
+        let needed_bytes = file.size_bytes().min(self.storage.backlog.file_bytes());
+        let left = allowed_bytes.get().checked_sub(needed_bytes);
+        left.inspect(|it| allowed_bytes.set(*it)).is_some()
+    }
+
     async fn run_write_back(self: Rc<Self>) {
-        let result = self.write_back_due().await;
-        let own = &self.write_back;
+        let (backlog, own) = (&self.storage.backlog, &self.write_back);
+        let result = match self.take_steps_that_are_always_due().await {
+            Err(error) if is_full(&error) => Err(error),
+            first => first.and(Pass::run(&self).await),
+        };
         if let (false, Err(error)) = (own.has_failed.replace(result.is_err()), result) {
             ringmain_base::log::warn!(%error, "cannot write records back from the backlog; they stay there, and it is tried again every second");
         }
         own.runs.set(false);
+        for file in backlog.wanted_files() {
+            if own.has_failed.get() {
+                file.note_failed_write_back();
+            }
+            backlog.end_demand(&file);
+        }
     }
 
-    /// One pass over the logs. What fails is passed over, so that it keeps only its own files.
-    async fn write_back_due(&self) -> io::Result<()> {
-        let backlog = &self.storage.backlog;
+    /// Removes unused markers, and completes the segments that compaction waits for.
+    async fn take_steps_that_are_always_due(&self) -> io::Result<()> {
+        let storage = &self.storage;
         let logs = self.online().into_iter().map(|(_, it)| it.log().clone());
-        let logs = logs.filter(|log| log.has_markers());
-        let mut logs: Vec<_> = logs.map(|log| (log, Cursor::default())).collect();
-        backlog.has_markers.set(!logs.is_empty());
+        let mut logs: Vec<_> = logs.filter(|log| log.has_markers()).collect();
+        storage.backlog.has_markers.set(!logs.is_empty());
+        logs.retain(|log| log.has_write_back_step(Cursor::default(), 0));
         let mut result = Ok(());
-        let (has_stepped, is_over) = (Cell::new(false), Cell::new(false));
-        for _ in 0..ROUNDS_MAX {
-            let due = self.writable_through();
-            let next = logs
-                .iter()
-                .filter_map(|(log, at)| log.next_write_back(*at, due));
-            let Some(oldest) = next.min().filter(|_| !is_over.get()) else {
-                break;
-            };
-            let mut steps = logs.iter_mut().filter_map(|(log, cursor)| {
-                // On a full disk, each file has to make room for the next.
-                let further = match self.storage.is_short_of_space() || oldest == 0 {
-                    true => 0,
-                    false => FILES_AT_A_TIME * u64::from(self.setup.shard_count) - 1,
-                };
-                // The load may come back during a round.
-                let through = oldest.saturating_add(further).min(self.writable_through());
-                let file = log.next_write_back(*cursor, through)?;
-                let is_scheduled = self.storage.disk.scheduler().piece_bytes().is_some();
-                let is_optional = file > self.forced_through();
-                if is_optional && !is_scheduled && backlog.is_busy() && has_stepped.replace(true) {
-                    is_over.set(true);
-                    return None;
+        for some in logs.chunks(LOGS_AT_A_TIME) {
+            let steps = some.iter().map(async |log| {
+                let (mut cursor, mut result) = (Cursor::default(), Ok(()));
+                while log.has_write_back_step(cursor, 0) && !result.as_ref().is_err_and(is_full) {
+                    let is_scheduled = storage.disk.scheduler().piece_bytes().is_some();
+                    let bytes_max = is_scheduled.then_some(SCHEDULED_STEP_BYTES);
+                    let step;
+                    (cursor, step) = log.write_back(cursor, 0, bytes_max).await;
+                    result = result.and(step);
+                    storage.check_space(&self.setup.data_dir, 0).await;
                 }
-                let bytes_max = (is_scheduled && !self.storage.is_short_of_space())
-                    .then_some(SCHEDULED_STEP_BYTES);
-                Some(async move {
-                    let result;
-                    (*cursor, result) = log.write_back(*cursor, through, bytes_max).await;
-                    result
-                })
+                result
             });
-            loop {
-                let some = steps.by_ref().take(LOGS_AT_A_TIME);
-                let results = join_all(some).await;
-                if results.is_empty() {
-                    break;
-                }
-                for step in results {
-                    match step {
-                        Err(error) if is_full(&error) => return Err(error),
-                        step => result = result.and(step),
-                    }
-                }
-                self.storage.check_space(&self.setup.data_dir, 0).await;
-            }
-            backlog.keep_up().await;
-            (self.setup.yield_point)().await;
+            result = join_all(steps).await.into_iter().fold(result, Result::and);
+            storage.backlog.keep_up().await;
         }
         result
     }

@@ -351,11 +351,8 @@ fn measure(
 
 /// What the block device under `dir` has read and written since boot.
 fn device_bytes(dir: &Path) -> Option<u64> {
-    let device = fs::metadata(dir).ok()?.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
-    let sectors = |field| stat.split_whitespace().nth(field)?.parse::<u64>().ok();
-    Some((sectors(2)? + sectors(6)?) * 512)
+    let counts = ringmain_io::block_device::BlockCounters::below(dir)?.read()?;
+    Some(counts.read_bytes + counts.written_bytes)
 }
 
 fn own_bytes(figures: &DiskFigures, sweep: &Sweep) -> u64 {

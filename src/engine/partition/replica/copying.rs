@@ -15,6 +15,7 @@ use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::gap_filler;
 use ringmain_storage::{AgeCheck, AppendBatch, BatchView};
+use ringmain_storage::{ReadError, ReadOutcome};
 
 /// What a follower must know of the log that batches were read from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,8 @@ impl CopySource {
     }
 }
 
+type Copied<D> = (Vec<Extent<SharedFile<D>>>, CopySource);
+
 impl<D: Disk> Partition<D> {
     /// Whole stored batches from the one that contains `from`, unflushed ones too. At least one below the LEO.
     #[doc(hidden)]
@@ -46,6 +49,33 @@ impl<D: Disk> Partition<D> {
         from: Offset,
         bytes_max: usize,
     ) -> Result<(Vec<Extent<SharedFile<D>>>, CopySource), ReplicaError> {
+        let read = async || {
+            self.log
+                .read(from, bytes_max as u64, self.log_end(), true)
+                .await
+        };
+        Ok(self.copy_from(from, read).await?.unwrap_or_default())
+    }
+
+    /// The same for a follower. `None` while the batches are being loaded from the backlog.
+    pub(super) async fn read_for_follower(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Option<Copied<D>>, ReplicaError> {
+        let read = async || {
+            self.log
+                .read_or_load(from, bytes_max as u64, self.log_end())
+                .await
+        };
+        self.copy_from(from, read).await
+    }
+
+    async fn copy_from(
+        &self,
+        from: Offset,
+        read: impl AsyncFn() -> Result<ReadOutcome<SharedFile<D>>, ReadError>,
+    ) -> Result<Option<Copied<D>>, ReplicaError> {
         loop {
             let dropped_below = self.dropped_below();
             if let Some(end) = self.skip_gap(from)? {
@@ -53,12 +83,15 @@ impl<D: Disk> Partition<D> {
                     dropped_below,
                     ..CopySource::default()
                 };
-                return Ok((vec![Extent::Memory(self.gap_batch(from..end))], source));
+                return Ok(Some((
+                    vec![Extent::Memory(self.gap_batch(from..end))],
+                    source,
+                )));
             }
-            let found = self
-                .log
-                .read(from, bytes_max as u64, self.log_end(), true)
-                .await?;
+            let found = read().await?;
+            if found.is_loading {
+                return Ok(None);
+            }
             if self.dropped_below() != dropped_below {
                 continue; // the batches may be from before or after that compaction
             }
@@ -72,14 +105,12 @@ impl<D: Disk> Partition<D> {
                 epochs.extend(history.epoch_at(start).map(|epoch| (epoch, start)));
                 epochs.extend(history.beginning_in(start.next(), found.end));
             }
-            return Ok((
-                found.extents,
-                CopySource {
-                    dropped_below,
-                    gaps_below,
-                    epochs,
-                },
-            ));
+            let source = CopySource {
+                dropped_below,
+                gaps_below,
+                epochs,
+            };
+            return Ok(Some((found.extents, source)));
         }
     }
 

@@ -69,7 +69,7 @@ impl<D: Disk> Partition<D> {
                 self.log_start() <= offset && range.high_watermark <= self.high_watermark();
             is_intact.then_some(()).ok_or(PartitionError::NotLeader)
         };
-        self.read_range(range, isolation, bytes_max, first, recheck)
+        self.read_range(range, isolation, bytes_max, (first, true), recheck)
             .await
     }
 

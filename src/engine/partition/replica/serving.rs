@@ -97,13 +97,17 @@ impl<D: Disk> Partition<D> {
         if position.need == Need::IntactBatches {
             self.log.suspect(position.end.offset);
         }
-        let read = self.read_for_copy(position.end.offset, bytes_max).await;
+        let read = self.read_for_follower(position.end.offset, bytes_max).await;
         // An election, retention or compaction may have come in between.
         if let Err(outcome) = self.check_position(message) {
             return without_batches(outcome);
         }
         match read {
-            Ok((extents, source)) => {
+            Ok(None) => {
+                self.watch(watcher);
+                None
+            }
+            Ok(Some((extents, source))) => {
                 self.count_cost(extents.iter().map(Extent::len).sum());
                 Some((
                     position.respond(FetchOutcome::Matched {

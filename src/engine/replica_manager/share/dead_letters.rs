@@ -247,7 +247,7 @@ impl Hosted {
         let read = self.read(shard, first, Isolation::HighWatermark, READ_BYTES_MAX, true);
         let read = read.await.map_err(|it| it.to_string())?;
         match read.bytes.is_empty() && read.has_more {
-            true => Err("waiting for the object store".to_owned()),
+            true => Err("they are being loaded".to_owned()),
             false => Ok(read.bytes),
         }
     }

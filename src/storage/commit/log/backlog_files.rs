@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::writing::Seal;
-use super::{CommitLog, CommitMember, Lane, LoggedRun};
+use super::{CommitLog, CommitMember, Lane, LoggedRun, State};
 use crate::backlog::table::Table;
 use crate::backlog::{BacklogFile, CoreBacklog};
 use crate::commit::pressure::Pressure;
@@ -43,15 +43,17 @@ impl<D: Disk> BacklogFiles<D> {
         }
     }
 
-    fn is_overloaded(&self) -> bool {
-        self.pressure.is_overloaded() || self.is_forced
-    }
-
     /// The file and the log id for a group with so many runs.
     pub fn target(&mut self, runs: usize) -> Option<(Rc<D::File>, u64)> {
         self.runs += runs;
         let (file, handle) = self.current.as_ref()?;
         Some((Rc::clone(handle), file.id))
+    }
+}
+
+impl<D: Disk> State<D> {
+    fn is_overloaded(&self) -> bool {
+        self.advice.writes_once || self.backlog.pressure.is_overloaded() || self.backlog.is_forced
     }
 }
 
@@ -71,13 +73,18 @@ impl<D: Disk> CommitLog<D> {
     /// Whether the disk is the bottleneck.
     #[doc(hidden)]
     pub fn is_overloaded(&self) -> bool {
-        self.state.borrow().backlog.is_overloaded()
+        self.state.borrow().is_overloaded()
+    }
+
+    /// Whether the disk is a volume whose limit is known.
+    pub fn is_limited(&self) -> bool {
+        self.state.borrow().advice.is_limited
     }
 
     /// Whether the backlog lane takes runs. Under overload, asking has a file created where none is ready.
     pub(crate) fn takes_runs(self: &Rc<Self>) -> bool {
         let mut state = self.state.borrow_mut();
-        if !state.backlog.is_overloaded() || state.is_stopping {
+        if !state.is_overloaded() || state.is_stopping {
             return false;
         }
         let files = &mut state.backlog;
@@ -150,8 +157,9 @@ impl<D: Disk> CommitLog<D> {
     pub(crate) fn tick_backlog(&self, due_through: u64) {
         let mut state = self.state.borrow_mut();
         state.backlog.pressure.advance(Instant::now());
+        state.advice = self.disk.scheduler().advice();
         state.backlog.is_refused = false;
-        let is_needed = state.backlog.is_overloaded() && !state.is_stopping;
+        let is_needed = state.is_overloaded() && !state.is_stopping;
         // After a failure a file may have groups beyond its table.
         while state.lane(Lane::Backlog).is_idle()
             && !state.has_failed

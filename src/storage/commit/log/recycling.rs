@@ -16,6 +16,9 @@ const RELEASED_FILES_MIN: usize = files::FILE_COUNT / 2;
 /// Members that are emptied at the same time.
 const RELEASED_AT_A_TIME: usize = 4;
 
+/// A release that is spread out ends when so many more files are full, of the two that are left.
+const SPREAD_FILES: f64 = 1.5;
+
 /// What tells the cost of recycling.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
@@ -79,12 +82,38 @@ impl<D: Disk> CommitLog<D> {
     }
 
     /// Whether commits may come to wait for the segments, so that writes into those must not wait for the disk's scheduler.
-    /// The full files are to be free before the next one is full, which leaves a whole file to spare.
+    /// Unless it is spread out, a release is to end before the next file is full, which leaves a whole one to spare.
     pub(crate) fn is_recycling_urgent(&self) -> bool {
-        let used_files = self.used_bytes() as f64 / self.file_bytes as f64;
         let state = self.state.borrow();
-        let allowed_files = RELEASED_FILES_MIN as f64 + (1.0 + 3.0 * state.released_part) / 4.0;
-        used_files > allowed_files || state.is_stopping || self.is_overloaded()
+        let span = match self.is_release_spread() {
+            true => SPREAD_FILES,
+            false => 0.75,
+        };
+        let is_behind = self.files_since_release() > 0.25 + span * state.released_part;
+        is_behind || state.is_stopping || self.is_overloaded()
+    }
+
+    /// Whether members are emptied in step with the commits.
+    pub(crate) fn is_release_spread(&self) -> bool {
+        let state = self.state.borrow();
+        state.is_release_spread && state.pace.is_on && !state.is_stopping && !state.has_failed
+    }
+
+    /// How far the commits have come since the full files became due.
+    fn files_since_release(&self) -> f64 {
+        self.used_bytes() as f64 / self.file_bytes as f64 - RELEASED_FILES_MIN as f64
+    }
+
+    /// Resolves when the members from this part on are due, or at the next tick.
+    async fn wait_for_commits(&self, part: f64) {
+        let ticks = self.state.borrow().ticks_in_file;
+        while self.is_release_spread()
+            && self.files_since_release() < SPREAD_FILES * part
+            && !self.is_short_of_room()
+            && self.state.borrow().ticks_in_file <= ticks
+        {
+            self.advanced.notified().await;
+        }
     }
 
     /// Tries again to write a group or to free files, where that failed before.
@@ -106,6 +135,7 @@ impl<D: Disk> CommitLog<D> {
             for (nth, some) in full.members.chunks(RELEASED_AT_A_TIME).enumerate() {
                 let part = (nth * RELEASED_AT_A_TIME) as f64 / full.members.len() as f64;
                 self.state.borrow_mut().released_part = part;
+                self.wait_for_commits(part).await;
                 for result in self.release_some(some, full.number).await {
                     failure = failure.or(result.err());
                 }

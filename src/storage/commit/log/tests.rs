@@ -53,6 +53,10 @@ struct Member {
 }
 
 impl CommitMember for Member {
+    fn stage(self: Rc<Self>) -> usize {
+        0
+    }
+
     fn fill(self: Rc<Self>, group: &mut Group<'_>) -> bool {
         let number = group.file_number();
         let mut waiting = self.waiting.borrow_mut();

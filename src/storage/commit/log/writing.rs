@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::yield_now;
 
@@ -28,6 +28,7 @@ use crate::backlog::table::RUNS_MAX;
 use crate::error::is_full;
 use ringmain_base::limits::COMMIT_WIDTH_MAX;
 use ringmain_io::disk::{Disk, DiskFile, local_task};
+use ringmain_io::scheduler::Append;
 
 /// So many times all that can run runs before a group is formed, where nothing arrived during the last flush. Its
 /// clients are answered and send their next batches within some ten microseconds: without a turn, the first few of
@@ -57,6 +58,8 @@ pub(super) struct LaneState {
     acknowledged: u64,
     /// One task at a time gathers the next group.
     is_forming: bool,
+    /// See [`Scheduler::group_turn`](ringmain_io::scheduler::Scheduler::group_turn).
+    last_turn: Duration,
     pub seal: Seal,
 }
 
@@ -170,6 +173,7 @@ impl<D: Disk> CommitLog<D> {
         let members: Vec<_> = {
             let state = &mut *self.state.borrow_mut();
             state.has_failed = true;
+            state.pace.clear();
             state.controls.clear();
             // They stay in their files: without them a release would take those for free.
             let in_files = state.files.iter().flat_map(|file| &file.members);
@@ -183,6 +187,7 @@ impl<D: Disk> CommitLog<D> {
         };
         ringmain_base::log::error!(%error, "the commit log failed");
         self.freed.notify_all();
+        self.advanced.notify_all();
         for member in members {
             member.commit_failed(error);
         }
@@ -201,6 +206,7 @@ impl<D: Disk> CommitLog<D> {
                     self.disk.settle().await;
                 }
             }
+            self.wait_for_turn(lane).await;
             let group = self.next_group(lane).await;
             self.state.borrow_mut().lane_mut(lane).is_forming = false;
             let Some(group) = group else { return Ok(()) };
@@ -213,6 +219,21 @@ impl<D: Disk> CommitLog<D> {
                 return Ok(());
             }
         }
+    }
+
+    /// Near a volume's limit, a small group waits for the interval that all cores share.
+    async fn wait_for_turn(&self, lane: Lane) {
+        let last_turn = {
+            let state = self.state.borrow();
+            let own = state.lane(lane);
+            let is_large = own.arrived_bytes >= self.group_bytes_max / FURTHER_GROUP_PART;
+            if state.advice.group_interval.is_zero() || is_large || !state.has_entries(lane) {
+                return;
+            }
+            own.last_turn
+        };
+        let turn = self.disk.scheduler().group_turn(last_turn).await;
+        self.state.borrow_mut().lane_mut(lane).last_turn = turn;
     }
 
     /// Tells the members of the groups that are now flushed without a gap. Returns whether the caller forms the next one.
@@ -396,6 +417,9 @@ impl<D: Disk> CommitLog<D> {
                         members: Vec::new(),
                     });
                     state.lane_mut(Lane::Commit).position = BLOCK;
+                    // At a higher rate, a checkpoint needs the time that spreading would take.
+                    let is_slow = std::mem::take(&mut state.ticks_in_file) > 0;
+                    state.is_release_spread = is_slow || state.advice.is_limited;
                     drop(state);
                     self.start_releasing();
                     return true;
@@ -416,6 +440,7 @@ impl<D: Disk> CommitLog<D> {
                 member.no_room();
             }
             self.start_releasing();
+            self.advanced.notify_all();
             self.set_stalled(true);
             let since = Instant::now();
             freed.await;
@@ -503,6 +528,8 @@ impl<D: Disk> CommitLog<D> {
     /// Resolves when the group is on stable media.
     async fn write(&self, blocks: &Blocks<D>) -> io::Result<()> {
         let (buffer, len) = (Rc::clone(&blocks.buffer), blocks.len);
+        let scheduler = self.disk.scheduler();
+        let watch = scheduler.begin_append();
         let took = blocks.file.write_durably_at(buffer, len, blocks.position);
         let took = took.await?;
         // A seal is no sign of load.
@@ -510,8 +537,10 @@ impl<D: Disk> CommitLog<D> {
             return Ok(());
         }
         if blocks.has_batches {
-            self.disk.scheduler().note_commit(len, took);
+            watch.end(Append::Group, len, took);
         }
+        self.state.borrow_mut().advice = scheduler.advice();
+        self.pace_after_group(len, scheduler.piece_bytes().is_some());
         add(&self.counters.write_time, took);
         add(&self.counters.groups, 1);
         add(&self.counters.entries, u64::from(blocks.entry_count));

@@ -9,11 +9,15 @@ use crate::DerivedState;
 use crate::aborted::encode_aborted;
 use crate::index::paged::{Counts, PagedIndex};
 use crate::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use crate::log::lifecycle::INDEX_BEHIND_BYTES_MAX;
 use crate::log::segment::Segment;
-use crate::log::{Condition, CoreStorage, LogInner};
+use crate::log::{Condition, CoreStorage, Log, LogInner};
 use crate::names::FileKind;
 use ringmain_base::Offset;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode, local_task};
+
+/// A save for less would add over a tenth to the writes.
+const RUNS_INDEX_BEHIND_BYTES_MIN: u64 = 128 << 10;
 
 /// Why the entries of a segment that still grows are saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +82,28 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(());
         }
         Saving::begin(self, segment).run(purpose).await
+    }
+
+    /// The active segment, if its index files are so many flushed bytes behind and nobody else is busy with them.
+    fn active_if_behind(&self, bytes: u64) -> Option<Rc<Segment<D::File>>> {
+        let state = self.state.borrow();
+        let (active, flushed) = (state.active(), state.flushed);
+        let is_behind = flushed.segment_base == active.base
+            && active.index_turn.free() > 0
+            && flushed.position >= active.index_saved_bytes.get() + bytes;
+        is_behind.then(|| Rc::clone(active))
+    }
+
+    /// From half of `amount` up to nearly all, by the log's own number. So evenly loaded logs do not act together.
+    fn jittered(&self, amount: u64) -> u64 {
+        amount / 2 + amount / 128 * (self.state.borrow().config.jitter % 64)
+    }
+
+    /// Saves what a checkpoint would soon have to, for all logs at once. That one reports a failure.
+    pub(crate) async fn save_index_early(self: &Rc<Self>) {
+        if let Some(active) = self.active_if_behind(self.jittered(INDEX_BEHIND_BYTES_MAX)) {
+            let _ = self.save_index(&active, Purpose::Recovery).await;
+        }
     }
 
     pub(super) fn may_save(&self, segment: &Rc<Segment<D::File>>) -> bool {
@@ -147,6 +173,25 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         core.disk.sync_dir(&self.dir).await?;
         segment.index_saved_bytes.set(position_end);
         Ok(())
+    }
+}
+
+impl<D: Disk, S: DerivedState> Log<D, S> {
+    /// A save of the index, if the disk's backlog has grown by up to `period_bytes` since the last one. Recovery scans the
+    /// runs behind an index, and that is cheap only while those of all logs are in the newest few files.
+    pub(crate) fn due_index_save(
+        &self,
+        deferred_bytes: u64,
+        period_bytes: u64,
+    ) -> Option<impl Future<Output = ()> + use<D, S>> {
+        let inner = Rc::clone(&self.inner);
+        let backlog = Rc::clone(&inner.state.borrow().active().backlog);
+        let next = deferred_bytes + inner.jittered(period_bytes);
+        let due = backlog.index_due_at.get().unwrap_or(next);
+        let active = inner.active_if_behind(RUNS_INDEX_BEHIND_BYTES_MIN);
+        let active = active.filter(|_| due <= deferred_bytes && backlog.end() > 0);
+        (backlog.index_due_at).set(Some(if active.is_some() { next } else { due }));
+        active.map(|it| async move { drop(inner.save_index(&it, Purpose::Recovery).await) })
     }
 }
 

@@ -514,6 +514,7 @@ fn setup(
         logged: Vec::new(),
         derived: trace.clone(),
         events: LogEvents {
+            on_loaded: Box::new(|| {}),
             on_durable: Box::new(move |offset| promise.note(offset)),
             on_failed: Box::new(|_| {}),
         },

@@ -270,6 +270,7 @@ impl Life {
         let acknowledged = Rc::new(Cell::new(Offset::ZERO));
         let failures = Rc::new(RefCell::new(Vec::new()));
         let events = LogEvents {
+            on_loaded: Box::new(|| {}),
             on_durable: {
                 let acknowledged = acknowledged.clone();
                 Box::new(move |offset| {

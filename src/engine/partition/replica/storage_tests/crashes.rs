@@ -245,7 +245,7 @@ impl Workload {
                 bytes_of::<SimDisk>(
                     partition
                         .log
-                        .read_records(from, 4_000, visible, true.into())
+                        .read_records(from, 4_000, visible, true.into(), false)
                         .await?
                         .extents,
                 )

@@ -111,7 +111,11 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
 
     /// Through the log, since the backlog may have the only copy.
     pub(super) async fn read(&self, from: Offset, end: Offset) -> Result<Bytes, String> {
-        let found = self.replica.log.read(from, READ_BYTES, end, true).await;
+        let found = self
+            .replica
+            .log
+            .read_after_load(from, READ_BYTES, end)
+            .await;
         let mut extents = found.map_err(|error| error.to_string())?.extents;
         let stands_alone = match &extents[..] {
             [_] => true,

@@ -1,0 +1,347 @@
+//! A disk's limits in bytes and operations a second, and how a broker keeps within them. Pure: the time is an argument.
+//!
+//! A limit is learnt when appends keep stalling: it is the rate of that time. Only writes count, so where reads share the
+//! limit, it is what they leave. A disk that never stalls has no limit, and nothing here applies to it.
+//!
+//! | With a limit | Then |
+//! |---|---|
+//! | writing the appends twice would not fit | they are written once, until the load is well below that |
+//! | small commit groups bring the disk near it | each core writes one group per interval, at the same moments as the others |
+//! | commits leave little of it | write-back takes only that |
+
+use std::time::Duration;
+
+use ringmain_base::io_class::{Resource, VolumeUse};
+use ringmain_base::limits::DISK_BLOCK_BYTES;
+
+/// By [`Resource`].
+type Pair<T> = [T; 2];
+const BYTES: usize = Resource::Bytes as usize;
+const OPERATIONS: usize = Resource::Operations as usize;
+
+/// Long enough for volumes that grant their limits every 100 ms.
+const SAMPLE: Duration = Duration::from_millis(500);
+
+/// An append stalls if it takes this beyond twice the disk's best time, and beyond its transfer at the rate below.
+const STALL_MIN: Duration = Duration::from_millis(2);
+const TRANSFER_BYTES_PER_SECOND: f64 = 500e6;
+
+/// The part of a sample in stalls that shows a limit, if the sample before was the same. Less suffices for a known limit.
+const SATURATED_PART: f64 = 0.1;
+const STALLED_PART: f64 = 0.02;
+
+/// Stalls at lower rates have other causes.
+const RATES_MIN: Pair<f64> = [16e6, 250.0];
+
+/// A rate can be a limit only from this part of the highest recent one on.
+const PEAK_PART: f64 = 0.85;
+
+/// If both rates can, operations of less than this are taken for the cause. Larger groups then show whether they were.
+const SMALL_OPERATION_BYTES: f64 = 32_768.0;
+
+/// So many saturated samples confirm a limit. Before that it may be a passing fault, and only stalls delay groups.
+const CONFIRMING_SAMPLES: u32 = 4;
+
+/// A rate of so many times a limit disproves it.
+const DISPROVING_FACTOR: f64 = 1.25;
+
+/// A limit is forgotten so long after its last stall. If it then comes back, it is kept four times as long.
+const MEMORY_MIN: Duration = Duration::from_secs(5 * 60);
+const MEMORY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// What writing a byte twice costs, with padding, indexes and the file system's journal.
+const TWICE_FACTOR: f64 = 2.2;
+
+/// Appends are written once from the first of these parts of the limit on, until they have been below the second so long.
+const ONCE_FROM_PART: f64 = 0.95;
+const ONCE_UNTIL_PART: f64 = 0.8;
+const ONCE_CALM_MIN: Duration = Duration::from_secs(1);
+
+/// The parts of the limits to which the interval between groups keeps the disk.
+const TARGET_PARTS: Pair<f64> = [0.95, 0.8];
+const INTERVAL_MIN: Duration = Duration::from_micros(500);
+const INTERVAL_MAX: Duration = Duration::from_millis(8);
+
+/// What a group costs beside its entries, as measured on ext4. Fewer groups help only if that is this part of the limit.
+const GROUP_OVERHEAD_BYTES: f64 = 16_384.0;
+const GROUP_OVERHEAD_PART: f64 = 0.06;
+
+/// Write-back fills the disk up to the first of these parts of its limits, and always gets the second.
+const WRITE_BACK_UP_TO_PART: f64 = 0.85;
+const WRITE_BACK_PART_MIN: f64 = 1.0 / 16.0;
+
+/// How an append has reached the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Append {
+    Group,
+    Direct,
+}
+
+/// What the commit logs of a disk are to do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Advice {
+    /// The disk has a limit.
+    pub is_limited: bool,
+    pub writes_once: bool,
+    pub group_interval: Duration,
+}
+
+/// When a lane that wrote a group at `last` may write the next. The moments are the same for all cores, so that the file
+/// system commits its journal once for all of them.
+pub(super) fn next_group_at(last: Duration, interval: Duration) -> Duration {
+    let passed = last.as_nanos().checked_rem(interval.as_nanos());
+    last + interval - Duration::from_nanos(passed.unwrap_or(0) as u64)
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Limit {
+    rate: f64,
+    saturated_samples: u32,
+    /// `None` if a setting states it.
+    seen_at: Option<Duration>,
+}
+
+#[derive(Debug, Default)]
+struct Sample {
+    start: Duration,
+    /// The disk's counters at that time.
+    counted: Pair<u64>,
+    stalled: Duration,
+    groups: u64,
+    entry_bytes: u64,
+    direct_bytes: u64,
+    written_back: Pair<u64>,
+}
+
+/// A sample, per second.
+#[derive(Debug, Default)]
+struct Rates {
+    all: Pair<f64>,
+    without_write_back: Pair<f64>,
+    groups: f64,
+    /// If all groups were written twice.
+    twice_bytes: f64,
+    stalled_part: f64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Volume {
+    sample: Sample,
+    last: Rates,
+    peaks: Pair<f64>,
+    limits: Pair<Option<Limit>>,
+    best_time: Option<Duration>,
+    stalled_until: Duration,
+    memory: Duration,
+    forgotten_at: Option<Duration>,
+    bottleneck: Option<Resource>,
+    writes_once: bool,
+    calm: Duration,
+    group_interval: Duration,
+}
+
+impl Volume {
+    /// Stated limits are never changed or forgotten.
+    pub(super) fn state_limits(&mut self, rates: Pair<Option<u64>>) {
+        self.limits = rates.map(|rate| {
+            Some(Limit {
+                rate: rate? as f64,
+                saturated_samples: CONFIRMING_SAMPLES,
+                seen_at: None,
+            })
+        });
+    }
+
+    /// The next sample counts from these values of other counters.
+    pub(super) fn restart_sample(&mut self, now: Duration, counted: Pair<u64>) {
+        self.sample = Sample {
+            start: now,
+            counted,
+            ..Sample::default()
+        };
+    }
+
+    pub(super) fn advice(&self) -> Advice {
+        Advice {
+            is_limited: self.limits.iter().any(Option::is_some),
+            writes_once: self.writes_once,
+            group_interval: self.group_interval,
+        }
+    }
+
+    pub(super) fn usage(&self) -> VolumeUse {
+        VolumeUse {
+            rates: self.last.all.map(|it| it as u64),
+            limits: self.limits.map(|it| Some(it?.rate as u64)),
+            bottleneck: self.bottleneck,
+            group_interval: self.group_interval,
+        }
+    }
+
+    pub(super) fn is_slow(&self, bytes: usize, took: Duration) -> bool {
+        let transfer = Duration::from_secs_f64(bytes as f64 / TRANSFER_BYTES_PER_SECOND);
+        took >= STALL_MIN + 2 * self.best_time.unwrap_or(took) + transfer
+    }
+
+    /// `waited` is the part of `took` in which the thread neither ran nor waited for a CPU.
+    pub(super) fn note_append(
+        &mut self,
+        now: Duration,
+        (append, bytes): (Append, usize),
+        took: Duration,
+        waited: Duration,
+    ) {
+        if self.is_slow(bytes, waited) {
+            let from = now.saturating_sub(waited).max(self.stalled_until);
+            self.sample.stalled += now.saturating_sub(from);
+            self.stalled_until = now;
+        }
+        self.best_time = Some(self.best_time.map_or(took, |it| it.min(took)));
+        match append {
+            Append::Direct => self.sample.direct_bytes += bytes as u64,
+            Append::Group => {
+                self.sample.groups += 1;
+                self.sample.entry_bytes += bytes.saturating_sub(DISK_BLOCK_BYTES / 2) as u64;
+            }
+        }
+    }
+
+    pub(super) fn note_write_back(&mut self, bytes: usize) {
+        self.sample.written_back[BYTES] += bytes as u64;
+        self.sample.written_back[OPERATIONS] += 1;
+    }
+
+    /// The time that a write of write-back takes of what the appends leave.
+    pub(super) fn write_back_time(&self, bytes: usize) -> Duration {
+        let time = |(at, amount): (usize, f64)| {
+            let limit = self.limits[at]?.rate;
+            let spare = WRITE_BACK_UP_TO_PART * limit - self.last.without_write_back[at];
+            Some(amount / spare.max(WRITE_BACK_PART_MIN * limit))
+        };
+        let times = [(BYTES, bytes as f64), (OPERATIONS, 1.0)].map(time);
+        Duration::from_secs_f64(times.into_iter().flatten().fold(0.0, f64::max))
+    }
+
+    pub(super) fn is_sample_due(&self, now: Duration) -> bool {
+        now >= self.sample.start + SAMPLE
+    }
+
+    /// Ends a sample that is due. `counted` is all that the disk has written.
+    pub(super) fn end_sample(&mut self, now: Duration, counted: Pair<u64>) {
+        let sample = std::mem::take(&mut self.sample);
+        self.restart_sample(now, counted);
+        let elapsed = now - sample.start;
+        let rate = |amount: u64| amount as f64 / elapsed.as_secs_f64();
+        let written = [BYTES, OPERATIONS].map(|at| counted[at].saturating_sub(sample.counted[at]));
+        let rates = Rates {
+            all: written.map(rate),
+            without_write_back: [BYTES, OPERATIONS]
+                .map(|at| rate(written[at].saturating_sub(sample.written_back[at]))),
+            groups: rate(sample.groups),
+            twice_bytes: rate(sample.direct_bytes) + TWICE_FACTOR * rate(sample.entry_bytes),
+            stalled_part: sample.stalled.div_duration_f64(elapsed),
+        };
+        let former = std::mem::replace(&mut self.last, rates);
+        // A disk may become slower for good.
+        self.best_time = self.best_time.map(|it| it.mul_f64(1.01));
+        let is_saturated = former.stalled_part.min(self.last.stalled_part) >= SATURATED_PART;
+        let cause = self.find_cause(is_saturated);
+        self.learn(now, cause);
+        self.choose_route(elapsed, cause == Some(BYTES));
+        self.choose_interval();
+        let part = |at: usize| Some(self.last.all[at] / self.limits[at]?.rate);
+        let near = |at: &usize| part(*at).is_some_and(|it| it >= 0.9 * TARGET_PARTS[*at]);
+        let at = cause.or_else(|| [BYTES, OPERATIONS].into_iter().find(near));
+        self.bottleneck = at.map(|it| Resource::ALL[it]);
+    }
+
+    /// Which rate is at its limit.
+    fn find_cause(&mut self, is_saturated: bool) -> Option<usize> {
+        let rates = self.last.all;
+        let is_high = [BYTES, OPERATIONS].map(|at| rates[at] >= PEAK_PART * self.peaks[at]);
+        // Lasting stalls below both peaks mean that the limits have dropped, as when burst credits run out.
+        let kept = match is_saturated && is_high == [false; 2] {
+            true => 0.8,
+            false => 0.998,
+        };
+        self.peaks = [BYTES, OPERATIONS].map(|at| rates[at].max(kept * self.peaks[at]));
+        let are_small = rates[BYTES] < SMALL_OPERATION_BYTES * rates[OPERATIONS];
+        let cause = match is_high {
+            [true, true] if are_small => OPERATIONS,
+            [true, _] => BYTES,
+            [false, true] => OPERATIONS,
+            [false, false] => return None,
+        };
+        (is_saturated && rates[cause] >= RATES_MIN[cause]).then_some(cause)
+    }
+
+    fn learn(&mut self, now: Duration, cause: Option<usize>) {
+        self.memory = self.memory.max(MEMORY_MIN);
+        for (at, limit) in self.limits.iter_mut().enumerate() {
+            let rate = self.last.all[at];
+            match limit {
+                Some(Limit { seen_at: None, .. }) => {}
+                Some(known) if cause == Some(at) => {
+                    known.rate += (rate - known.rate) / 4.0;
+                    known.saturated_samples = known.saturated_samples.saturating_add(1);
+                    known.seen_at = Some(now);
+                }
+                Some(known) if rate > DISPROVING_FACTOR * known.rate => *limit = None,
+                Some(known) if known.seen_at.is_some_and(|it| now > it + self.memory) => {
+                    (*limit, self.forgotten_at) = (None, Some(now));
+                }
+                None if cause == Some(at) => {
+                    if (self.forgotten_at.take()).is_some_and(|it| now < it + self.memory) {
+                        self.memory = MEMORY_MAX.min(4 * self.memory);
+                    }
+                    *limit = Some(Limit {
+                        rate,
+                        saturated_samples: 1,
+                        seen_at: Some(now),
+                    });
+                }
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    fn choose_route(&mut self, elapsed: Duration, is_saturated: bool) {
+        let part = self.limits[BYTES].map_or(0.0, |it| self.last.twice_bytes / it.rate);
+        if part >= ONCE_UNTIL_PART {
+            self.calm = Duration::ZERO;
+            self.writes_once |= is_saturated || part >= ONCE_FROM_PART;
+        } else {
+            self.calm += elapsed;
+            self.writes_once &= self.calm < ONCE_CALM_MIN;
+        }
+    }
+
+    fn choose_interval(&mut self) {
+        let last = &self.last;
+        let factor = |at: usize| {
+            let limit = self.limits[at]?;
+            let would_help = match at {
+                BYTES => last.groups * GROUP_OVERHEAD_BYTES >= GROUP_OVERHEAD_PART * limit.rate,
+                _ => last.groups >= last.all[OPERATIONS] / 8.0,
+            };
+            let is_confirmed = limit.saturated_samples >= CONFIRMING_SAMPLES;
+            let part = last.without_write_back[at] / (TARGET_PARTS[at] * limit.rate);
+            Some(match part {
+                ..0.5 => 0.5,
+                _ if !would_help => 0.9,
+                0.9.. if last.stalled_part >= SATURATED_PART => 2.0,
+                0.9.. if last.stalled_part >= STALLED_PART => 1.25,
+                1.0.. if is_confirmed => part.clamp(1.1, 2.0),
+                0.9.. if is_confirmed => 1.0,
+                _ => 0.9,
+            })
+        };
+        let factors = [BYTES, OPERATIONS].map(factor);
+        let factor = factors.into_iter().flatten().fold(0.0, f64::max);
+        self.group_interval = match self.group_interval.mul_f64(factor) {
+            interval if factor > 1.0 => interval.clamp(INTERVAL_MIN.mul_f64(factor), INTERVAL_MAX),
+            interval if interval < INTERVAL_MIN => Duration::ZERO,
+            interval => interval,
+        };
+    }
+}

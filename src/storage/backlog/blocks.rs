@@ -1,0 +1,177 @@
+//! Blocks of backlog files in memory, so that small runs do not take a read each.
+//!
+//! Write-back and recovery load them. A block stays as long as one of those holds it, and meanwhile serves all cores.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use tokio::sync::OnceCell;
+
+use super::table::Table;
+use super::{Backlog, BacklogFile};
+use ringmain_base::sync::lock;
+use ringmain_io::disk::DiskFile;
+use ringmain_io::local::join_all;
+use ringmain_io::ring::across_threads;
+use ringmain_io::scheduler::{Account, PIECE_BYTES};
+
+pub(crate) const BLOCK_BYTES: u64 = PIECE_BYTES as u64;
+
+/// A block is worth its bytes if it saves so many reads: a volume allows about 32 KiB for each operation.
+const RUNS_PER_BLOCK_MIN: usize = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct Block {
+    /// They end early at the end of the groups that the file had.
+    bytes: OnceCell<Bytes>,
+    is_kept_for_recovery: AtomicBool,
+}
+
+/// By their index in the file.
+pub(super) type Blocks = BTreeMap<u64, Weak<Block>>;
+
+/// Where the part of a run is in its file, and its length.
+pub(crate) type Place = (u64, u64);
+
+fn indexes((position, len): Place) -> Range<u64> {
+    position / BLOCK_BYTES..(position + len).div_ceil(BLOCK_BYTES)
+}
+
+/// The blocks that are cheaper to read than these places in them, in order.
+pub(crate) fn dense_blocks(places: impl Iterator<Item = Place>) -> Vec<u64> {
+    let mut counts = BTreeMap::<u64, usize>::new();
+    for index in places.flat_map(indexes) {
+        *counts.entry(index).or_default() += 1;
+    }
+    counts.retain(|_, count| *count >= RUNS_PER_BLOCK_MIN);
+    counts.into_keys().collect()
+}
+
+impl BacklogFile {
+    /// Visits the bytes of a place, as far as they are in memory. Returns whether all are.
+    fn visit_loaded(&self, place: Place, mut visit: impl FnMut(&[u8])) -> bool {
+        indexes(place).all(|index| {
+            let block = lock(&self.blocks).get(&index).and_then(Weak::upgrade);
+            let at = |position: u64| {
+                position
+                    .saturating_sub(index * BLOCK_BYTES)
+                    .min(BLOCK_BYTES)
+            };
+            let part = at(place.0) as usize..at(place.0 + place.1) as usize;
+            let bytes = block.as_ref().and_then(|it| it.bytes.get()?.get(part));
+            bytes.map(&mut visit).is_some()
+        })
+    }
+
+    pub(crate) fn is_loaded(&self, place: Place) -> bool {
+        self.visit_loaded(place, |_| {})
+    }
+
+    /// Appends the bytes of a place, if all are in memory.
+    pub(super) fn copy_loaded(&self, place: Place, into: &mut Vec<u8>) -> bool {
+        let len = into.len();
+        let is_loaded = self.visit_loaded(place, |bytes| into.extend_from_slice(bytes));
+        if !is_loaded {
+            into.truncate(len);
+        }
+        is_loaded
+    }
+
+    /// Reads a block, unless it is in memory. Other cores may wait for the future, so it must be polled until it ends.
+    pub(crate) async fn load_block<F: DiskFile>(
+        &self,
+        handle: &F,
+        index: u64,
+        account: &Account<'_>,
+    ) -> io::Result<Arc<Block>> {
+        let block = {
+            let blocks = &mut *lock(&self.blocks);
+            blocks
+                .get(&index)
+                .and_then(Weak::upgrade)
+                .unwrap_or_else(|| {
+                    while let Some(first) = blocks.first_entry()
+                        && first.get().strong_count() == 0
+                    {
+                        first.remove();
+                    }
+                    let block = Arc::default();
+                    blocks.insert(index, Arc::downgrade(&block));
+                    block
+                })
+        };
+        let read = async || {
+            // Only what is flushed before the read never changes.
+            let groups_end = match &*self.table() {
+                Table::Memory(table) => table.groups_end,
+                Table::Disk { position, .. } => *position,
+            };
+            let position = index * BLOCK_BYTES;
+            let len = u64::from(groups_end)
+                .saturating_sub(position)
+                .min(BLOCK_BYTES) as usize;
+            let _turn = account.read(len).await;
+            let bytes = handle.read_at(position, len).await?;
+            io::Result::Ok(Bytes::copy_from_slice(&bytes))
+        };
+        across_threads(block.bytes.get_or_try_init(read)).await?;
+        Ok(block)
+    }
+}
+
+/// The blocks that recovery has read. Each log scans its newest runs, and those of all logs are in the same few files.
+#[derive(Debug, Default)]
+pub(super) struct RecoveryBlocks {
+    held: Vec<Arc<Block>>,
+    /// How many more may be loaded; 0 after startup.
+    room: u64,
+}
+
+impl Backlog {
+    /// Until [`end_recovery`](Self::end_recovery), scans of small runs load up to so many more bytes of blocks.
+    pub(crate) fn allow_recovery_bytes(&self, bytes: u64) {
+        lock(&self.recovery_blocks).room += bytes / BLOCK_BYTES;
+    }
+
+    pub(crate) fn end_recovery(&self) {
+        *lock(&self.recovery_blocks) = RecoveryBlocks::default();
+    }
+
+    /// During startup, loads and keeps the blocks of a read that has several small runs. A failure is left to that read.
+    pub(super) async fn load_for_recovery<F: DiskFile>(
+        &self,
+        file: &BacklogFile,
+        handle: &F,
+        places: &[Place],
+    ) {
+        let is_small = |it: &&Place| it.1 <= BLOCK_BYTES / RUNS_PER_BLOCK_MIN as u64;
+        if places.iter().filter(is_small).count() < 2 * RUNS_PER_BLOCK_MIN
+            || lock(&self.recovery_blocks).room == 0
+        {
+            return;
+        }
+        let absent = places
+            .iter()
+            .filter(|it| is_small(it) && !file.is_loaded(**it));
+        let mut absent: Vec<u64> = absent.copied().flat_map(indexes).collect();
+        absent.dedup();
+        for some in absent.chunks(RUNS_PER_BLOCK_MIN) {
+            if lock(&self.recovery_blocks).room == 0 {
+                return;
+            }
+            let account = Account::unscheduled();
+            let loads = some.iter().map(|it| file.load_block(handle, *it, &account));
+            for block in join_all(loads).await.into_iter().flatten() {
+                let kept = &mut *lock(&self.recovery_blocks);
+                if kept.room > 0 && !block.is_kept_for_recovery.swap(true, Relaxed) {
+                    kept.room -= 1;
+                    kept.held.push(block);
+                }
+            }
+        }
+    }
+}

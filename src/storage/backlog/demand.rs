@@ -1,0 +1,189 @@
+//! Readers of small runs have their file written back first, and meanwhile share the [blocks](super::blocks) that write-back reads.
+//!
+//! A run takes an operation to read, and a volume allows few of them. A reader of a few partitions is still best off with
+//! that, so a file is asked for only when its small runs have cost half as much as reading all of it. However many readers
+//! there are, and in whatever order, the file is then read once.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::blocks::Place;
+use super::segment::SegmentBacklog;
+use super::{BacklogFile, CoreBacklog};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::Notify;
+
+/// What an operation is worth on a volume, and on a disk without a limit. Shorter runs are small.
+const VOLUME_OPERATION_BYTES: u64 = 32 << 10;
+const DISK_OPERATION_BYTES: u64 = 4 << 10;
+
+/// A read with no more small runs than this never waits. It may be only a little behind the tail cache.
+const FREE_RUNS_MAX: u64 = 4;
+
+/// A log whose readers wait.
+pub(crate) trait Waiter {
+    fn wake_readers(&self);
+}
+
+struct Wanted {
+    file: Arc<BacklogFile>,
+    waiters: BTreeMap<Place, Weak<dyn Waiter>>,
+}
+
+/// A core's files that readers wait for.
+#[derive(Default)]
+pub(super) struct Demand {
+    /// By number.
+    files: RefCell<BTreeMap<u64, Wanted>>,
+    start_write_back: OnceCell<Box<dyn Fn()>>,
+    added: Notify,
+    woken: Notify,
+}
+
+/// How much of a range can be read now.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Readable {
+    /// The range's end, or the beginning of a run.
+    pub end: u64,
+    /// Some of it is in memory.
+    pub has_loaded: bool,
+}
+
+impl<D: Disk> CoreBacklog<D> {
+    /// Readers wait from now on. The function is called whenever they ask for another file.
+    pub(crate) fn on_demand(&self, start_write_back: Box<dyn Fn()>) {
+        let _ = self.demand.start_write_back.set(start_write_back);
+    }
+
+    /// If nothing can be read, `waiter` is woken when that may have changed.
+    pub(crate) async fn readable(
+        self: &Rc<Self>,
+        segment: &SegmentBacklog,
+        range: Range<u64>,
+        waiter: Weak<dyn Waiter>,
+    ) -> io::Result<Readable> {
+        let mut readable = Readable {
+            end: range.end,
+            has_loaded: false,
+        };
+        let Some(id) = segment.marker.get().id() else {
+            return Ok(readable);
+        };
+        let reading = self.keep_files_of(segment.spans_in(&range));
+        let is_limited = self.disk.scheduler().advice().is_limited;
+        for span in &reading.spans {
+            let (file, mut at) = (&span.file, range.start.max(span.start.into()));
+            let part = at as u32..range.end.min(span.end.into()) as u32;
+            let (_, places) = self.locate(id, file, part).await?;
+            // After a restart, a volume has not shown its limit yet.
+            let operation_bytes = match is_limited || file.is_from_earlier_run {
+                true => VOLUME_OPERATION_BYTES,
+                false => DISK_OPERATION_BYTES,
+            };
+            let (mut first_cold, mut cold_count) = (None, 0);
+            for place in places {
+                if file.is_loaded(place) {
+                    readable.has_loaded |= first_cold.is_none();
+                } else if place.1 < operation_bytes {
+                    first_cold.get_or_insert((at, place));
+                    cold_count += 1;
+                }
+                at += place.1;
+            }
+            let Some((start, place)) = first_cold else {
+                continue;
+            };
+            let runs_max = file.size_bytes() / (2 * operation_bytes);
+            let runs = file.small_reads.fetch_add(cold_count, Relaxed) + cold_count;
+            // The span may have been written back while its table was read.
+            let is_current = !segment.spans_in(&(start..start + 1)).is_empty();
+            if runs > runs_max && is_current && self.want(file) && cold_count > FREE_RUNS_MAX {
+                readable.end = start;
+                let mut files = self.demand.files.borrow_mut();
+                match files.get_mut(&file.number) {
+                    Some(wanted) if start == range.start => {
+                        wanted.waiters.insert(place, waiter);
+                    }
+                    Some(_) => {}
+                    // Write-back has given up at once.
+                    None => readable.end = range.end,
+                }
+                break;
+            }
+        }
+        Ok(readable)
+    }
+
+    /// False if write-back will not take the file.
+    fn want(&self, file: &Arc<BacklogFile>) -> bool {
+        let Some(start_write_back) = self.demand.start_write_back.get() else {
+            return false;
+        };
+        if file.is_pinned() || file.has_failed_write_back.load(Relaxed) || self.is_stopping.get() {
+            return false;
+        }
+        if !self.is_wanted(file) {
+            let wanted = Wanted {
+                file: Arc::clone(file),
+                waiters: BTreeMap::new(),
+            };
+            self.demand.files.borrow_mut().insert(file.number, wanted);
+            self.demand.added.notify_all();
+            start_write_back();
+        }
+        true
+    }
+
+    pub(crate) fn is_wanted(&self, file: &BacklogFile) -> bool {
+        self.demand.files.borrow().contains_key(&file.number)
+    }
+
+    /// Oldest first.
+    pub(crate) fn wanted_files(&self) -> Vec<Arc<BacklogFile>> {
+        let files = self.demand.files.borrow();
+        files.values().map(|it| Arc::clone(&it.file)).collect()
+    }
+
+    pub(crate) fn demand_added(&self) -> impl Future<Output = ()> + use<D> {
+        self.demand.added.notified()
+    }
+
+    /// Resolves when any reader of the core is woken.
+    pub(crate) fn readers_woken(&self) -> impl Future<Output = ()> + use<D> {
+        self.demand.woken.notified()
+    }
+
+    /// Wakes those whose runs are in memory now.
+    pub(crate) fn note_loaded(&self, file: &BacklogFile, positions: Range<u64>) {
+        let mut files = self.demand.files.borrow_mut();
+        let Some(wanted) = files.get_mut(&file.number) else {
+            return;
+        };
+        let served = wanted.waiters.extract_if(.., |place, _| {
+            positions.contains(&place.0) && file.is_loaded(*place)
+        });
+        let served: Vec<_> = served.collect();
+        drop(files);
+        self.wake(served);
+    }
+
+    /// Write-back is done with the file. Its readers look again, and pay anew for runs that are left.
+    pub(crate) fn end_demand(&self, file: &BacklogFile) {
+        let wanted = self.demand.files.borrow_mut().remove(&file.number);
+        if let Some(wanted) = wanted {
+            file.small_reads.store(0, Relaxed);
+            self.wake(wanted.waiters);
+        }
+    }
+
+    fn wake(&self, waiters: impl IntoIterator<Item = (Place, Weak<dyn Waiter>)>) {
+        let waiters = waiters.into_iter().filter_map(|(_, it)| it.upgrade());
+        waiters.for_each(|it| it.wake_readers());
+        self.demand.woken.notify_all();
+    }
+}

@@ -1,0 +1,309 @@
+//! Writes backlog files back one after the other, and reads each of them once.
+//!
+//! ```text
+//!   backlog file   [ window 1 ][ window 2 ][ window 3 ]  [ next file ...
+//!                    written     in memory   being read
+//! ```
+//! A window's small runs are read as large blocks, and each segment gets one write from it. That write ends with a whole
+//! block, for which it needs the next window. The segments are flushed when their file is done.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::future::{or, zip};
+use futures_util::StreamExt;
+use futures_util::stream;
+
+use crate::backlog::BacklogFile;
+use crate::backlog::blocks::{Block, Place, dense_blocks};
+use crate::error::is_full;
+use crate::log::{Copying, SegmentCopy};
+use crate::log_manager::{LogManager, ManagedLog};
+use ringmain_io::disk::Disk;
+use ringmain_io::local::{Gate, Semaphore};
+use ringmain_io::scheduler::IoClass;
+
+/// Reads of blocks, and writes and flushes of segments, in flight.
+const AT_A_TIME: usize = 16;
+const WRITTEN_BYTES_AT_A_TIME: usize = 2 << 20;
+
+/// A window has so much for each segment, within the bounds below.
+const WINDOW_BYTES_PER_SEGMENT: u64 = 128 << 10;
+const WINDOW_BYTES_MIN: u64 = 4 << 20;
+/// Of a full file. Three windows are in memory.
+const WINDOW_PART_MAX: u64 = 4;
+
+/// A pass ends after so many files, so that the next one tries again what has failed.
+const FILES_MAX: usize = 256;
+
+/// What is known of a file before it is read.
+struct Plan<D: Disk, L: ManagedLog<D>> {
+    file: Arc<BacklogFile>,
+    handle: Option<Rc<D::File>>,
+    copies: Vec<SegmentCopy<D, L::Derived>>,
+}
+
+struct Window<D: Disk, L: ManagedLog<D>> {
+    plan: Rc<Plan<D, L>>,
+    /// In the file.
+    positions: Range<u64>,
+    /// Ranges of segments, by their index in the plan.
+    parts: Vec<(usize, Range<u32>)>,
+    places: Vec<Place>,
+    blocks: Vec<Arc<Block>>,
+    is_last: bool,
+}
+
+pub(super) struct Pass<'a, D: Disk, L: ManagedLog<D>> {
+    manager: &'a LogManager<D, L>,
+    /// The last file that was taken for being the oldest.
+    after: u64,
+    /// The files that have windows in memory or to come.
+    begun: Vec<u64>,
+    file_count: usize,
+    unread: VecDeque<Window<D, L>>,
+    result: io::Result<()>,
+}
+
+impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
+    /// What fails is passed over, so that it keeps only its own files.
+    pub async fn run(manager: &'a LogManager<D, L>) -> io::Result<()> {
+        let mut pass = Self {
+            manager,
+            after: 0,
+            begun: Vec::new(),
+            file_count: 0,
+            unread: VecDeque::new(),
+            result: Ok(()),
+        };
+        let mut loaded = VecDeque::new();
+        loop {
+            while loaded.len() < 2
+                && let Some(window) = pass.load_next().await
+            {
+                loaded.push_back(window);
+            }
+            let Some(window) = loaded.pop_front() else {
+                return pass.result;
+            };
+            let is_written = Gate::closed();
+            let write = async {
+                let result = write(manager, &window).await;
+                is_written.open();
+                result
+            };
+            let (result, next) = zip(write, pass.load_next_until(&is_written)).await;
+            loaded.extend(next);
+            if window.is_last {
+                pass.begun.retain(|it| *it != window.plan.file.number);
+            }
+            match result {
+                Err(error) if is_full(&error) => return Err(error),
+                result => pass.note(result),
+            }
+        }
+    }
+
+    fn note(&mut self, result: io::Result<()>) {
+        if self.result.is_ok() {
+            self.result = result;
+        }
+    }
+
+    /// A reader asks for the next file only when it has read the last window of this one.
+    async fn load_next_until(&mut self, end: &Gate) -> Option<Window<D, L>> {
+        loop {
+            let added = self.manager.storage.backlog.demand_added();
+            if let Some(window) = self.load_next().await {
+                return Some(window);
+            }
+            or(added, end.pass()).await;
+            if end.is_open() {
+                return None;
+            }
+        }
+    }
+
+    async fn load_next(&mut self) -> Option<Window<D, L>> {
+        let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
+        if backlog.is_stopping.get() {
+            return None;
+        }
+        if self.unread.is_empty() {
+            let file = self.next_file()?;
+            self.begun.push(file.number);
+            self.file_count += 1;
+            self.plan(file).await;
+        }
+        let mut window = self.unread.pop_front()?;
+        let plan = Rc::clone(&window.plan);
+        if let Some(handle) = &plan.handle {
+            let is_urgent = || manager.storage.is_short_of_space() || backlog.is_stopping.get();
+            let class = class_of(manager, &plan.file);
+            let account = manager.storage.disk.scheduler().account(class, &is_urgent);
+            let indexes = dense_blocks(std::mem::take(&mut window.places).into_iter());
+            let loads =
+                stream::iter(indexes).map(|it| plan.file.load_block(&**handle, it, &account));
+            // A failed read is repeated for each run, which tells whose it is.
+            let blocks: Vec<_> = loads.buffer_unordered(AT_A_TIME).collect().await;
+            window.blocks = blocks.into_iter().flatten().collect();
+        }
+        backlog.note_loaded(&plan.file, window.positions.clone());
+        Some(window)
+    }
+
+    fn next_file(&mut self) -> Option<Arc<BacklogFile>> {
+        let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
+        // On a full disk, each file has to make room for the next.
+        let is_short = manager.storage.is_short_of_space();
+        if self.file_count == FILES_MAX || (is_short && !self.begun.is_empty()) {
+            return None;
+        }
+        let mut wanted = backlog.wanted_files().into_iter();
+        if let Some(file) = wanted.find(|it| !is_short && !self.begun.contains(&it.number)) {
+            return Some(file);
+        }
+        let logs = manager.online();
+        loop {
+            let files = logs
+                .iter()
+                .filter_map(|it| it.1.log().next_backlog_file(self.after));
+            let file = files.min_by_key(|it| it.number)?;
+            if self.begun.contains(&file.number) {
+                self.after = file.number;
+                continue;
+            }
+            return manager.take_if_due(&file).then(|| {
+                self.after = file.number;
+                file
+            });
+        }
+    }
+
+    /// Divides the file into windows, at least one.
+    async fn plan(&mut self, file: Arc<BacklogFile>) {
+        let (manager, backlog) = (self.manager, &self.manager.storage.backlog);
+        let (mut copies, mut handle) = (Vec::new(), None);
+        // Each with its copy, and its position in the segment.
+        let mut runs: Vec<(usize, u32, Place)> = Vec::new();
+        for (_, owner) in manager.online() {
+            let own = owner.log().copies_from(&file);
+            let spans = own.iter().flat_map(|it| it.spans.iter().cloned());
+            let _reading = backlog.keep_files_of(spans.collect());
+            for copy in own {
+                for span in &copy.spans {
+                    match backlog
+                        .locate(copy.marker, &file, span.start..span.end)
+                        .await
+                    {
+                        Ok((open, places)) => {
+                            let mut at = span.start;
+                            for place in places {
+                                runs.push((copies.len(), at, place));
+                                at += place.1 as u32;
+                            }
+                            handle = Some(open);
+                        }
+                        Err(error) => {
+                            copy.fail(&error);
+                            file.note_failed_write_back();
+                            self.note(Err(error));
+                        }
+                    }
+                }
+                copies.push(copy);
+            }
+            (manager.setup.yield_point)().await;
+        }
+        let positions = || runs.iter().map(|it| it.2.0);
+        let start = positions().min().unwrap_or(0);
+        let len = positions().max().unwrap_or(0) + 1 - start;
+        let bytes_max = (copies.len() as u64 * WINDOW_BYTES_PER_SEGMENT)
+            .max(WINDOW_BYTES_MIN)
+            .min(backlog.file_bytes() / WINDOW_PART_MAX);
+        let count = len.div_ceil(bytes_max.max(1));
+        let bytes = len.div_ceil(count);
+        let plan = Rc::new(Plan {
+            file,
+            handle,
+            copies,
+        });
+        self.unread.extend((0..count).map(|nth| Window {
+            plan: Rc::clone(&plan),
+            positions: start + nth * bytes..start + (nth + 1) * bytes,
+            parts: Vec::new(),
+            places: Vec::new(),
+            blocks: Vec::new(),
+            is_last: nth + 1 == count,
+        }));
+        for (copy, at, place) in runs {
+            let window = &mut self.unread[((place.0 - start) / bytes) as usize];
+            let end = at + place.1 as u32;
+            match window.parts.last_mut() {
+                Some((last, range)) if *last == copy && range.end == at => range.end = end,
+                _ => window.parts.push((copy, at..end)),
+            }
+            window.places.push(place);
+        }
+    }
+}
+
+/// What readers wait for is not held to the disk's spare time.
+fn class_of<D: Disk, L: ManagedLog<D>>(manager: &LogManager<D, L>, file: &BacklogFile) -> IoClass {
+    match manager.storage.backlog.is_wanted(file) {
+        true => IoClass::CatchUp,
+        false => IoClass::WriteBack,
+    }
+}
+
+async fn write<D: Disk, L: ManagedLog<D>>(
+    manager: &LogManager<D, L>,
+    window: &Window<D, L>,
+) -> io::Result<()> {
+    let (storage, plan) = (&manager.storage, &window.plan);
+    let copying = || Copying {
+        class: class_of(manager, &plan.file),
+        has_whole_runs: true,
+        is_loaded: !window.blocks.is_empty(),
+    };
+    let in_flight = Semaphore::new(WRITTEN_BYTES_AT_A_TIME);
+    let copies = window.parts.iter().map(async |(copy, range)| {
+        let _permit = in_flight
+            .acquire(range.len().min(WRITTEN_BYTES_AT_A_TIME / 2))
+            .await;
+        let result = plan.copies[*copy].copy(range.clone(), copying()).await;
+        (manager.setup.yield_point)().await;
+        result
+    });
+    let mut result = run_all(copies).await;
+    let is_over = window.is_last || result.as_ref().is_err_and(is_full);
+    if is_over {
+        let flushes = plan.copies.iter().map(|it| it.finish(copying()));
+        result = result.and(run_all(flushes).await);
+    }
+    if result.is_err() {
+        plan.file.note_failed_write_back();
+    }
+    if is_over {
+        storage.backlog.end_demand(&plan.file);
+        storage.backlog.keep_up().await;
+        result = result.and(manager.take_steps_that_are_always_due().await);
+    }
+    storage.check_space(&manager.setup.data_dir, 0).await;
+    result
+}
+
+/// Returns a lack of space before any other failure.
+async fn run_all(
+    steps: impl Iterator<Item = impl Future<Output = io::Result<()>>>,
+) -> io::Result<()> {
+    let results = stream::iter(steps).buffer_unordered(AT_A_TIME);
+    let worse = async |first: io::Result<()>, next: io::Result<()>| match next {
+        Err(error) if is_full(&error) => Err(error),
+        next => first.and(next),
+    };
+    results.fold(Ok(()), worse).await
+}
