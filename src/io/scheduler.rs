@@ -34,6 +34,8 @@ pub use window::PIECE_BYTES;
 /// How often a waiting piece asks whether it has become urgent.
 const URGENCY_INTERVAL: Duration = Duration::from_millis(20);
 
+const YIELD_TIME_MAX: Duration = Duration::from_millis(300);
+
 /// A thread reads its clocks for appends at most once in this time.
 const AWAKE_TIME_AGE_MAX: Duration = Duration::from_millis(1);
 
@@ -273,6 +275,16 @@ impl Scheduler {
         );
         executor::sleep(due.saturating_sub(now)).await;
         now.max(due)
+    }
+
+    /// Resolves when no fetch reads from the disk, or after a short time.
+    pub async fn yield_to_fetches(&self) {
+        let Some(shared) = self.shared() else { return };
+        let until = shared.origin.elapsed() + YIELD_TIME_MAX;
+        let must_wait = |now| now < until && shared.lock().rules.has_fetches(now);
+        while must_wait(shared.origin.elapsed()) {
+            executor::sleep(URGENCY_INTERVAL / 2).await;
+        }
     }
 
     pub fn volume_use(&self) -> VolumeUse {

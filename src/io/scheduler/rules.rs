@@ -14,6 +14,8 @@ use ringmain_base::limits::PIPE_BYTES;
 /// Of scheduled writes in flight beside small commits, whatever the window: each commit's fsync flushes them too.
 const WRITE_BYTES_MAX: usize = 2 * PIECE_BYTES;
 
+const FETCH_PAUSE_MAX: Duration = Duration::from_millis(30);
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Piece {
     pub class: IoClass,
@@ -33,6 +35,10 @@ impl Piece {
 
     fn is_write_back(self) -> bool {
         self.is_write && self.class == IoClass::WriteBack
+    }
+
+    fn is_fetch(self) -> bool {
+        !self.is_write && self.class == IoClass::CatchUp
     }
 
     fn write_weight(self) -> usize {
@@ -89,6 +95,8 @@ impl Class {
 pub(super) struct Rules {
     window: Window,
     pub(super) volume: Volume,
+    /// The reads of fetches in flight, and when the last one ended.
+    fetch_reads: (usize, Option<Duration>),
     /// When write-back may write again.
     write_back_at: Duration,
     classes: [Class; IoClass::ALL.len()],
@@ -119,6 +127,12 @@ impl Rules {
     pub(super) fn read_bytes_max(&self, now: Duration) -> Option<usize> {
         let bytes = 1 << (self.window.bytes() / 2).max(PIECE_BYTES).ilog2();
         (self.is_contended(now) && bytes < PIPE_BYTES).then_some(bytes)
+    }
+
+    /// Whether fetches read from the disk, or have within the time that a client takes to send the next one.
+    pub(super) fn has_fetches(&self, now: Duration) -> bool {
+        let (count, last_end) = self.fetch_reads;
+        count > 0 || last_end.is_some_and(|it| now < it + FETCH_PAUSE_MAX)
     }
 
     pub(super) fn usage(&self, now: Duration) -> Vec<ClassUsage> {
@@ -204,6 +218,7 @@ impl Rules {
         let (class, bytes) = (self.class(now, piece.class), piece.bytes as u64);
         class.running_count += 1;
         class.usage.bytes += bytes;
+        self.fetch_reads.0 += usize::from(piece.is_fetch());
         if piece.is_write_back() {
             self.volume.note_write_back(piece.bytes);
         }
@@ -224,6 +239,9 @@ impl Rules {
 
     pub(super) fn finish(&mut self, now: Duration, running: &Running) {
         self.last_end = now;
+        if running.piece.is_fetch() {
+            self.fetch_reads = (self.fetch_reads.0 - 1, Some(now));
+        }
         self.contending_bytes -= running.contending_bytes;
         let class = self.class(now, running.piece.class);
         class.running_count -= 1;

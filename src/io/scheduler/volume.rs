@@ -54,7 +54,7 @@ const TWICE_FACTOR: f64 = 2.2;
 
 /// Appends are written once from the first of these parts of the limit on, until they have been below the second so long.
 const ONCE_FROM_PART: f64 = 0.95;
-const ONCE_UNTIL_PART: f64 = 0.8;
+const ONCE_UNTIL_PART: f64 = 0.85;
 const ONCE_CALM_MIN: Duration = Duration::from_secs(1);
 
 /// The parts of the limits to which the interval between groups keeps the disk.
@@ -310,7 +310,7 @@ impl Volume {
         if part >= ONCE_UNTIL_PART {
             self.calm = Duration::ZERO;
             self.writes_once |= is_saturated || part >= ONCE_FROM_PART;
-        } else {
+        } else if self.last.stalled_part < SATURATED_PART {
             self.calm += elapsed;
             self.writes_once &= self.calm < ONCE_CALM_MIN;
         }

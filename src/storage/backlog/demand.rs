@@ -4,7 +4,7 @@
 //! that, so a file is asked for only when its small runs have cost half as much as reading all of it. However many readers
 //! there are, and in whatever order, the file is then read once.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -25,6 +25,9 @@ const DISK_OPERATION_BYTES: u64 = 4 << 10;
 /// A read with no more small runs than this never waits. It may be only a little behind the tail cache.
 const FREE_RUNS_MAX: u64 = 4;
 
+/// Readers that get this part of a file a second from memory want most of the next file too.
+const DENSE_PART: u64 = 32;
+
 /// A log whose readers wait.
 pub(crate) trait Waiter {
     fn wake_readers(&self);
@@ -41,6 +44,8 @@ pub(super) struct Demand {
     /// By number.
     files: RefCell<BTreeMap<u64, Wanted>>,
     start_write_back: OnceCell<Box<dyn Fn()>>,
+    /// Recently fetched from memory. It is halved at each tick.
+    loaded_bytes: Cell<u64>,
     added: Notify,
     woken: Notify,
 }
@@ -98,7 +103,11 @@ impl<D: Disk> CoreBacklog<D> {
             let Some((start, place)) = first_cold else {
                 continue;
             };
-            let runs_max = file.size_bytes() / (2 * operation_bytes);
+            // Otherwise the first few partitions of such readers would run ahead, and delay all their fetches.
+            let runs_max = match self.demand.loaded_bytes.get() > self.file_bytes() / DENSE_PART {
+                true => 0,
+                false => file.size_bytes() / (2 * operation_bytes),
+            };
             let runs = file.small_reads.fetch_add(cold_count, Relaxed) + cold_count;
             // The span may have been written back while its table was read.
             let is_current = !segment.spans_in(&(start..start + 1)).is_empty();
@@ -117,6 +126,15 @@ impl<D: Disk> CoreBacklog<D> {
             }
         }
         Ok(readable)
+    }
+
+    /// A fetch has got so much from the blocks in memory.
+    pub(crate) fn note_loaded_fetch(&self, bytes: u64) {
+        self.demand.loaded_bytes.update(|it| it + bytes);
+    }
+
+    pub(super) fn tick_demand(&self) {
+        self.demand.loaded_bytes.update(|it| it / 2);
     }
 
     /// False if write-back will not take the file.

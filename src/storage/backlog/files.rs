@@ -148,6 +148,7 @@ impl<D: Disk> CoreBacklog<D> {
         };
         node.tick(now, setup.expired_ms_max);
         self.open_files.close_idle();
+        self.tick_demand();
         (self.calm_ticks).update(|it| it.saturating_add(1) * u32::from(!is_overloaded));
         let read_bytes = node.read_bytes.load(Ordering::Relaxed);
         let totals = [written_bytes, self.deferred_bytes.get(), read_bytes];

@@ -65,6 +65,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let read = range.start..range.start + bytes.len() as u64;
         segment.bookmarks.add_end(read.end, end);
         (self.core.backlog.fetched_bytes).update(|it| it + segment.backlog.bytes_in(&read));
+        self.core.backlog.note_loaded_fetch(bytes.len() as u64);
         Ok((bytes, end))
     }
 }

@@ -50,6 +50,8 @@ pub(super) struct Deferring {
     flushed: Offset,
     /// The segment before the active one has runs, and the active one is not ready for them yet.
     pub is_rolling: bool,
+    /// The writer is to create the active segment's file, although it has too little to write.
+    pub needs_file: bool,
 }
 
 impl<F: DiskFile> LogState<F> {
@@ -158,7 +160,16 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return;
         }
         let segment = Rc::clone(state.active());
-        if segment.backlog.has_marker() || !segment.exists.get() {
+        if segment.backlog.has_marker() {
+            return;
+        }
+        if !segment.exists.get() {
+            // All new logs together share the commits of the file system's journal, which a volume allows few of.
+            let is_due = commit_log.is_limited() && state.written.segment_base == segment.base;
+            if is_due && !std::mem::replace(&mut state.commit.deferring.needs_file, true) {
+                drop(state);
+                self.wake_writer();
+            }
             return;
         }
         let id = MarkerId::new(self.truncations.get());
@@ -183,6 +194,16 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             this.progress_waiters.wake_all();
             this.submit_unlogged(None);
         }));
+    }
+
+    /// For the writer.
+    pub(super) async fn create_first_file(self: &Rc<Self>) -> io::Result<()> {
+        let written = self.state.borrow().written;
+        let opened = self.open_active(written).await;
+        self.state.borrow_mut().commit.deferring.needs_file = false;
+        opened?;
+        (self.core.commit_log()).inspect(|it| self.ask_for_marker(it));
+        Ok(())
     }
 
     async fn create_marker(&self, base: Offset, id: MarkerId) -> io::Result<()> {

@@ -58,6 +58,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 }
                 return;
             }
+            state.commit.is_queued = false;
             if !state.writer_runs {
                 commit_log.charge_staging(state.pending_bytes);
             }
@@ -69,12 +70,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     /// the commit log's fsyncs need not wait behind all of them. Acknowledgements wait for rolls, which have permits of their own.
     pub(super) async fn staging_permit(&self) -> Option<Permit> {
         let is_staging = self.state.borrow().is_staging(self.has_commit_log());
-        if !is_staging || self.recycling_piece_bytes().is_some() {
+        let needs_file = self.state.borrow().commit.deferring.needs_file;
+        if !is_staging || (!needs_file && self.recycling_piece_bytes().is_some()) {
             return None;
         }
         let rolls = poll_fn(|context| {
             let state = &mut *self.state.borrow_mut();
-            if state.commit.deferring.is_rolling {
+            if state.commit.deferring.is_rolling || state.commit.deferring.needs_file {
                 return Poll::Ready(None);
             }
             state.writer_waker = Some(context.waker().clone());

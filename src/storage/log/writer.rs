@@ -121,6 +121,10 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     self.reserve_files(&mut permit).await;
                     self.trim_if_wanted().await?;
                 }
+                if self.state.borrow().commit.deferring.needs_file {
+                    self.reserve_files(&mut permit).await;
+                    self.create_first_file().await?;
+                }
                 self.skip_deferred(&mut self.state.borrow_mut());
                 if self.segment_to_finish().is_some() || self.requested_flush().is_some() {
                     // The log may change during the wait, so what is due is decided after it.
@@ -260,7 +264,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         let is_active = state.active().base == segment_base;
         if is_staging && is_active && !state.commit.stages_all {
             group.end -= group.end % BLOCK;
-            let has_enough = group.end >= start + state.config.stage_bytes_min as u64;
+            // One that is queued may have been woken for something else.
+            let has_enough =
+                group.end >= start + state.config.stage_bytes_min as u64 && !state.commit.is_queued;
             let is_wanted = state.commit.stage_through.is_some() && group.end > start;
             if !has_enough && !is_wanted {
                 state.commit.stage_through = None;

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use super::{CommitLog, CommitMember};
 use ringmain_io::disk::Disk;
 
-/// The credit for five committed bytes. The surplus shortens the queue.
-const CREDIT_PER_FIVE_BYTES: i64 = 6;
+/// The credit for ten committed bytes. The surplus shortens the queue.
+const CREDIT_PER_TEN_BYTES: i64 = 11;
 
 /// Writes that skip the queue are paid for afterwards, up to this.
 const DEBT_BYTES_MAX: i64 = 1 << 20;
@@ -66,7 +66,7 @@ impl<D: Disk> CommitLog<D> {
             let pace = &mut self.state.borrow_mut().pace;
             (pace.is_on, pace.has_groups_since_tick) = (is_on, true);
         }
-        self.earn(bytes as i64 * CREDIT_PER_FIVE_BYTES / 5);
+        self.earn(bytes as i64 * CREDIT_PER_TEN_BYTES / 10);
     }
 
     /// Due once a second.

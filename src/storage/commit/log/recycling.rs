@@ -19,6 +19,10 @@ const RELEASED_AT_A_TIME: usize = 4;
 /// A release that is spread out ends when so many more files are full, of the two that are left.
 const SPREAD_FILES: f64 = 1.5;
 
+/// It has so many steps, unless it falls behind. The members of one share a commit of the file system's journal.
+const SPREAD_STEPS: usize = 200;
+const SPREAD_AT_A_TIME_MAX: usize = 32;
+
 /// What tells the cost of recycling.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
@@ -132,10 +136,21 @@ impl<D: Disk> CommitLog<D> {
     async fn release_files(self: &Rc<Self>) -> io::Result<()> {
         while let Some(full) = self.full_files() {
             let mut failure = None;
-            for (nth, some) in full.members.chunks(RELEASED_AT_A_TIME).enumerate() {
-                let part = (nth * RELEASED_AT_A_TIME) as f64 / full.members.len() as f64;
+            let (count, mut rest) = (full.members.len(), &full.members[..]);
+            while !rest.is_empty() {
+                let part = 1.0 - rest.len() as f64 / count as f64;
                 self.state.borrow_mut().released_part = part;
                 self.wait_for_commits(part).await;
+                let step = match self.is_release_spread() {
+                    true => {
+                        let behind = self.files_since_release() / SPREAD_FILES - part;
+                        let due = (behind * count as f64) as usize;
+                        (due.max(count.div_ceil(SPREAD_STEPS))).min(SPREAD_AT_A_TIME_MAX)
+                    }
+                    false => RELEASED_AT_A_TIME,
+                };
+                let some;
+                (some, rest) = rest.split_at(step.min(rest.len()));
                 for result in self.release_some(some, full.number).await {
                     failure = failure.or(result.err());
                 }

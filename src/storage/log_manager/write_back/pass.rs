@@ -142,15 +142,31 @@ impl<'a, D: Disk, L: ManagedLog<D>> Pass<'a, D, L> {
         let plan = Rc::clone(&window.plan);
         if let Some(handle) = &plan.handle {
             let is_urgent = || manager.storage.is_short_of_space() || backlog.is_stopping.get();
-            let class = class_of(manager, &plan.file);
-            let account = manager.storage.disk.scheduler().account(class, &is_urgent);
+            let scheduler = manager.storage.disk.scheduler();
+            let account = scheduler.account(IoClass::WriteBack, &is_urgent);
             let indexes = dense_blocks(std::mem::take(&mut window.places).into_iter());
+            if !indexes.is_empty() && plan.file.number > manager.forced_through() {
+                // Readers that are behind catch up meanwhile. They then share these blocks, and read nothing themselves.
+                scheduler.yield_to_fetches().await;
+            }
             let loads =
                 stream::iter(indexes).map(|it| plan.file.load_block(&**handle, it, &account));
             // A failed read is repeated for each run, which tells whose it is.
             let blocks: Vec<_> = loads.buffer_unordered(AT_A_TIME).collect().await;
             window.blocks = blocks.into_iter().flatten().collect();
         }
+        eprintln!(
+            "XW {:?} file {} blocks {} wanted {} fetched {}",
+            std::time::SystemTime::now()
+                .duration_since(std::time::UNIX_EPOCH)
+                .unwrap()
+                .as_millis()
+                % 100000,
+            plan.file.number,
+            window.blocks.len(),
+            backlog.is_wanted(&plan.file),
+            backlog.fetched_bytes.get() >> 20
+        );
         backlog.note_loaded(&plan.file, window.positions.clone());
         Some(window)
     }
