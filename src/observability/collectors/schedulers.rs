@@ -1,4 +1,4 @@
-//! What each class of background work uses of each disk.
+//! What each class of background work uses of each disk, and the limits of its volume.
 
 use std::fmt;
 
@@ -6,10 +6,12 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::groups::label_of;
 use super::{Sources, counters, family, gauges};
-use ringmain_base::io_class::IoClass;
+use crate::snapshot::SchedulerSnapshot;
+use ringmain_base::io_class::{IoClass, Resource};
 
 #[derive(Debug)]
 pub(super) struct Schedulers(pub Sources);
@@ -52,6 +54,34 @@ impl Collector for Schedulers {
         let help =
             "The most bytes of background writes that were in flight at once beside small appends";
         let peaks = (disks.iter()).map(|(dir, it)| ([("dir", dir.as_str())], it.peak_write_bytes));
-        gauges(&mut encoder, "io_background_write_peak_bytes", help, peaks)
+        gauges(&mut encoder, "io_background_write_peak_bytes", help, peaks)?;
+        encode_volumes(&mut encoder, &disks)
     }
+}
+
+/// Each disk comes with its label.
+fn encode_volumes(
+    encoder: &mut DescriptorEncoder,
+    disks: &[(String, SchedulerSnapshot)],
+) -> fmt::Result {
+    let (mut limits, mut bottlenecks) = (Vec::new(), Vec::new());
+    for (dir, disk) in disks {
+        for (resource, limit) in Resource::ALL.into_iter().zip(disk.volume.limits) {
+            let labels = [("dir", dir.as_str()), ("resource", resource.name())];
+            limits.extend(limit.map(|it| (labels, it)));
+            bottlenecks.push((labels, u64::from(disk.volume.bottleneck == Some(resource))));
+        }
+    }
+    let help = "A volume's write limit in bytes or operations, if it was learnt or is stated";
+    gauges(encoder, "volume_limit_per_second", help, limits)?;
+    let help = "1 while a volume's writes are at or near its limit in bytes or operations";
+    gauges(encoder, "volume_bottleneck", help, bottlenecks)?;
+    let help =
+        "Interval between a core's small commit groups; 0 while the volume has enough to spare";
+    let intervals = disks.iter().map(|(dir, disk)| {
+        let seconds = disk.volume.group_interval.as_secs_f64();
+        ([("dir", dir.as_str())], ConstGauge::new(seconds))
+    });
+    let name = "volume_commit_interval_seconds";
+    family(encoder, name, help, MetricType::Gauge, intervals)
 }
