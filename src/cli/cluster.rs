@@ -46,6 +46,7 @@ mod remote;
 mod replication;
 mod scaling;
 mod status_text;
+mod volumes;
 mod voters;
 
 /// How long the cores are watched to tell what they do in a second.

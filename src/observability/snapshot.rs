@@ -28,6 +28,8 @@ pub struct ShardSnapshot {
     /// Of the directories whose first core this is.
     pub schedulers: Vec<SchedulerSnapshot>,
     pub backlog: BacklogSnapshot,
+    /// By the position of the directory in `log.dirs`.
+    pub backlog_by_dir: Vec<(u16, DirBacklog)>,
     pub memory: Vec<MemoryUse>,
 }
 
@@ -161,6 +163,15 @@ pub struct BacklogSnapshot {
     pub node_bytes: u64,
     pub node_files: u64,
     pub node_spans: u64,
+}
+
+/// A core's part of one data directory's backlog. The parts of all cores add up.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DirBacklog {
+    /// Of all its files on the directory's first core, and 0 on the others.
+    pub size_bytes: u64,
+    pub deferred_bytes: u64,
+    pub written_back_bytes: u64,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -1,14 +1,19 @@
-//! Background I/O beside small appends, and segment rolls under overload.
+//! Background I/O beside small appends, segment rolls under overload, and what users see of a volume at its limit.
 
+use std::process::Command;
 use std::sync::mpsc::{self, TryRecvError};
+use std::time::Duration;
 
 use rdkafka::producer::{BaseRecord, Producer};
+use serde_json::Value;
 
 use crate::clients::{self, Deliveries};
 use crate::support::backlog::{Load, backlog_files, files};
 use crate::support::calls::{LATEST, create_topic, create_topic_with, delete_topic, list_offsets};
-use crate::support::waiting::PATIENCE;
-use crate::support::{Broker, Settings, lacks_own_process, sized, skip, wait_until};
+use crate::support::waiting::{PATIENCE, wait_equal};
+use crate::support::{
+    Broker, Settings, broker_binary, lacks_own_process, run_to_end, sized, skip, wait_until,
+};
 
 /// The sum of the series whose line has all the `parts`.
 fn total(broker: &Broker, parts: &[&str]) -> f64 {
@@ -99,4 +104,58 @@ fn partitions_that_roll_together_under_overload_survive_a_kill() {
     crate::backlog::json("verify", broker.data_dir());
     broker.start_again();
     assert_eq!(ends(&broker), acknowledged);
+}
+
+#[test]
+#[ignore = "gate, release, alone"] // The writes of other tests would count against the limit, and starve write-back.
+fn the_status_shows_a_volume_at_its_stated_limit_and_its_backlog_until_that_is_drained() {
+    let limits = "ringmain.disk.bytes.per.second = 6000000
+ringmain.disk.operations.per.second = 1000000
+";
+    let Some(broker) = crate::backlog::start(limits) else {
+        return;
+    };
+    let volume = || {
+        let mut status: Value = serde_json::from_str(&broker.admin_get("/v1/status").1).unwrap();
+        status["disks"][0]["volume"].take()
+    };
+    let of_bytes = |name| total(&broker, &[name, r#"resource="bytes""#]) as u64;
+    Load::create(&broker).until("a volume at its limit", || {
+        // About 9 MB/s.
+        std::thread::sleep(Duration::from_millis(100));
+        let now = volume();
+        now["bottleneck"] == "bytes"
+            && now["backlog"]["state"] == "growing"
+            && now["backlog"]["bytes"].as_u64() > Some(0)
+            && of_bytes("volume_bottleneck") == 1
+    });
+    assert_eq!(volume()["limit_bytes_per_second"], 6_000_000);
+    assert_eq!(volume()["limit_operations_per_second"], 1_000_000);
+    assert_eq!(of_bytes("volume_limit_per_second"), 6_000_000);
+    assert!(total(&broker, &["volume_commit_interval_seconds"]) >= 0.0);
+
+    let cluster_status = |options: &[&str]| {
+        let mut command = Command::new(broker_binary());
+        command
+            .args(["cluster", "status", "--bootstrap"])
+            .arg(broker.bootstrap());
+        command
+            .arg("--admin")
+            .arg(&broker.ready().admin)
+            .args(options);
+        let ended = run_to_end(command);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        ended.stdout
+    };
+    let report: Value = serde_json::from_str(&cluster_status(&["--json"])).unwrap();
+    assert_ne!(report["is_healthy"], false, "{report}");
+    let shown = &report["node"]["disks"][0]["volume"];
+    assert_eq!(shown["limit_bytes_per_second"], 6_000_000, "{report}");
+    let text = cluster_status(&["--all"]);
+    assert!(text.contains("operations/s (limit 1,000,000)"), "{text}");
+
+    wait_equal("the backlog", Value::from("empty"), || {
+        volume()["backlog"]["state"].take()
+    });
+    assert_eq!(volume()["backlog"]["bytes"], 0);
 }

@@ -4,6 +4,7 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use super::placement::{CoresPage, PageNode, settings_text, topics_text};
+use super::volumes::DiskVolume;
 use ringmain_base::TimestampMs;
 use ringmain_base::text::{grouped, printable};
 use ringmain_base::units::show_bytes;
@@ -41,6 +42,7 @@ pub struct Node {
     cores_in_use: Option<CoresInUse>,
     /// Of pools and pins.
     warnings: Vec<String>,
+    disks: Vec<DiskVolume>,
 }
 
 /// One core, as it is now or as it did within a second.
@@ -122,6 +124,8 @@ pub struct AdminStatus {
     #[serde(default)]
     placement_warnings: Vec<String>,
     schema_registry: Option<AdminRegistry>,
+    #[serde(default)]
+    disks: Vec<DiskVolume>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -207,6 +211,7 @@ impl Node {
             pools: now.pools,
             cores_in_use: now.cores_in_use,
             warnings: now.placement_warnings,
+            disks: now.disks,
         }
     }
 
@@ -257,6 +262,7 @@ impl Node {
             pools: now.pools,
             cores_in_use: now.cores_in_use,
             warnings: now.warnings,
+            disks: now.disks,
         }
     }
 
@@ -298,6 +304,7 @@ impl Node {
         let lines: Vec<String> = in_use
             .chain(pools)
             .chain(warnings)
+            .chain(self.disks.iter().flat_map(|it| it.lines(with_times)))
             .map(|it| printable(&it))
             .collect();
         let details = with_times.then(|| [self.contents(), self.settings()]);
@@ -519,7 +526,7 @@ fn per_second(before: &AdminShard, now: &AdminShard) -> CoreRow {
 }
 
 /// `3 d 4 h`, `5 min 6 s`: the two greatest units.
-fn show_duration(seconds: u64) -> String {
+pub(super) fn show_duration(seconds: u64) -> String {
     let units = [(86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")];
     let mut rest = seconds;
     let mut parts = Vec::new();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::admin::locate;
+use super::volumes::DiskVolume;
 use crate::cluster::admin::StatusPages;
 use crate::topic::joined;
 use ringmain_base::text::printable;
@@ -42,6 +43,7 @@ pub struct PageNode {
     pub cores_in_use: Option<CoresInUse>,
     pub warnings: Vec<String>,
     pub moves: Vec<MovedPartition>,
+    pub disks: Vec<DiskVolume>,
 }
 
 impl PageNode {

@@ -8,7 +8,7 @@ use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_io::disk::Disk;
 use ringmain_io::runtime::Runtime;
 use ringmain_observability::snapshot::{
-    BacklogSnapshot, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
+    BacklogSnapshot, DirBacklog, DiskWrites, MemoryUse, PartitionSnapshot, PartitionSnapshots,
     SchedulerSnapshot,
 };
 use ringmain_observability::traffic::{Traffic, TrafficTotals};
@@ -161,6 +161,20 @@ impl<R: Runtime> ReplicaManager<R> {
             }
         }
         snapshot
+    }
+
+    pub(crate) fn backlog_by_dir(&self) -> Vec<(u16, DirBacklog)> {
+        let parts = self.stores().iter().map(|store| {
+            let backlog = &store.storage.backlog;
+            let files = backlog.node().filter(|_| store.is_first());
+            let part = DirBacklog {
+                size_bytes: files.map_or(0, |it| it.usage().bytes),
+                deferred_bytes: backlog.deferred_bytes.get(),
+                written_back_bytes: backlog.written_back_bytes.get(),
+            };
+            (store.dir.0, part)
+        });
+        parts.collect()
     }
 
     /// Since the start, of all stores.

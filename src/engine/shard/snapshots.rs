@@ -26,6 +26,7 @@ pub(super) async fn publish_snapshots(shard: Rc<Shard>) {
             written_bytes_by_dir: partitions.written_bytes_by_dir(),
             schedulers: partitions.schedulers(),
             backlog: partitions.backlog(),
+            backlog_by_dir: partitions.backlog_by_dir(),
             memory: shard.memory_use(),
             partitions: partitions.snapshots().await,
         };

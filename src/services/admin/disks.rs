@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::state::AdminState;
+use super::stats::volume::VolumeStats;
 use ringmain_protocol::dir_details::DirDetails;
 
 #[derive(Debug, Serialize)]
@@ -12,6 +13,7 @@ pub struct DiskStatus {
     details: DirDetails,
     total_bytes: Option<u64>,
     free_bytes: Option<u64>,
+    volume: Option<VolumeStats>,
 }
 
 /// In the order of `log.dirs`. Empty until the node has joined its cluster.
@@ -20,13 +22,15 @@ pub(super) fn list(state: &AdminState) -> Vec<DiskStatus> {
         return Vec::new();
     };
     let details = dirs.details(&state.image(), &config);
-    let disks = dirs.iter().zip(details).map(|((_, dir), details)| {
+    let disks = dirs.iter().zip(details).map(|((index, dir), details)| {
         let space = dir.space().filter(|_| details.failure.is_none());
+        let volume = (state.history().volume(index.0)).filter(|_| details.failure.is_none());
         DiskStatus {
             path: dir.absolute_path().to_string_lossy().into_owned(),
             details,
             total_bytes: space.map(|it| it.total_bytes),
             free_bytes: space.map(|it| it.free_bytes),
+            volume,
         }
     });
     disks.collect()

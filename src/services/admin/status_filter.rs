@@ -11,8 +11,9 @@ use ringmain_security::node::without_principals;
 
 /// These are public with all that they contain. The stop checks were made for the same audience, and internal
 /// topics have the same names everywhere.
-const PUBLIC: [&str; 15] = [
+const PUBLIC: [&str; 16] = [
     "address",
+    "bottleneck",
     "cluster_id",
     "cores_in_use",
     "id",
@@ -95,6 +96,7 @@ mod tests {
                 "offline_partitions": [offline("own-0", "damaged"), offline(partition, reason)],
                 "cluster": {"leaderless_partitions": ["own-0", partition], "term": 3},
                 "short_internal_topics": [{"topic": "_schemas"}],
+                "disks": [{"volume": {"bottleneck": "bytes", "backlog": {"state": "growing"}}}],
                 "new_field": reason,
             })
         };

@@ -10,6 +10,7 @@ use ringmain_services::admin::placement::{CoresInUse, PoolStatus};
 use ringmain_services::admin::stats::io_classes::IoClassStats;
 use ringmain_services::admin::stats::limits::{self, Resource, Source};
 use ringmain_services::admin::stats::query::{CoreStats, NodeCores};
+use ringmain_services::admin::stats::volume::VolumeStats;
 use ringmain_services::admin::stats::{Answer, CORE_SAMPLES, HOTTEST_PER_CORE, Query, shell_word};
 
 /// Of one node. Padding the series of any number of cores would multiply the size of a response.
@@ -46,6 +47,7 @@ struct Disk {
     path: String,
     is_offline: bool,
     background: Vec<IoClassStats>,
+    volume: Option<VolumeStats>,
     #[serde(flatten)]
     limit: Limit,
 }
@@ -118,6 +120,7 @@ impl Node {
             path: it.path.clone(),
             is_offline: it.is_offline,
             background: it.background.clone(),
+            volume: it.volume.clone(),
             limit: Limit {
                 command: Resource::Disk.command(&it.path),
                 ..limit(Resource::Disk, it.bytes_per_second, it.limit)

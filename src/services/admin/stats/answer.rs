@@ -262,6 +262,8 @@ fn cores(state: &AdminState, topic: Option<&str>) -> NodeCores {
             is_offline: dir.failure().is_some(),
             bytes_per_second: mean(recent.map(|it| it.get(&index.0).copied().unwrap_or(0.0))),
             limit: samples.hardware.disk(&path),
+            volume: super::volume::stats(&samples.volumes, index.0)
+                .filter(|_| dir.failure().is_none()),
         }
     });
     let online: Vec<_> = match &dirs {

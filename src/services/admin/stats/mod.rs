@@ -1,6 +1,6 @@
 //! This node's recent history, for the console's charts.
 //!
-//! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`], [`topics`] and [`lag`] (what is kept),
+//! In reading order: [`sampler`] (turns counters into samples), [`series`], [`hot`], [`topics`], [`lag`] and [`volume`] (what is kept),
 //! [`query`] and [`answer`] (how it is read), [`limits`] (what `ringmain bench` measured) and
 //! [`hardware`] (which of them hold).
 //!
@@ -16,6 +16,7 @@ pub mod query;
 mod sampler;
 mod series;
 mod topics;
+pub mod volume;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -61,11 +62,17 @@ struct Samples {
     /// Bytes written per second, by the position of the directory in `log.dirs`.
     dir_writes: Series<BTreeMap<u16, f32>, RECENT_SAMPLES>,
     dir_io: Series<BTreeMap<u16, io_classes::IoSample>, RECENT_SAMPLES>,
+    volumes: volume::Volumes,
     hardware: Hardware,
     data_dir: String,
 }
 
 impl History {
+    /// Of the directory at this position in `log.dirs`. `None` before its first sample.
+    pub(super) fn volume(&self, dir: u16) -> Option<volume::VolumeStats> {
+        volume::stats(&self.samples().volumes, dir)
+    }
+
     fn samples(&self) -> MutexGuard<'_, Samples> {
         self.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -204,6 +204,8 @@ pub struct DiskStats {
     pub bytes_per_second: f64,
     pub limit: Option<Limit>,
     pub background: Vec<super::io_classes::IoClassStats>,
+    /// `None` from an earlier release, and for a directory that is offline.
+    pub volume: Option<super::volume::VolumeStats>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

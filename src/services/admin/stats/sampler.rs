@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::answer::total_lag;
 use super::series::{CoreSample, CoreShares, Rates, TrafficSample};
-use super::{RECENT_SAMPLES, SAMPLE_MS, hardware};
+use super::{RECENT_SAMPLES, SAMPLE_MS, hardware, volume};
 use crate::admin::AdminState;
 use crate::tasks::Task;
 use ringmain_base::TimestampMs;
@@ -98,6 +98,7 @@ impl Sampler {
                     .filter_map(|it| Some((it.dir_index, (shard.taken_at?, it.classes.clone()))))
             });
             samples.dir_io.push(began_ms, dir_io.collect());
+            samples.volumes.push(began_ms, volume::sample(&snapshots));
         }
         if self.ticks.is_multiple_of(RECENT_SAMPLES) {
             let image = state.image();
