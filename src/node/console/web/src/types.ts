@@ -145,6 +145,20 @@ export interface IoClass {
   waiting: number;
 }
 
+/** The writes to a data directory's volume, and the directory's backlog. */
+export interface Volume {
+  bytes_per_second: number;
+  operations_per_second: number;
+  limit_bytes_per_second: number | null;
+  limit_operations_per_second: number | null;
+  bottleneck: "bytes" | "operations" | null;
+  backlog: {
+    bytes: number;
+    state: "empty" | "growing" | "waiting" | "draining" | "unknown";
+    drained_in_seconds: number | null;
+  };
+}
+
 /** GET /v1/cores: the last two minutes. */
 export interface Cores {
   nodes: {
@@ -154,7 +168,7 @@ export interface Cores {
     cores: Core[];
     /** All disks together. */
     disk: Limit | null;
-    disks: (Limit & { path: string; is_offline: boolean; background: IoClass[] })[];
+    disks: (Limit & { path: string; is_offline: boolean; background: IoClass[]; volume: Volume | null })[];
     network: Limit | null;
     /** Whether only clients on the node's own host can reach it. */
     is_loopback: boolean;

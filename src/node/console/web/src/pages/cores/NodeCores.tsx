@@ -11,6 +11,7 @@ import { HeatMap } from "./HeatMap";
 import { Hottest } from "./Hottest";
 import { Placement } from "./Placement";
 import type { Metric } from "./scale";
+import { Volumes } from "./Volumes";
 
 /** As many as fit beside the heat map. */
 const hottestRows = (cores: number) => Math.min(Math.max(Math.floor(cores / 4), 5), 16);
@@ -92,6 +93,7 @@ export function NodeCores({
           <Gauge title={node.is_loopback ? "Network (clients on loopback)" : "Network"} limit={node.network} />
         )}
       </div>
+      <Volumes disks={node.disks} />
       <BackgroundIo disks={node.disks} />
     </Card>
   );
