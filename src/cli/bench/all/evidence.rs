@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 
 use crate::bench::results::{CoreLoad, Disk, Link};
+use ringmain_base::io_class::Resource;
 use ringmain_io::cgroup::CpuQuota;
 
 /// The kinds of load, in the order in which they are reported.
@@ -213,6 +214,8 @@ pub(super) struct Reported {
     pub produce_ms: f64,
     pub flush_ms: f64,
     pub replication_ms: f64,
+    /// The limit that one of its volumes was at when the step ended, in bytes or operations.
+    pub volume_limit: Option<(Resource, f64)>,
 }
 
 /// Counted by the device, or without one by the brokers' processes. It includes replication and all

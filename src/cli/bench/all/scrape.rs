@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::evidence::Reported;
+use ringmain_base::io_class::Resource;
 
 /// Polling beyond this part of the busy time is idle. The rest is the runtime's own work.
 const WORKING_POLL_MAX: f64 = 0.2;
@@ -64,7 +65,18 @@ impl Scrape {
             produce_ms: mean_ms("request_duration_seconds_sum", PRODUCE),
             flush_ms: stage_ms("stage=\"flush\""),
             replication_ms: stage_ms("stage=\"replication\""),
+            volume_limit: now.volume_limit(),
         }
+    }
+
+    /// That of the first volume that is a bottleneck. Older releases report none.
+    fn volume_limit(&self) -> Option<(Resource, f64)> {
+        let bottlenecks = self.0.get("volume_bottleneck")?;
+        let (labels, _) = bottlenecks.iter().find(|it| it.1 > 0.0)?;
+        let is_named = |it: &Resource| labels.contains(&format!("resource=\"{}\"", it.name()));
+        let resource = Resource::ALL.into_iter().find(is_named)?;
+        let limit = self.sum("volume_limit_per_second", &[labels.as_str()]);
+        (limit > 0.0).then_some((resource, limit))
     }
 
     /// None if the shard has not updated its times since this scrape, which it does four times a second.
@@ -102,12 +114,19 @@ ringmain_request_duration_seconds_count{api="Produce"} 4
 ringmain_request_duration_seconds_sum{api="Produce"} 2
 ringmain_request_duration_seconds_sum{api="Fetch"} 50
 ringmain_request_stage_duration_seconds_sum{api="Produce",stage="flush"} 1
+ringmain_volume_limit_per_second{dir="/a",resource="operations"} 16000
+ringmain_volume_limit_per_second{dir="/b",resource="bytes"} 125000000
+ringmain_volume_limit_per_second{dir="/b",resource="operations"} 3000
+ringmain_volume_bottleneck{dir="/a",resource="operations"} 0
+ringmain_volume_bottleneck{dir="/b",resource="bytes"} 0
+ringmain_volume_bottleneck{dir="/b",resource="operations"} 1
 "#,
         );
         let expected = Reported {
             fsyncs: 100.0,
             produce_ms: 500.0,
             flush_ms: 250.0,
+            volume_limit: Some((Resource::Operations, 3000.0)),
             ..Reported::default()
         };
         assert_eq!(before.until(&now, 2.0), expected);

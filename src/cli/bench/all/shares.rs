@@ -18,6 +18,9 @@ const DELAYED_MIN: f64 = 0.1;
 const OTHER_SIDE_MIN: f64 = 0.15;
 const OTHER_PROGRAMS_MIN: f64 = 0.35;
 
+/// Below so many bytes written for each byte stored, the rest is padding, indexes and the file system's journal.
+const WRITTEN_ONCE_MAX: f64 = 1.25;
+
 const GENERATOR_NEXT_STEP: &str =
     "The broker can do more. Give the generator more CPU, or run it on another host.";
 
@@ -67,11 +70,15 @@ pub(super) fn verdict(bound: Bound, label: &str, text: String, next_step: &str) 
 pub(super) fn disk_next_step(kind: Kind) -> &'static str {
     match kind {
         Kind::Small => "Send larger batches (batch.size and linger.ms), or add a disk to log.dirs.",
-        _ => {
-            "Add a disk to log.dirs, use a faster one, or add nodes. Compressed batches need less of it."
-        }
+        _ => BYTES_NEXT_STEP,
     }
 }
+
+pub(super) const BYTES_NEXT_STEP: &str =
+    "Add a disk to log.dirs, use a faster one, or add nodes. Compressed batches need less of it.";
+
+pub(super) const IOPS_NEXT_STEP: &str =
+    "Use a volume with more IOPS, or send larger batches (batch.size and linger.ms).";
 
 pub(super) const LINK_NEXT_STEP: &str =
     "Use a faster link, or compress batches in the producer (compression.type).";
@@ -178,11 +185,9 @@ impl Step<'_> {
             let share = share(Bound::Disk, label, used?, limit?, unit)?;
             let (verb, next_step) = match (what, unit) {
                 ("reads", _) => ("read", disk_next_step(self.kind)),
+                (_, "MB/s") if self.is_written_once(disk, share.used) => ("wrote", BYTES_NEXT_STEP),
                 (_, "MB/s") => ("wrote", disk_next_step(self.kind)),
-                _ => (
-                    "did",
-                    "Use a volume with more IOPS, or send larger batches (batch.size and linger.ms).",
-                ),
+                _ => ("did", IOPS_NEXT_STEP),
             };
             let mut text = format!("Disk {name} {verb} {}.", against_limit(&share));
             if verb == "wrote" {
@@ -237,6 +242,11 @@ impl Step<'_> {
             .or(disk.write_megabytes_per_second)
     }
 
+    /// Then larger batches would save no bytes.
+    fn is_written_once(&self, disk: &Disk, written: f64) -> bool {
+        written < WRITTEN_ONCE_MAX * self.usage.megabytes * self.setup.copies_on(disk)
+    }
+
     fn why_written_more(&self, disk: &Disk, written: f64) -> String {
         let copies = self.setup.copies_on(disk);
         let stored = self.usage.megabytes * copies;
@@ -245,7 +255,7 @@ impl Step<'_> {
             text +=
                 &format!(" Replication included, it stores {copies:.1} times what is produced.");
         }
-        if stored > 0.0 && written >= 1.25 * stored {
+        if stored > 0.0 && !self.is_written_once(disk, written) {
             text += &format!(
                 " It wrote {:.1} bytes for each byte stored.",
                 written / stored

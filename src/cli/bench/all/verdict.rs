@@ -5,6 +5,7 @@
 //! | The broker throttled the client | Nothing else is tested then |
 //! | A disk, a link or a CPU quota at 90 % | No faster core would help |
 //! | A core of a broker or of the generator at 90 % | |
+//! | The limit that a node reports its volume to be at | It keeps below that limit, at 80 % of the operations |
 //! | A disk, a link or a CPU quota at 80 %, or beyond its measured limit | Limits are measured under ideal loads |
 //! | A core that other programs fill | They do that whatever the bottleneck is |
 //! | Where the requests of the heaviest step waited | A limit may be unknown, or lower for the broker than for us |
@@ -12,9 +13,12 @@
 //! | The limit that was nearest, from 60 % | |
 
 use super::evidence::{Kind, Reported, Setup, Usage};
-use super::shares::{Finding, LINK_NEXT_STEP, disk_next_step, findings, verdict};
+use super::shares::{
+    BYTES_NEXT_STEP, Finding, IOPS_NEXT_STEP, LINK_NEXT_STEP, disk_next_step, findings, verdict,
+};
 use super::words::{figure, nodes};
 use crate::bench::results::{Bound, Share, Verdict};
+use ringmain_base::io_class::Resource;
 use ringmain_base::text::percent;
 use ringmain_tools::bench::limit::{SHARE_MAX, share_warning};
 
@@ -24,6 +28,9 @@ mod tests;
 const FULL: f64 = 0.9;
 const NEARLY_FULL: f64 = 0.8;
 const NEAREST_MIN: f64 = 0.6;
+
+/// From this share of a disk's limit on, Ringmain may delay its commits to keep below it.
+const PACED_MIN: f64 = 0.7;
 
 /// A catch-up read counts as one from the disk if this much of it was.
 const FROM_DISK_MIN: f64 = 0.8;
@@ -63,8 +70,11 @@ pub(super) fn judge(case: &Case<'_>) -> Judgement {
         ),
         ..finding.verdict.clone()
     };
+    let volume = case.by_volume();
+    let fullest = full(&found).filter(|it| volume.is_none() || it.share.share >= FULL);
     let verdict = (case.throttled())
-        .or_else(|| full(&found).map(|it| with_runner_up(it, &found)))
+        .or_else(|| fullest.map(|it| with_runner_up(it, &found)))
+        .or(volume)
         .or_else(|| full(&heavier).map(at_heaviest))
         .or_else(|| crowded(&found))
         .or_else(|| {
@@ -144,8 +154,18 @@ fn with_runner_up(first: &Finding, found: &[Finding]) -> Verdict {
 }
 
 /// Requests may wait for a disk that has most of its capacity to spare. Another one would not shorten that wait.
+/// If it is near a limit instead, that limit is named.
 fn with_disk_use(mut verdict: Verdict, found: &[Finding]) -> Verdict {
     let fullest = highest(found, |it, _| it.share.resource == Bound::Disk);
+    if let Some(near) = fullest
+        && verdict.bound == Bound::Disk
+        && near.share.share >= PACED_MIN
+    {
+        return Verdict {
+            text: format!("{} {}", near.verdict.text, verdict.text),
+            ..near.verdict.clone()
+        };
+    }
     if let Some(Finding { share, .. }) = fullest
         && verdict.bound == Bound::Disk
         && share.share < NEAREST_MIN
@@ -176,6 +196,23 @@ impl Case<'_> {
             let next_step = "Run as a user without a quota; `ringmain quota list` shows them.";
             verdict(Bound::Quota, "client quota", text.to_owned(), next_step)
         })
+    }
+
+    /// A node's limits are those of writes. During reads, only its write-back could reach them.
+    fn by_volume(&self) -> Option<Verdict> {
+        let mut all = self.setup.nodes.iter().zip(&self.best.nodes);
+        let (id, (resource, limit)) = all
+            .find_map(|(node, used)| Some((node.id, used.reported.as_ref()?.volume_limit?)))
+            .filter(|_| self.kind.is_produce())?;
+        let (label, limit, unit, next_step) = match resource {
+            Resource::Bytes => ("disk writes", limit / 1e6, "MB/s", BYTES_NEXT_STEP),
+            Resource::Operations => ("disk IOPS", limit, "IOPS", IOPS_NEXT_STEP),
+        };
+        let text = format!(
+            "Node {id} reports that its volume is at or near its limit of {} {unit}.",
+            figure(limit)
+        );
+        Some(verdict(Bound::Disk, label, text, next_step))
     }
 
     /// The nodes whose CPU use is unknown.

@@ -130,6 +130,23 @@ impl World {
         });
     }
 
+    /// Small batches on a volume of 125 MB/s and 3,000 IOPS, for which requests wait.
+    fn on_volume(&mut self, megabytes: f64, operations: f64) {
+        let disk = &mut self.setup.disks[0];
+        disk.write_megabytes_per_second = Some(125.0);
+        disk.durable_write_megabytes_per_second = Some(125.0);
+        (disk.fsyncs_per_second, disk.write_iops) = (Some(3000.0), Some(3000.0));
+        (self.kind, self.usage.megabytes) = (Kind::Small, megabytes / 1.07);
+        self.disk().write_megabytes = Some(megabytes);
+        self.disk().write_operations = Some(operations);
+        self.stages(90.0, 85.0, 0.0);
+    }
+
+    fn reports(&mut self, resource: Resource, limit: f64) {
+        let reported = self.usage.nodes[0].reported.get_or_insert_default();
+        reported.volume_limit = Some((resource, limit));
+    }
+
     fn kafka(&mut self) {
         let node = &mut self.setup.nodes[0];
         (node.is_ringmain, node.is_pinned) = (false, false);
@@ -246,6 +263,58 @@ fn a_disk_is_full_in_bytes_fsyncs_iops_or_time() {
             }),
         ],
     );
+}
+
+#[test]
+fn a_volume_is_full_in_bytes_or_in_operations() {
+    let table: [(&str, &str, Change); 9] = [
+        ("disk writes", "100 % of its limit of 125 MB/s", |it| {
+            it.on_volume(125.0, 2400.0);
+            it.reports(Resource::Bytes, 125e6);
+        }),
+        // They are written once, so larger batches would not help.
+        ("disk writes", "use a faster one", |it| {
+            it.on_volume(125.0, 2400.0)
+        }),
+        ("disk writes", "Send larger batches", |it| {
+            it.on_volume(125.0, 2400.0);
+            it.usage.megabytes = 60.0;
+        }),
+        ("disk IOPS", "its limit of 3,000 IOPS", |it| {
+            it.on_volume(102.0, 2300.0);
+            it.reports(Resource::Operations, 3000.0);
+        }),
+        ("disk IOPS", "did 2,250 IOPS, 75 %", |it| {
+            it.on_volume(40.0, 2250.0)
+        }),
+        ("disk writes", "Node 1 reports", |it| {
+            it.on_volume(125.0, 900.0);
+            it.remote();
+            it.reports(Resource::Bytes, 125e6);
+        }),
+        ("disk IOPS", "more IOPS", |it| {
+            it.on_volume(40.0, 2400.0);
+            it.remote();
+            it.reports(Resource::Operations, 3000.0);
+        }),
+        ("core 0 of the broker", "more cores", |it| {
+            it.on_volume(40.0, 2300.0);
+            it.reports(Resource::Operations, 3000.0);
+            it.shards([(0.97, 0.0), (0.95, 0.0)]);
+        }),
+        ("unknown", "wait for something else", |it| {
+            it.kind = Kind::Tail;
+            it.reports(Resource::Bytes, 125e6);
+        }),
+    ];
+    for (label, words, change) in table {
+        let verdict = judged(change).verdict;
+        let text = format!("{} {}", verdict.text, verdict.next_step);
+        assert!(
+            verdict.label == label && text.contains(words),
+            "{label}, {words}: {verdict:?}"
+        );
+    }
 }
 
 #[test]
