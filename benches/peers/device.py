@@ -1,10 +1,16 @@
 """The disk under the brokers: its counters, and the most that it can write durably or read."""
 
+import contextlib
 import os
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from measuring import run_json
+from measuring import Failed, run_json
 
 SECTOR_BYTES = 512
 WRITERS = 8
@@ -14,16 +20,66 @@ FIO = ("env", "GLIBC_TUNABLES=glibc.malloc.hugetlb=1", "fio", "--name=limit", "-
 DIRECT = ("--ioengine=io_uring", "--direct=1")
 # The start of a long run fills the caches, and does not count.
 LEAD_IN_SHARE = 0.25
+SAMPLE_SECONDS = 0.1
 
 
-def bytes_written(directory: Path) -> int | None:
-    """Since boot, by all processes. None if the file system has no single block device."""
+class Counters(NamedTuple):
+    """Since boot, by all processes."""
+
+    at: float
+    bytes_read: int
+    bytes_written: int
+    # Reads and writes before the kernel merges them, which is how its limits count.
+    operations: int
+
+    def rates_since(self, before: "Counters") -> tuple[float, float]:
+        """Bytes and operations a second, in both directions."""
+        moved = self.bytes_read + self.bytes_written - before.bytes_read - before.bytes_written
+        seconds = self.at - before.at
+        return moved / seconds, (self.operations - before.operations) / seconds
+
+
+def counters(directory: Path) -> Counters | None:
+    """None if the file system has no single block device."""
     device = directory.stat().st_dev
     for line in Path("/proc/diskstats").read_text(encoding="ascii").splitlines():
         fields = line.split()
         if os.makedev(int(fields[0]), int(fields[1])) == device:
-            return int(fields[9]) * SECTOR_BYTES
+            read, written = (int(fields[at]) * SECTOR_BYTES for at in (5, 9))
+            return Counters(time.monotonic(), read, written, sum(int(fields[at]) for at in (3, 4, 7, 8)))
     return None
+
+
+def bytes_written(directory: Path) -> int | None:
+    found = counters(directory)
+    return found.bytes_written if found else None
+
+
+@contextlib.contextmanager
+def sampled(directory: Path, cores: str) -> Iterator[list[Counters]]:
+    """The counters at the start, every `SAMPLE_SECONDS` and at the end, read by a thread on `cores`."""
+    samples: list[Counters] = []
+    is_over = threading.Event()
+
+    def sample() -> None:
+        if not (found := counters(directory)):
+            raise Failed(f"{directory} has no block device")
+        samples.append(found)
+
+    def keep_sampling() -> None:
+        subprocess.check_output(["taskset", "-cp", cores, str(threading.get_native_id())])
+        while not is_over.wait(SAMPLE_SECONDS):
+            sample()
+
+    sample()
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            sampler = pool.submit(keep_sampling)
+            yield samples
+        finally:
+            is_over.set()
+    sampler.result()
+    sample()
 
 
 def read_limit(file: Path, file_bytes: int, cores: str) -> dict[str, Any]:

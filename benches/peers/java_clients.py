@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import statistics
+import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -56,7 +57,14 @@ class JavaClients:
         self.command += [str(tls.client_file)] if tls else []
         self.load: Driven | None = None
 
-    def run(self, system: System, shape: Shape, seconds: float, lag_seconds_max: float | None = None) -> Run:
+    def run(
+        self,
+        system: System,
+        shape: Shape,
+        seconds: float,
+        lag_seconds_max: float | None = None,
+        lead_in: float | None = None,
+    ) -> Run:
         """A run that falls `lag_seconds_max` behind its schedule stops sending, and `is_cut_short`."""
         limit = f" {lag_seconds_max}" if lag_seconds_max else ""
         self.load = self.load or Driven(self.command)
@@ -64,7 +72,7 @@ class JavaClients:
             words = (system.server.address, TOPIC, *dataclasses.astuple(shape))
             with topic_settings(system):
                 self.load.answer(f"open {' '.join(map(str, words))}\n")
-                self.load.answer(f"send {self.lead_in}{limit}\n")
+                self.load.answer(f"send {lead_in or self.lead_in}{limit}\n")
                 run = measure(self.load, system, f"send {seconds}{limit}\n")
                 self.load.answer("close\n")
         except BaseException:
@@ -84,7 +92,8 @@ def measure(load: Driven, system: System, command: str) -> Run:
     machine = Machine.read()
     sides = {"broker": system.server, "client": load}
     idle = {side: idle_seconds(it) for side, it in sides.items()}
-    run: Run = json.loads(load.answer(command))
+    run: Run = {"began_at": time.monotonic()}
+    run |= json.loads(load.answer(command))
     for side, it in sides.items():
         run[f"{side}_core_share"] = max(1 - (idle_seconds(it) - idle[side]) / run["seconds"], 0)
     machine_after = Machine.read()

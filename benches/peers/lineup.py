@@ -27,6 +27,8 @@ SYSTEMS = ("kafka", "ringmain", "baseline")
 COMMIT_LOG_BYTES = 32 << 20
 # The default. Kafka polls for deleted logs at this interval.
 SETTINGS = {"log.segment.delete.delay.ms": 60_000}
+# On a volume, Kafka has to delete the topic of each run before the next.
+PROMPT_DELETION = {"log.segment.delete.delay.ms": 1000, "log.initial.task.delay.ms": 1000}
 
 Turn = TypeVar("Turn")
 
@@ -68,15 +70,20 @@ class Lineup:
         replicas: int = 1,
         tls: Tls | None = None,
         ringmain_settings: Mapping[str, int] | None = None,
+        volume: Path | None = None,
     ) -> Iterator[System]:
-        """A new system, which is suspended from the end of its first `awake`."""
+        """A new system, which is suspended from the end of its first `awake`.
+
+        With `volume`, a single node has its data there, and Ringmain a commit log of the default size.
+        """
         self.say(f"starting {variant.name}")
         cores, is_kafka = self.options.broker_core, variant.system == "kafka"
         binary = self.options.baseline if variant.system == "baseline" else self.tools.ringmain
         client = tls.client_options if tls else ()
         settings: dict[str, object] = {**SETTINGS}
         if not is_kafka:
-            settings |= {"ringmain.shards": variant.shards, "ringmain.commit.log.bytes": COMMIT_LOG_BYTES}
+            settings["ringmain.shards"] = variant.shards
+            settings |= {} if volume else {"ringmain.commit.log.bytes": COMMIT_LOG_BYTES}
             settings |= ringmain_settings or {}
         if variant.system == "epoll":
             settings["ringmain.io.backend"] = "epoll"
@@ -96,6 +103,9 @@ class Lineup:
                 )
                 return
             settings |= tls.single_node_settings() if tls else {}
+            if volume:
+                settings["log.dirs"] = str(volume / "data")
+                settings |= {"metadata.log.dir": home / "metadata", **PROMPT_DELETION} if is_kafka else {}
             server: Kafka | Broker
             if is_kafka:
                 settings["inter.broker.listener.name"] = "PLAINTEXT"
@@ -105,6 +115,8 @@ class Lineup:
                 quoted = {key: json.dumps(it) for key, it in settings.items()}
                 server = Broker(binary, home / "data", cores, quoted)
                 stack.callback(server.stop, signal.SIGKILL)
+            if volume:
+                server.directory = volume / "data"
             yield System(variant.name, server, self.tools, (), client)
 
     def warm_jvm(self, system: System, measure: Callable[[], Run], cost: str) -> None:

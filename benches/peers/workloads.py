@@ -16,6 +16,7 @@ class Workload:
     record_size: str = "1KiB"
     compression: str = "none"
     rate: int | None = None
+    in_flight: int = 4
 
     @property
     def name(self) -> str:
@@ -24,7 +25,7 @@ class Workload:
     def arguments(self) -> list[str]:
         words = f"--batch-bytes {self.batch_bytes} --connections {self.connections}"
         words += f" --batches-per-request {self.batches_per_request} --record-size {self.record_size}"
-        words += f" --compression {self.compression}"
+        words += f" --compression {self.compression} --in-flight {self.in_flight}"
         return (f"{words} --rate {self.rate}" if self.rate else words).split()
 
 
